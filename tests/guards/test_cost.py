@@ -25,8 +25,8 @@ from tests.support.ports import free_port
 
 RECORDED = {
     "put": 70,
-    "get": 37,
-    "compare_and_put": 117,
+    "get": 40,
+    "compare_and_put": 120,
     "watched_put": 104,
     "v2_put": 133,
     "replicated_put": 165,

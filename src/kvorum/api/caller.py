@@ -4,9 +4,9 @@ The answers are for reports and limits. ``api/gate.py`` decides what a call may 
 has not proved is never part of an answer.
 """
 
-from typing import Any, Final, final
+from typing import Final, final
 
-from kvorum.api.gate import COMMON_NAME, Gate, token_of
+from kvorum.api.gate import Gate
 from kvorum.api.http.access_control import AccessController, TransportInfo
 from kvorum.net.calls import Call, Caller
 from kvorum.net.grpc.server import StreamCall, UnaryCall
@@ -15,19 +15,6 @@ from kvorum.net.tls.identity import CERTIFICATE_NAME
 
 FORWARDED_FOR: Final = "x-forwarded-for"
 """The browser's address, in the calls of the member's console. It counts only on the console's socket."""
-
-
-@final
-class _Client:
-    """What is known of a connection. ``last`` is the caller that has shown the valid ``token``."""
-
-    __slots__ = ("certified", "last", "plain", "token")
-
-    def __init__(self, plain: Caller, certified_user: str) -> None:
-        self.plain: Final = plain
-        self.certified: Final = Caller(certified_user, plain.certificate, plain.address, plain.is_console)
-        self.last = plain
-        self.token = ""
 
 
 @final
@@ -53,17 +40,17 @@ class Callers:
         return caller
 
     def _of_call(self, call: UnaryCall | StreamCall) -> Caller:
-        known: Any = call.connection.client
-        client: _Client = self._meet(call) if known is None else known
-        plain = client.plain
-        if not self._users.enabled and not plain.is_console:
-            return plain
-        fields = call.request.fields
-        caller = self._with_user(client, fields) if self._users.enabled else plain
-        if plain.is_console:
-            for name, value in fields:
+        connection = call.connection
+        caller = connection.caller
+        if caller is None:
+            certificate = connection.extra_info(CERTIFICATE_NAME) or ""
+            caller = Caller("", certificate, connection.peer, self._is_console(connection))
+        user = call.user or (self._gate.name_of(call) if self._users.enabled else "")
+        connection.caller = caller = _as_user(caller, user)
+        if caller.is_console:
+            for name, value in call.request.fields:
                 if name == FORWARDED_FOR:
-                    return Caller(caller.user, "", value, True)
+                    return Caller(user, "", value, True)
         return caller
 
     def _of_request(self, request: HttpRequest) -> Caller:
@@ -71,32 +58,6 @@ class Callers:
         is_console = self._is_console(request)
         address = (request.header(FORWARDED_FOR) if is_console else None) or request.peer
         return Caller(request.user, request.extra_info(CERTIFICATE_NAME) or "", address, is_console)
-
-    def _meet(self, call: UnaryCall | StreamCall) -> _Client:
-        connection = call.connection
-        certificate = connection.extra_info(CERTIFICATE_NAME) or ""
-        plain = Caller("", certificate, connection.peer, self._is_console(connection))
-        client = _Client(plain, connection.extra_info(COMMON_NAME) or "")
-        connection.client = client
-        return client
-
-    def _with_user(self, client: _Client, fields: list[tuple[str, str]]) -> Caller:
-        token = token_of(fields)
-        if token is None:
-            for name, _ in fields:
-                if name == "grpcgateway-accept":  # the certificate is a gateway's, and names no user
-                    return client.plain
-            return client.certified
-        if token != client.token:
-            user = self._gate.owner_of(token)
-            plain = client.plain
-            if not user:
-                return plain
-            client.token, client.last = (
-                token,
-                Caller(user, plain.certificate, plain.address, plain.is_console),
-            )
-        return client.last if token else client.plain
 
     def _is_console(self, connection: TransportInfo) -> bool:
         private = self._access.private_socket

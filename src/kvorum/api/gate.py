@@ -283,10 +283,16 @@ class Gate:
         self._log_invalid_token(token, peer)
         raise errors.ERR_INVALID_AUTH_TOKEN
 
-    def owner_of(self, shown: str) -> str:
-        """Return the user of a token as a call shows it, or "" if the token is invalid."""
-        found = self._auth.tokens.identify(shown.removeprefix("Bearer "), self.users.revision)
-        return "" if found is None else found.username
+    def name_of(self, call: UnaryCall | StreamCall) -> str:
+        """Return the user that a call proves, or "", for reports. This does not prolong a token's life."""
+        shown = token_of(call.request.fields)
+        if shown is not None:
+            return self._auth.tokens.owner_of(shown.removeprefix("Bearer "))
+        return (
+            self._certificate_user(call.request.fields, call.connection).username
+            if self._by_certificate
+            else ""
+        )
 
     def _certificate_user(self, fields: list[tuple[str, str]], connection: TransportInfo) -> Identity:
         """Return the user that the connection's certificate names, unless a JSON gateway sent the request."""
@@ -316,7 +322,7 @@ class Gate:
     # --- permissions --------------------------------------------------------------------------------------
 
     def check(self, rule: str, call: UnaryCall | StreamCall, *, final: bool = False) -> None:
-        """Apply the part of a rule that doesn't depend on the call's keys.
+        """Apply the part of a rule that doesn't depend on the call's keys, and record the call's user.
 
         Raises:
             EtcdError: the rule refuses the call.
@@ -325,6 +331,7 @@ class Gate:
         if rule == OPEN:
             return
         user = self.user_of(call, final=final)
+        call.user = user.username
         if rule == ROOT:
             _raise_if_refused(self.users.refuses_admin(user))
         elif not user.revision:

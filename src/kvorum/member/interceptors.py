@@ -9,6 +9,8 @@ from kvorum.api.gate import Gate
 from kvorum.api.load.budgets import Budgets
 from kvorum.api.load.interceptor import Load
 from kvorum.api.v3.call_reports import HandlingTimes, SlowLog
+from kvorum.api.v3.kv_requests import KvRequests
+from kvorum.api.v3.read_times import ReadTimes
 from kvorum.api.v3.request_checks import RequestChecks
 from kvorum.api.v3.slow_calls import SlowCalls
 from kvorum.api.v3.tracing import Traces
@@ -39,12 +41,16 @@ class MemberInterceptors:
     ) -> None:
         clock = counters.clock = node.timers.time
         unary_seconds = config.warning_unary_request_duration.seconds
-        audit = None if audit_file is None else AuditLog(audit_file, callers, node.lessor, config.max_txn_ops)
+        requests = KvRequests(config.max_txn_ops)
+        audit = None if audit_file is None else AuditLog(audit_file, callers, requests, node.lessor)
         self.meter: Final = Meter()
-        self.load: Final = Load(callers, Budgets(clock), None if audit is None else audit.rate_limited)
+        self.load: Final = Load(
+            callers, requests, Budgets(clock), None if audit is None else audit.rate_limited
+        )
         self.slow_calls: Final = SlowCalls(
             meter=self.meter,
             callers=callers,
+            requests=requests,
             timeline=node.ready.timeline,
             proposals=node.proposer.proposals,
             position=node.position,
@@ -67,7 +73,8 @@ class MemberInterceptors:
             # 3. The checks for learners, for a leader and for permissions. They come last before the handler,
             #    because they hold back a call whose token this member does not know yet.
             RequestChecks(node.position, node.cluster, gate),
-            # 4. The reports, which see only the end of a call, and cannot refuse it.
+            # 4. Metrics, traces and slow calls, which see only the end of a call, and cannot refuse it.
+            ReadTimes(node.times.ranges, clock),
             None if self.durations is None else HandlingTimes(counters, self.durations),
             traces,
             self.slow_calls,

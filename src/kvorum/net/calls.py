@@ -44,6 +44,7 @@ class Call:
 
     Attributes:
         started: when the request arrived, in the seconds of the event loop.
+        user: the user that the check of its credentials has found, or "".
         caller: who has sent it, once an interceptor has asked ``api/caller.py``.
         weight: the number of requests that this one stands for in the load, or 0 if it is not sampled.
         prefix: the prefix of the keys under which the load counts it.
@@ -72,6 +73,7 @@ class Call:
         "revision",
         "started",
         "subject",
+        "user",
         "weight",
     )
 
@@ -82,6 +84,7 @@ class Call:
 
     def __init__(self) -> None:
         self.started = 0.0
+        self.user = ""
         self.caller: Caller | None = None
         self.weight = 0
         self.prefix = b""
@@ -93,19 +96,14 @@ class Call:
         self, interceptors: "tuple[Interceptor, ...]", code: int, error: str, response: list[bytes], size: int
     ) -> None:
         """Record the result, and show it to the interceptors."""
-        self.code = code
-        self.error = error
-        self.response = response
-        self.response_bytes = size
+        self.code, self.error, self.response, self.response_bytes = code, error, response, size
         for interceptor in interceptors:
             interceptor.end(self)
         self.response = NO_RESPONSE
 
-    def pass_late_end(self, chain: "Chain", code: int, error: str, response: list[bytes]) -> None:
+    def pass_late_end(self, chain: "Chain", code: int, error: str, response: list[bytes], size: int) -> None:
         """Record the result of a call that was cancelled before, and show it to the interceptors."""
-        self.code = code
-        self.error = error
-        self.response = response
+        self.code, self.error, self.response, self.response_bytes = code, error, response, size
         for interceptor in chain.all:
             interceptor.end_late(self)
         self.response = NO_RESPONSE

@@ -9,11 +9,13 @@ from hypothesis import strategies as st
 
 from kvorum.api.load.prefixes import prefix_of, prefix_of_request
 from kvorum.api.load.table import OTHERS, LoadTable
+from kvorum.api.v3.call_contents import first_keys
 from kvorum.base.limits import LOAD_ROWS
 from kvorum.net.metering import LARGE_BYTES, Meter, Tally
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.state.apply import decode
 
-TXN = "/etcdserverpb.KV/Txn"
+WATCH = "/etcdserverpb.Watch/Watch"
 
 
 def test_few_samples_estimate_floods_and_a_quiet_client_is_counted_exactly():
@@ -68,9 +70,11 @@ def test_the_prefix_of_a_key(key, prefix):
         pb.TxnRequest(compare=[{"key": b"other/"}], success=[{"request_put": {"key": key}}]),
         pb.TxnRequest(compare=[{"target": "MOD", "key": key}]),
     ):
-        assert prefix_of_request(TXN, txn.SerializeToString()) == prefix
+        assert prefix_of(first_keys(decode.txn_of(txn, 10))[0]) == prefix
+    watch = pb.WatchRequest(create_request={"key": key})
+    assert prefix_of_request(WATCH, watch.SerializeToString()) == prefix
 
 
 @given(st.binary(max_size=30))
 def test_a_malformed_request_has_some_prefix(message):
-    assert prefix_of_request(TXN, b"\x12" + message) in message
+    assert prefix_of_request(WATCH, b"\x0a" + message) in message

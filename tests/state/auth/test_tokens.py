@@ -87,6 +87,16 @@ def test_very_many_expired_tokens_are_removed_in_steps() -> None:
     assert len(tokens) == 21
 
 
+def test_a_report_does_not_prolong_the_life_of_a_token() -> None:
+    clock = Clock()
+    tokens = SimpleTokens(clock, 30)
+    token = tokens.assign("u", 1, "p", 1, requested_here=False)
+    clock.now += 20
+    assert (tokens.owner_of(token), tokens.owner_of("other.0")) == ("u", "")
+    clock.now += 20
+    assert (tokens.owner_of(token), tokens.identify(token, 1)) == ("", None)
+
+
 def test_the_least_recently_used_token_is_evicted() -> None:
     tokens = SimpleTokens(Clock(), 30, max_tokens=2)
     first, second = (tokens.assign("u", 1, letters, 7, requested_here=True) for letters in "ab")

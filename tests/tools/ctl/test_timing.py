@@ -4,6 +4,7 @@ import json
 import shutil
 import socket
 import time
+import urllib.error
 import urllib.request
 from base64 import b64decode
 
@@ -123,6 +124,30 @@ def test_slow_names_the_disk_the_apply_and_the_client(kvorumctl, tmp_path):
         (line,) = (one for one in traces if '"waits"' in one["detail"])
         assert line["msg"].endswith("] transaction")
         assert [step.split("'")[1] for step in line["steps"]] == list(found["steps"])
+        assert "secret" not in text + str(traces)
+
+
+def test_slow_lists_v2_requests_but_no_long_poll(kvorumctl, tmp_path):
+    port = free_port()
+    with Member(process.kvorum(), tmp_path / "m", env={"GOFAIL_HTTP": f"127.0.0.1:{port}"}) as member:
+        keys = f"{member.url}/v2/keys"
+        with urllib.request.urlopen(f"{keys}/jobs?wait=true&recursive=true") as poll:
+            assert ask_gofail(port, "PUT", "walBeforeSync", "sleep(300)")[0] == 204
+            urllib.request.urlopen(
+                urllib.request.Request(f"{keys}/jobs/1", b"value=secret", method="PUT")
+            ).close()
+            assert b"secret" in poll.read()
+        with pytest.raises(urllib.error.HTTPError) as missing:
+            urllib.request.urlopen(urllib.request.Request(f"{keys}/none", method="DELETE"))
+        missing.value.close()
+        found = slow_request(kvorumctl, member, b"/jobs/1")
+        assert (found["method"], found["cause"], found["result"]) == ("v2 PUT", "disk", "OK")
+        assert found["address"].startswith("127.0.0.1:")
+        assert slow_request(kvorumctl, member, b"/none")["result"] == "NotFound"
+        text = kvorumctl("--endpoints", member.endpoint, "slow", "--limit=0").stdout.decode()
+        assert "v2 GET" not in text
+        traces = [one for one in member.log_records() if one["msg"].endswith("] v2 PUT")]
+        assert '"/jobs/1"' in traces[0]["detail"]
         assert "secret" not in text + str(traces)
 
 

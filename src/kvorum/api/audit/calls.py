@@ -7,7 +7,7 @@ applied afterwards, it has a second line.
 
 from functools import partial
 from itertools import islice
-from typing import ClassVar, Final, final
+from typing import ClassVar, Final, TypeAlias, final
 
 from kvorum import errors
 from kvorum.api.audit import lines, subjects
@@ -15,6 +15,7 @@ from kvorum.api.audit.file import AuditFile
 from kvorum.api.audit.routes import ROUTES, AuditedRoute
 from kvorum.api.caller import Callers
 from kvorum.api.v3.call_contents import number_after_header, revision_of
+from kvorum.api.v3.kv_requests import PATHS, KvRequests
 from kvorum.api.v3.service import parse
 from kvorum.base import limits
 from kvorum.errors import CODE_NAMES, ERR_REQUEST_TOO_MANY_REQUESTS, OK, RESOURCE_EXHAUSTED, EtcdError
@@ -22,8 +23,8 @@ from kvorum.net.calls import Call, Caller, Interceptor
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.server.propose import Done
-from kvorum.state.apply import quick_decode
 from kvorum.state.apply.applier import Result
+from kvorum.state.apply.operations import DeleteOp, KvOp, PutOp, RangeOp, TxnOp
 from kvorum.state.lease.lessor import Lessor
 
 _REFUSALS: Final = frozenset(
@@ -38,26 +39,26 @@ _REFUSALS: Final = frozenset(
 """By text, because the errors of Lock and Election have no code."""
 _PARSED_ANSWER_BYTES: Final = 256 * 1024
 
+_Operation: TypeAlias = tuple[str, bytes, bytes, int]
+"""The arguments of ``lines.key_object``."""
+
 
 @final
 class AuditLog(Interceptor):
     """Gives each method and route the interceptor that writes its lines."""
 
-    def __init__(self, file: AuditFile, callers: Callers, lessor: Lessor, max_txn_ops: int) -> None:
+    def __init__(self, file: AuditFile, callers: Callers, requests: KvRequests, lessor: Lessor) -> None:
         self.file: Final = file
         self.callers: Final = callers
         self._lessor: Final = lessor
-        self.max_elements: Final = (
-            max_txn_ops * limits.NESTED_TXN_OPS_FACTOR * limits.MAX_ELEMENTS_PER_OPERATION
-        )
+        self.requests: Final = requests
 
     def for_method(self, path: str, is_stream: bool) -> Interceptor:
         """Return the interceptor for a method. A method that only reads has lines for refusals."""
         name = subjects.call_name(path)
         if name in subjects.READS or path.startswith(subjects.READING_PACKAGES):
             return _Read(self, name)
-        kinds = {"KV/Put": _Put, "KV/DeleteRange": _Delete, "KV/Txn": _Txn}
-        return kinds.get(name, _Change)(self, name)
+        return _KvChange(self, name) if path in PATHS else _Change(self, name)
 
     def for_route(self, path: str) -> Interceptor | None:
         """Return the interceptor for a route that can change something."""
@@ -102,8 +103,11 @@ class _Read(Interceptor):
 
     def end(self, call: Call) -> None:
         if call.code != OK and call.error in _REFUSALS:
-            body = call.message if isinstance(call, UnaryCall) else b""
-            subject = _subject_of(subjects.READS.get(self._name), body) if body else ""
+            subject = ""
+            if isinstance(call, UnaryCall) and isinstance(keys := self._log.requests.of(call), RangeOp):
+                subject = lines.one_key(lines.READ, keys.key, keys.range_end)
+            elif isinstance(call, UnaryCall) and call.message:
+                subject = _subject_of(subjects.READS.get(self._name), call.message)
             self._write(self._log.callers.of(call), subject, _failure(call.code, call.error))
 
     def end_late(self, call: Call) -> None:
@@ -163,49 +167,64 @@ class _Change(_Read):
 
 
 @final
-class _Put(_Change):
-    def _subject_at_begin(self, call: Call, message: bytes) -> str | None:
-        put = quick_decode.read_put(message, 0, len(message))
-        if put is None:
-            return super()._subject_at_begin(call, message)
-        return lines.lease_field(put.lease) + lines.one_key(lines.PUT, put.key)
-
-
-@final
-class _Delete(_Change):
-    def _subject_at_begin(self, call: Call, message: bytes) -> str | None:
-        return _subject_of(subjects.RECORDED[self._name], message)
-
-    def _subject_at_end(self, call: Call, subject: str, is_done: bool) -> str | None:
-        deleted = number_after_header(call.response) if is_done else -1
-        return subject and f',"keys":[{lines.range_object(lines.DELETE, subject, deleted)}]'
-
-
-@final
-class _Txn(_Change):
-    """The keys of a transaction depend on its response, so the call keeps its request."""
+class _KvChange(_Change):
+    """Describes the typed request at the end, because a transaction's keys depend on its response."""
 
     def _subject_at_begin(self, call: Call, message: bytes) -> str | None:
         assert isinstance(call, UnaryCall)
-        call.message = message
+        self._log.requests.before_handler(call, message)  # a refused call would not have it otherwise
         return ""
 
     def _subject_at_end(self, call: Call, subject: str, is_done: bool) -> str | None:
         assert isinstance(call, UnaryCall)
-        body, answer = call.message, call.response
-        succeeded = number_after_header(answer) != 0 if is_done else None
-        try:
-            request = parse(pb.TxnRequest, body, self._log.max_elements)
-        except EtcdError:
-            return ""
-        operations = subjects.operations_of(request, succeeded, None)
-        if call.error in _REFUSALS:
-            return subjects.operations_field(operations)
-        if not any(operation[0] != lines.READ for operation in operations):
-            return None
-        if is_done and sum(map(len, answer)) <= _PARSED_ANSWER_BYTES:
-            operations = subjects.operations_of(request, succeeded, _txn_answer(answer))
-        return subjects.operations_field([one for one in operations if one[0] != lines.READ]) or None
+        request = self._log.requests.of(call)
+        if isinstance(request, PutOp):
+            return lines.lease_field(request.lease) + lines.one_key(lines.PUT, request.key)
+        if isinstance(request, DeleteOp):
+            deleted = number_after_header(call.response) if is_done else -1
+            return lines.one_key(lines.DELETE, request.key, request.range_end, deleted)
+        return _keys_of_txn(call, request, is_done) if isinstance(request, TxnOp) else ""
+
+
+def _keys_of_txn(call: Call, request: TxnOp, is_done: bool) -> str | None:
+    """Return the keys that a transaction has written or may write, or all keys if it is refused."""
+    is_refused = not is_done and call.error in _REFUSALS
+    if not request.writes and not is_refused:
+        return None
+    branch = _branch(request, number_after_header(call.response) != 0 if is_done else None)
+    needs_response = is_done and any(isinstance(one, (DeleteOp, TxnOp)) for one in branch)
+    found = _operations(branch, _txn_response(call) if needs_response else None, is_refused)
+    keys = lines.keys_field(map(_object_of, found), len(found))  # those that do not fit are not formatted
+    return keys if found or is_refused else None
+
+
+def _branch(request: TxnOp, succeeded: bool | None) -> list[KvOp]:
+    """Return the operations that have run, or those of both branches if that is unknown."""
+    if succeeded is None:
+        return request.success + request.failure
+    return request.success if succeeded else request.failure
+
+
+def _operations(branch: list[KvOp], answer: pb.TxnResponse | None, with_reads: bool) -> list[_Operation]:
+    """Return the operations of a branch and of its nested transactions, whose depth protobuf bounds."""
+    found: list[_Operation] = []
+    for at, one in enumerate(branch):
+        response = answer.responses[at] if answer is not None and at < len(answer.responses) else None
+        if isinstance(one, PutOp):
+            found.append((lines.PUT, one.key, b"", -1))
+        elif isinstance(one, RangeOp) and with_reads:
+            found.append((lines.READ, one.key, one.range_end, -1))
+        elif isinstance(one, DeleteOp):
+            deleted = -1 if response is None else response.response_delete_range.deleted
+            found.append((lines.DELETE, one.key, one.range_end, deleted))
+        elif isinstance(one, TxnOp):
+            inner = None if response is None else response.response_txn
+            found += _operations(_branch(one, None if inner is None else inner.succeeded), inner, with_reads)
+    return found
+
+
+def _object_of(operation: _Operation) -> str:
+    return lines.key_object(*operation)
 
 
 def _failure(code: int, text: str) -> str:
@@ -222,8 +241,11 @@ def _subject_of(subject: subjects.Subject | None, body: bytes) -> str:
         return ""
 
 
-def _txn_answer(answer: list[bytes]) -> pb.TxnResponse | None:
+def _txn_response(call: Call) -> pb.TxnResponse | None:
+    """Return the response of a transaction, unless it is long, or not wholly in memory."""
+    if call.response_bytes > _PARSED_ANSWER_BYTES or sum(map(len, call.response)) != call.response_bytes:
+        return None
     try:
-        return parse(pb.TxnResponse, b"".join(answer))
+        return parse(pb.TxnResponse, b"".join(call.response))
     except EtcdError:  # it is nested deeper than its request
         return None

@@ -60,20 +60,10 @@ def key_field(name: str, key: bytes) -> str:
     return f',"{name}_base64":"{b64encode(start).decode()}"{length}'
 
 
-def range_fields(key: bytes, end: bytes) -> str:
-    """Return the fields for a key, or for a range with etcd's ``range_end``."""
-    return key_field("key", key) + key_field("end", end) if end else key_field("key", key)
-
-
 def key_object(operation: str, key: bytes, end: bytes = b"", deleted: int = -1) -> str:
-    """Return an element of ``keys``. ``deleted`` is -1 if it is unknown."""
-    return range_object(operation, range_fields(key, end), deleted)
-
-
-def range_object(operation: str, fields: str, deleted: int) -> str:
-    """Return the same for the result of ``range_fields``."""
-    count = f',"deleted":{deleted}' if deleted >= 0 else ""
-    return f'{{"op":"{operation}"{fields}{count}}}'
+    """Return an element of ``keys``. ``end`` is etcd's ``range_end``; ``deleted`` is -1 if it is unknown."""
+    more = (key_field("end", end) if end else "") + (f',"deleted":{deleted}' if deleted >= 0 else "")
+    return f'{{"op":"{operation}"{key_field("key", key)}{more}}}'
 
 
 def keys_field(objects: Iterable[str], count: int) -> str:
@@ -89,6 +79,6 @@ def keys_field(objects: Iterable[str], count: int) -> str:
     return f',"keys":[{",".join(kept)}]{more}' if count else ""
 
 
-def one_key(operation: str, key: bytes, end: bytes = b"") -> str:
+def one_key(operation: str, key: bytes, end: bytes = b"", deleted: int = -1) -> str:
     """Return the field ``keys`` with one key or range."""
-    return f',"keys":[{key_object(operation, key, end)}]'
+    return f',"keys":[{key_object(operation, key, end, deleted)}]'

@@ -3,7 +3,7 @@
 Only the fields that are named here leave a request. So a value, a password or a token never does.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from google.protobuf.message import Message
@@ -12,11 +12,8 @@ from kvorum.api.audit.lines import (
     DELETE,
     PUT,
     READ,
-    key_object,
-    keys_field,
     lease_field,
     one_key,
-    range_fields,
     text_field,
 )
 from kvorum.api.v3.queues import queue_key
@@ -26,12 +23,6 @@ from kvorum.proto import v3lock_pb2 as lock
 from kvorum.proto.auth_pb2 import Permission
 
 Subject: TypeAlias = tuple[type[Message], Callable[[Any], str]]
-Write: TypeAlias = tuple[str, bytes, bytes, int]
-"""The arguments of ``key_object``."""
-
-
-def _nothing(_request: object) -> str:
-    return ""
 
 
 def _name(request: Any) -> str:
@@ -78,10 +69,10 @@ def _downgrade(request: Any) -> str:
     return action + text_field("version", request.version)
 
 
-RECORDED: Final[dict[str, Subject]] = {
-    "KV/Put": (pb.PutRequest, lambda put: lease_field(put.lease) + one_key(PUT, put.key)),
-    "KV/DeleteRange": (pb.DeleteRangeRequest, lambda keys: range_fields(keys.key, keys.range_end)),
-    "KV/Txn": (pb.TxnRequest, _nothing),  # its keys depend on the answer
+RECORDED: Final[dict[str, Subject | None]] = {
+    "KV/Put": None,  # ``calls.py`` describes the typed requests of the KV service
+    "KV/DeleteRange": None,
+    "KV/Txn": None,
     "KV/Compact": (pb.CompactionRequest, lambda compaction: f',"compact_revision":{compaction.revision}'),
     "Lease/LeaseGrant": (pb.LeaseGrantRequest, lambda grant: f',"ttl":{grant.TTL}'),
     "Lease/LeaseRevoke": (pb.LeaseRevokeRequest, lambda lease: lease_field(lease.ID)),
@@ -90,23 +81,23 @@ RECORDED: Final[dict[str, Subject]] = {
     "Cluster/MemberUpdate": (pb.MemberUpdateRequest, lambda member: _member(member.ID) + _urls(member)),
     "Cluster/MemberPromote": (pb.MemberPromoteRequest, lambda member: _member(member.ID)),
     "Maintenance/Alarm": (pb.AlarmRequest, _alarm),
-    "Maintenance/Defragment": (pb.DefragmentRequest, _nothing),
-    "Maintenance/Hash": (pb.HashRequest, _nothing),
-    "Maintenance/HashKV": (pb.HashKVRequest, _nothing),
-    "Maintenance/Snapshot": (pb.SnapshotRequest, _nothing),
+    "Maintenance/Defragment": None,
+    "Maintenance/Hash": None,
+    "Maintenance/HashKV": None,
+    "Maintenance/Snapshot": None,
     "Maintenance/MoveLeader": (pb.MoveLeaderRequest, lambda move: _member(move.targetID)),
     "Maintenance/Downgrade": (pb.DowngradeRequest, _downgrade),
-    "Auth/AuthEnable": (pb.AuthEnableRequest, _nothing),
-    "Auth/AuthDisable": (pb.AuthDisableRequest, _nothing),
+    "Auth/AuthEnable": None,
+    "Auth/AuthDisable": None,
     "Auth/Authenticate": (pb.AuthenticateRequest, _name),
     "Auth/UserAdd": (pb.AuthUserAddRequest, _name),
-    "Auth/UserList": (pb.AuthUserListRequest, _nothing),
+    "Auth/UserList": None,
     "Auth/UserDelete": (pb.AuthUserDeleteRequest, _name),
     "Auth/UserChangePassword": (pb.AuthUserChangePasswordRequest, _name),
     "Auth/UserGrantRole": (pb.AuthUserGrantRoleRequest, lambda to: text_field("name", to.user) + _role(to)),
     "Auth/UserRevokeRole": (pb.AuthUserRevokeRoleRequest, lambda user: _name(user) + _role(user)),
     "Auth/RoleAdd": (pb.AuthRoleAddRequest, lambda role: text_field("role", role.name)),
-    "Auth/RoleList": (pb.AuthRoleListRequest, _nothing),
+    "Auth/RoleList": None,
     "Auth/RoleDelete": (pb.AuthRoleDeleteRequest, _role),
     "Auth/RoleGrantPermission": (pb.AuthRoleGrantPermissionRequest, _grant),
     "Auth/RoleRevokePermission": (
@@ -122,7 +113,7 @@ RECORDED: Final[dict[str, Subject]] = {
 """The methods whose calls have a line, whatever the result."""
 
 READS: Final[dict[str, Subject | None]] = {
-    "KV/Range": (pb.RangeRequest, lambda keys: one_key(READ, keys.key, keys.range_end)),
+    "KV/Range": None,
     "KV/RangeStream": None,
     "Watch/Watch": None,
     "Lease/LeaseKeepAlive": None,
@@ -145,38 +136,3 @@ READING_PACKAGES: Final = ("/kvorumpb.", "/grpc.")
 def call_name(path: str) -> str:
     """Return the name of a method in the lines, such as ``KV/Put``."""
     return path.rpartition(".")[2]
-
-
-def operations_of(txn: pb.TxnRequest, succeeded: bool | None, answer: pb.TxnResponse | None) -> list[Write]:
-    """Return the operations of the branches that a transaction has taken, or of both if that is unknown.
-
-    protobuf bounds the depth of the recursion.
-    """
-    found: list[Write] = []
-    operations = (
-        [*txn.success, *txn.failure] if succeeded is None else txn.success if succeeded else txn.failure
-    )
-    for at, operation in enumerate(operations):
-        response = answer.responses[at] if answer is not None and at < len(answer.responses) else None
-        kind = operation.WhichOneof("request")
-        if kind == "request_put":
-            found.append((PUT, operation.request_put.key, b"", -1))
-        elif kind == "request_range":
-            found.append((READ, operation.request_range.key, operation.request_range.range_end, -1))
-        elif kind == "request_delete_range":
-            keys = operation.request_delete_range
-            deleted = -1 if response is None else response.response_delete_range.deleted
-            found.append((DELETE, keys.key, keys.range_end, deleted))
-        elif kind == "request_txn":
-            inner = None if response is None else response.response_txn
-            found += operations_of(operation.request_txn, None if inner is None else inner.succeeded, inner)
-    return found
-
-
-def operations_field(operations: Sequence[Write]) -> str:
-    """Return the field ``keys``. The operations that do not fit are not formatted."""
-    return keys_field(map(_object_of, operations), len(operations))
-
-
-def _object_of(operation: Write) -> str:
-    return key_object(*operation)

@@ -12,6 +12,8 @@ from kvorum.api.load.table import Counts, LoadTable, RowKey
 from kvorum.api.v2.key_request import PREFIX as V2_KEYS
 from kvorum.api.v2.key_request import parse_key_request
 from kvorum.api.v2.responses import too_many_requests
+from kvorum.api.v3.call_contents import first_keys
+from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.base.limits import LOAD_SECONDS
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.net.calls import Call, Caller, Interceptor
@@ -19,6 +21,7 @@ from kvorum.net.grpc.connection import GrpcCall
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.net.metering import LARGE_BYTES
+from kvorum.state.apply.operations import KvOp
 from kvorum.storage.v2.errors import V2Error
 
 WATCH: Final = "/etcdserverpb.Watch/Watch"
@@ -57,9 +60,14 @@ class Load(Interceptor):
     """
 
     def __init__(
-        self, callers: Callers, budgets: Budgets, on_refused: Callable[[Caller, str], None] | None
+        self,
+        callers: Callers,
+        requests: KvRequests,
+        budgets: Budgets,
+        on_refused: Callable[[Caller, str], None] | None,
     ) -> None:
         self._callers: Final = callers
+        self._requests: Final = requests
         self.budgets: Final = budgets
         self._on_refused: Final = on_refused
         self.tables: Final = deque([LoadTable()], LOAD_SECONDS + 1)
@@ -96,8 +104,8 @@ class Load(Interceptor):
         is_free = not self.budgets.rules or path in _EXEMPT or path == WATCH or _PROBES.get(path) == message
         is_admitted = is_free or self._admit(call, self._callers.of(call), len(message))
         call.is_charged = is_admitted and not is_free and path not in _EVENT_STREAMS
-        if call.weight:
-            call.prefix = prefix_of_request(path, message)
+        if call.weight and isinstance(call, UnaryCall):
+            call.prefix = _prefix(path, message, self._requests.before_handler(call, message))
         if call.weight or (is_stream and not is_admitted):  # a stream counts by its requests
             self._count(call, call.prefix, len(message), call.weight or 1, is_admitted)
         if not is_admitted:
@@ -164,7 +172,7 @@ class Load(Interceptor):
             if not is_admitted:
                 return
         elif weight and not call.weight and isinstance(call, UnaryCall):
-            call.prefix = prefix_of_request(call.method, call.message)
+            call.prefix = _prefix(call.method, call.message, self._requests.of(call))
         if size:
             self.sent(call, size, weight)
 
@@ -193,6 +201,10 @@ class Load(Interceptor):
             self._reported[key] = None
             self._on_refused(self._callers.of(call), method)
         return False
+
+
+def _prefix(path: str, message: bytes, request: KvOp | None) -> bytes:
+    return prefix_of_request(path, message) if request is None else prefix_of(first_keys(request)[0])
 
 
 def v2_prefix(request: HttpRequest) -> bytes:

@@ -10,26 +10,19 @@ _LEVELS: Final = re.compile(rb"[/:]?(?:[^/:]*[/:]){1,3}(?<=..)|[^0-9]*", re.DOTA
 _PARENT: Final = re.compile(rb"(.*[/:]).", re.DOTALL)
 _FIELDS_SEARCHED: Final = 8
 
-_KV: Final = "/etcdserverpb.KV/"
 _ELECTION: Final = "/v3electionpb.Election/"
-_FIRST: Final = ((1,),)
-_IN_LEADER: Final = ((1, 1),)
-_KEY_PATHS: Final[dict[str, tuple[tuple[int, ...], ...]]] = {
-    _KV + "Range": _FIRST,
-    _KV + "RangeStream": _FIRST,
-    _KV + "Put": _FIRST,
-    _KV + "DeleteRange": _FIRST,
-    _KV + "Txn": ((2, 2, 1), (2, 1, 1), (2, 3, 1), (1, 3)),  # the first operation, or else comparison
-    "/etcdserverpb.Watch/Watch": ((1, 1),),
-    "/v3lockpb.Lock/Lock": _FIRST,
-    "/v3lockpb.Lock/Unlock": _FIRST,
-    _ELECTION + "Campaign": _FIRST,
-    _ELECTION + "Leader": _FIRST,
-    _ELECTION + "Observe": _FIRST,
-    _ELECTION + "Proclaim": _IN_LEADER,
-    _ELECTION + "Resign": _IN_LEADER,
+_KEY_DEPTHS: Final = {
+    "/etcdserverpb.KV/RangeStream": 1,
+    "/etcdserverpb.Watch/Watch": 2,
+    "/v3lockpb.Lock/Lock": 1,
+    "/v3lockpb.Lock/Unlock": 1,
+    _ELECTION + "Campaign": 1,
+    _ELECTION + "Leader": 1,
+    _ELECTION + "Observe": 1,
+    _ELECTION + "Proclaim": 2,
+    _ELECTION + "Resign": 2,
 }
-"""For each method, the numbers of the nested fields that may lead to its key."""
+"""The methods with a key but no typed request. The key is the field 1, at this depth of messages."""
 
 
 def prefix_of(key: bytes) -> bytes:
@@ -53,26 +46,26 @@ def shared_by(one: bytes, other: bytes) -> bytes:
 
 
 def prefix_of_request(path: str, message: bytes) -> bytes:
-    """Return the prefix of a gRPC request, or b"". The time does not depend on the request's size."""
-    for numbers in _KEY_PATHS.get(path, ()):
-        start, end = 0, len(message)
-        try:
-            for number in numbers:
-                start, end = _field(message, start, end, number)
-        except (ValueError, IndexError):
-            continue
-        return prefix_of(message[start : min(end, start + _LONGEST)])
-    return b""
+    """Return the prefix of a request that is not typed, or b"". The time does not depend on its size."""
+    if path not in _KEY_DEPTHS:
+        return b""
+    start, end = 0, len(message)
+    try:
+        for _ in range(_KEY_DEPTHS[path]):
+            start, end = _first_field(message, start, end)
+    except (ValueError, IndexError):
+        return b""
+    return prefix_of(message[start : min(end, start + _LONGEST)])
 
 
-def _field(message: bytes, at: int, end: int, number: int) -> tuple[int, int]:
-    """Return the start and end of a field's content. Raises ValueError if it is not among the first."""
+def _first_field(message: bytes, at: int, end: int) -> tuple[int, int]:
+    """Return the start and end of the field 1. Raises ValueError if it is not among the first."""
     for _ in range(_FIELDS_SEARCHED):
         if at >= end:
             break
         tag = message[at]
         value, at = read_varint(message, at + 1)
-        if tag == number << 3 | 2:
+        if tag == 0x0A:
             return at, min(end, at + value)
         if tag & 7 == 2:
             at += value

@@ -5,10 +5,24 @@ from typing import Final
 from kvorum.net.calls import Call
 from kvorum.proto.rpc_pb2 import ResponseHeader
 from kvorum.proto.wire import read_varint
+from kvorum.state.apply.operations import DeleteOp, KvOp, PutOp, RangeOp, TxnOp
 
 _HEAD_BYTES: Final = 64
 """A response's header and the number after it are shorter."""
 _SECOND_FIELD_TAG: Final = 0x10
+
+
+def first_keys(request: KvOp | None) -> tuple[bytes, bytes]:
+    """Return the key and the ``range_end`` of a request's first operation, or else of its first condition."""
+    if isinstance(request, TxnOp):
+        operations = request.success or request.failure
+        if operations:
+            return first_keys(operations[0])
+        if request.compares:
+            return request.compares[0].key, request.compares[0].range_end
+    if isinstance(request, (RangeOp, DeleteOp)):
+        return request.key, request.range_end
+    return request.key if isinstance(request, PutOp) else b"", b""
 
 
 def revision_of(call: Call) -> int:

@@ -1,6 +1,7 @@
 """Interceptors for etcd's reports: the log lines of slow calls, and the durations of all calls.
 
-Under high load all calls may be slow, so only some of them are described in each second. Source: etcd
+Under high load all calls may be slow, so only some of them are described in each second. The lines show a
+request in protobuf's text form, for which only protobuf's own message serves. Source: etcd
 ``api/v3rpc/interceptor.go`` (logUnaryRequestStats), ``server/etcdserver/txn/util.go``.
 """
 
@@ -21,6 +22,7 @@ from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, TxnRequest
 from kvorum.server.observe.durations import ApplyTimes, Durations, log_slow_apply
 from kvorum.server.observe.request_text import text_of
+from kvorum.state.apply.operations import TxnOp
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Labels
 
@@ -132,10 +134,8 @@ class SlowLog(Interceptor):
         if call.method == _KV + "Range":
             request: Message = RangeRequest.FromString(call.message)
             prefix, response = "read-only range ", f"range_response_count:{_count_of(pieces)} size:{size}"
-        elif call.method == _KV + "Txn":
+        elif isinstance(call.parsed, TxnOp) and not call.parsed.writes:
             request = TxnRequest.FromString(call.message)
-            if not _is_read_only(request):
-                return
             prefix, response = "read-only txn ", f"size:{size}"
         else:
             return
@@ -176,14 +176,6 @@ def _count_of(pieces: Sequence[bytes]) -> int:
         return 0
     last = pieces[-1]
     return RangeResponse.FromString(last).count if len(last) <= _PARSED_BYTES else -1
-
-
-def _is_read_only(request: TxnRequest) -> bool:
-    return all(
-        operation.WhichOneof("request") == "request_range"
-        or (operation.HasField("request_txn") and _is_read_only(operation.request_txn))
-        for operation in (*request.success, *request.failure)
-    )
 
 
 def _time_before(seconds: float) -> str:

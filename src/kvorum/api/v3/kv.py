@@ -6,7 +6,6 @@ proposes. Permissions are checked when the read runs or the entry is applied (``
 Source: etcd ``server/etcdserver/api/v3rpc/key.go``, ``v3_server.go``.
 """
 
-from collections.abc import Sequence
 from functools import partial
 from typing import Final, final
 
@@ -111,10 +110,8 @@ class KvService:
         if request.writes > 1:
             kv_checks.refuse_lost_keys(request)  # in any cluster: a member of etcd may join and get the log
         parsed: object = request
-        if (
-            not self._writes.proposer.position.leader
-        ):  # thousands may wait for one, so they are decoded again later
-            parsed, call.parsed = body, None
+        if not self._writes.proposer.position.leader:
+            parsed = call.parsed = body  # thousands may wait for one, so they are decoded again later
         if self._cluster.version in LENIENT_VERSIONS:
             body = for_lenient_members(body, request)
         through = partial(self._kept_values.propose, kept_values) if kept_values else None
@@ -130,7 +127,7 @@ class KvService:
 
     def answer_read(self, call: UnaryCall, request: RangeOp | TxnOp, size: int) -> None:
         """Answer a read that needs no further confirmation: at once, or in steps if it has many keys."""
-        view, times = self._reader.view(), self._times
+        view = self._reader.view()
         try:
             if self._users.enabled:
                 self._gate.check_request(call, request)
@@ -139,24 +136,14 @@ class KvService:
             else:
                 response = txn.read_if_small(view, request)
         except EtcdError as refused:
-            if isinstance(request, RangeOp):
-                times.observe(0.0, call.started, success="false")
             call.fail(refused.code, refused.message)
             errors.drop_frames(refused)
             return
         if response is None:
             begin = partial(self._read_in_steps, call, request)
-            reply = partial(
-                self._reply_to_long_read, isinstance(request, RangeOp), self._reader.timers.time()
-            )
-            SteppedAnswer(call, begin, reply, self._reader.long_reads, size).start()
+            call.steps_began = self._reader.timers.time()
+            SteppedAnswer(call, begin, self._responder.reply_in_pieces, self._reader.long_reads, size).start()
             return
-        if isinstance(request, RangeOp):
-            times.answered += 1
-            times.arrivals += call.started
-        else:
-            times.txns += 1
-            times.txn_arrivals += call.started
         call.reply(self._responder.header(view.revision) + response)
 
     def _read_in_steps(self, call: UnaryCall, request: RangeOp | TxnOp) -> Steps[tuple[int, list[Piece]]]:
@@ -166,16 +153,6 @@ class KvService:
         if isinstance(request, RangeOp):
             return ranges.execute_in_steps(self._reader.view(), request, keeps)
         return txn.read_in_steps(self._reader.view(), request, keeps)
-
-    def _reply_to_long_read(
-        self, is_range: bool, began: float, call: UnaryCall, revision: int, pieces: Sequence[Piece]
-    ) -> None:
-        now = self._reader.timers.time()
-        if is_range:
-            self._times.observe(now - began, call.started)
-        else:
-            self._times.requests.observe(("true", "ReadonlyTxn"), now - call.started)
-        self._responder.reply_in_pieces(call, revision, pieces)
 
     def compact(self, call: UnaryCall, body: bytes) -> None:
         """Compact the history of keys. With ``physical``, answer after the revisions are deleted."""

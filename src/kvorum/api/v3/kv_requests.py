@@ -1,10 +1,14 @@
-"""Decodes the request of a KV call, once: the result stays in ``call.parsed`` for all who need it."""
+"""Decodes the request of a KV call, once: the result stays in ``call.parsed`` for all who need it.
+
+A call that may wait for long, and whose typed request no pool would count, has its bytes there instead.
+"""
 
 from typing import Final, final
 
 from kvorum import errors
 from kvorum.api.v3.service import known_fields, parse
 from kvorum.base import limits
+from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
 from kvorum.state.apply import decode, quick_decode
@@ -14,13 +18,15 @@ RANGE: Final = "/etcdserverpb.KV/Range"
 PUT: Final = "/etcdserverpb.KV/Put"
 DELETE_RANGE: Final = "/etcdserverpb.KV/DeleteRange"
 TXN: Final = "/etcdserverpb.KV/Txn"
+PATHS: Final = frozenset((RANGE, PUT, DELETE_RANGE, TXN))
 
 
 @final
 class KvRequests:
-    """The decoders of one member. They raise EtcdError as ``service.parse`` does.
+    """The decoders of one member.
 
-    The decoders of writes also return the request as it enters the log (``service.known_fields``).
+    Those for handlers raise EtcdError as ``service.parse`` does. The decoders of writes also return the
+    request as it enters the log (``service.known_fields``).
     """
 
     __slots__ = ("_max_total",)
@@ -28,27 +34,47 @@ class KvRequests:
     def __init__(self, max_txn_ops: int) -> None:
         self._max_total: Final = max_txn_ops * limits.NESTED_TXN_OPS_FACTOR
 
-    def of(self, call: UnaryCall, body: bytes) -> KvOp | None:
-        """Return the request of any call, or None if its method is not one of the four."""
+    def before_handler(self, call: UnaryCall, body: bytes) -> KvOp | None:
+        """Return the request to an interceptor, or None if it is malformed, or its method is not in PATHS."""
         if isinstance(call.parsed, KvOp):
             return call.parsed
         path = call.request.path
-        if path == RANGE:
-            return self.range(call, body)
-        if path == PUT:
-            return self.put(call, body)[0]
-        if path == DELETE_RANGE:
-            return self.delete(call, body)[0]
-        return self.txn(call, body)[0] if path == TXN else None
+        try:
+            if path == PUT:
+                call.log_form = self.put(call, body)[1]
+            elif path == TXN:
+                call.log_form = self.txn(call, body)[1]
+            elif path == DELETE_RANGE:
+                call.log_form = self.delete(call, body)[1]
+            elif path == RANGE:
+                self.range(call, body)
+        except EtcdError as error:  # the handler will refuse the call
+            errors.drop_frames(error)
+        return call.parsed if isinstance(call.parsed, KvOp) else None
 
-    def range(self, call: UnaryCall, body: bytes) -> RangeOp:
+    def of(self, call: UnaryCall) -> KvOp | None:
+        """Return the same for a call that has ended, or None if its request was too long to keep."""
+        kept = call.parsed
+        if isinstance(kept, KvOp):
+            return kept
+        body = kept if isinstance(kept, bytes) else call.message
+        request = self.before_handler(call, body) if body else None
+        call.parsed, call.log_form = kept, b""  # a cancelled call may stay in a queue
+        return request
+
+    @staticmethod
+    def range(call: UnaryCall, body: bytes) -> RangeOp:
         """Decode a RangeRequest."""
+        if isinstance(call.parsed, RangeOp):
+            return call.parsed
         request = quick_decode.read_range(body, 0, len(body)) or decode.range_of(parse(RangeRequest, body))
         call.parsed = request
         return request
 
     def put(self, call: UnaryCall, body: bytes) -> tuple[PutOp, bytes]:
         """Decode a PutRequest."""
+        if isinstance(call.parsed, PutOp):
+            return call.parsed, _take_log_form(call)
         request = quick_decode.read_put(body, 0, len(body))
         if request is None:
             message = parse(PutRequest, body)
@@ -58,6 +84,8 @@ class KvRequests:
 
     def delete(self, call: UnaryCall, body: bytes) -> tuple[DeleteOp, bytes]:
         """Decode a DeleteRangeRequest."""
+        if isinstance(call.parsed, DeleteOp):
+            return call.parsed, _take_log_form(call)
         request = quick_decode.read_delete(body, 0, len(body))
         if request is None:
             message = parse(DeleteRangeRequest, body)
@@ -67,6 +95,8 @@ class KvRequests:
 
     def txn(self, call: UnaryCall, body: bytes) -> tuple[TxnOp, bytes]:
         """Decode a TxnRequest. Raises ERR_TOO_MANY_OPS, too."""
+        if isinstance(call.parsed, TxnOp):
+            return call.parsed, _take_log_form(call)
         request = quick_decode.read_txn(body)
         if request is None:
             max_elements = self._max_total * limits.MAX_ELEMENTS_PER_OPERATION
@@ -75,3 +105,8 @@ class KvRequests:
             body = known_fields(message)
         call.parsed = request
         return request, body
+
+
+def _take_log_form(call: UnaryCall) -> bytes:
+    body, call.log_form = call.log_form, b""
+    return body

@@ -23,16 +23,14 @@ from kvorum.api.gate import (
     TokenNotAppliedError,
 )
 from kvorum.api.v3.blocking_calls import without_code
+from kvorum.api.v3.kv_requests import RANGE, KvRequests
 from kvorum.api.v3.long_lived_streams import requires_leader
-from kvorum.api.v3.service import parse
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import ERR_NO_LEADER, ERR_NOT_SUPPORTED_FOR_LEARNER, EtcdError
 from kvorum.net.calls import Call, Interceptor
 from kvorum.net.grpc.server import StreamCall, UnaryCall
-from kvorum.proto.rpc_pb2 import RangeRequest
 from kvorum.server.position import MemberPosition
 
-RANGE: Final = "/etcdserverpb.KV/Range"
 STATUS: Final = "/etcdserverpb.Maintenance/Status"
 SNAPSHOT: Final = "/etcdserverpb.Maintenance/Snapshot"
 
@@ -66,7 +64,7 @@ class RequestChecks(Interceptor):
             call.start(self._run_stream)
             return False
         assert isinstance(call, UnaryCall), "routes have no such checks"
-        if self._cluster.is_learner and not is_answered_by_learners(call.method, message):
+        if self._cluster.is_learner and not _is_for_learners(call, message):
             raise ERR_NOT_SUPPORTED_FOR_LEARNER
         if not self._member.leader and requires_leader(call):
             raise ERR_NO_LEADER
@@ -74,6 +72,7 @@ class RequestChecks(Interceptor):
             try:
                 self._check(call, False)
             except TokenNotAppliedError as early:  # the handler runs after the token's entry is applied
+                call.parsed, call.log_form = message, b""  # only the bytes are counted meanwhile
                 again = partial(self._check_again, call, message)
                 self._gate.when_applied(early.index, partial(call.run_deferred, again), len(message))
                 return False
@@ -126,12 +125,8 @@ class RequestChecks(Interceptor):
         await applied
 
 
-def is_answered_by_learners(path: str, body: bytes) -> bool:
-    """Return whether a learner may answer a unary call.
-
-    Raises:
-        EtcdError: the body cannot be parsed.
-    """
-    if path == RANGE:
-        return parse(RangeRequest, body).serializable
-    return path == STATUS or path.startswith(OWN_SERVICES)
+def _is_for_learners(call: UnaryCall, message: bytes) -> bool:
+    """Return whether a learner may answer a call. Raises EtcdError for a malformed range."""
+    if call.method == RANGE:
+        return KvRequests.range(call, message).serializable
+    return call.method == STATUS or call.method.startswith(OWN_SERVICES)

@@ -7,15 +7,14 @@ the form of etcd's traces. Source: etcd ``pkg/traceutil``, ``etcdserver/v3_serve
 
 import time
 from collections import deque
-from contextlib import suppress
 from http import HTTPStatus
 from math import inf
 from typing import Final, NamedTuple, final
 
-from google.protobuf.message import DecodeError, Message
-
 from kvorum.api.caller import Callers
 from kvorum.api.v2.key_request import PREFIX as V2_KEYS
+from kvorum.api.v3.call_contents import first_keys
+from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.base import limits
 from kvorum.base.duration import SECOND, Duration
 from kvorum.base.golang import quote
@@ -25,17 +24,15 @@ from kvorum.net.calls import Call, Interceptor
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.net.metering import Meter
-from kvorum.proto.elements import has_more_elements
-from kvorum.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
 from kvorum.proto.timing_pb2 import SlowCall, SlowResponse
 from kvorum.runtime.timers import Timers
-from kvorum.server import requests
 from kvorum.server.observe import steps
 from kvorum.server.observe.request_text import LOGGED_KEY_BYTES
 from kvorum.server.observe.steps import APPLY, CONSENSUS, QUEUE, SENDING, STEPS
 from kvorum.server.observe.timeline import Timeline
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Proposals
+from kvorum.state.apply.operations import RangeOp, TxnOp
 from kvorum.telemetry.logging import Logger
 
 _OPERATIONS: Final = {
@@ -48,14 +45,6 @@ _OPERATIONS: Final = {
     "LeaseRevoke": "lease_revoke",
 }
 """The methods that have steps, with their names in the log. Others, such as Lock, may wait on purpose."""
-_REQUESTS: Final[dict[str, type[Message]]] = {
-    "Range": RangeRequest,
-    "Put": PutRequest,
-    "DeleteRange": DeleteRangeRequest,
-    "Txn": TxnRequest,
-}
-_MOST_ELEMENTS: Final = 2000
-"""Fields of a request that is parsed for its key."""
 _TICK_SECONDS: Final = 0.025
 """Longest time between two ticks. The end of sending is found with this precision."""
 _LEAST_PERIOD_SECONDS: Final = 0.01
@@ -82,6 +71,7 @@ class SlowCalls(Interceptor):
         *,
         meter: Meter,
         callers: Callers,
+        requests: KvRequests,
         timeline: Timeline,
         proposals: Proposals,
         position: MemberPosition,
@@ -89,6 +79,7 @@ class SlowCalls(Interceptor):
         log: Logger,
         threshold_seconds: float,
     ) -> None:
+        self._requests: Final = requests
         self._meter: Final = meter
         self._timeline: Final = timeline
         self._proposals: Final = proposals
@@ -208,10 +199,9 @@ class SlowCalls(Interceptor):
 
     def _describe_v3(self, call: UnaryCall, now: float) -> SlowCall:
         method, entry, connection = call.method.rpartition("/")[2], self._proposals.answering, call.connection
-        request = _parsed(method, call.message if entry is None else requests.decode(entry[3])[2])
-        reads = _reads_of(request)
-        is_read = entry is None and (reads is not None or method == "Range")
-        is_local = is_read and bool(reads) and all(read.serializable for read in reads or ())
+        request = self._requests.of(call)
+        is_read = method == "Range" or (isinstance(request, TxnOp) and request.is_read_only)
+        is_local = isinstance(request, RangeOp | TxnOp) and request.serializable
         periods = self._periods(
             call.started, now, is_read=is_read, is_local=is_local, is_done=call.code == OK
         )
@@ -219,7 +209,7 @@ class SlowCalls(Interceptor):
         until = now if call in connection.waiting else connection.blocked_until
         periods = steps.overlaid(periods, connection.blocked_since, until, blockable, SENDING)
         described = self._describe(call, now, method, CODE_NAMES[call.code], periods)
-        described.key, described.range_end = (key[:LOGGED_KEY_BYTES] for key in _keys_of(request))
+        described.key, described.range_end = (key[:LOGGED_KEY_BYTES] for key in first_keys(request))
         return described
 
     def _describe_v2(self, request: HttpRequest, now: float) -> SlowCall:
@@ -272,37 +262,6 @@ class SlowCalls(Interceptor):
                 "step_count": len(STEPS),
             },
         )
-
-
-def _parsed(method: str, body: bytes) -> Message | None:
-    kind = _REQUESTS.get(method)
-    with suppress(DecodeError):
-        if kind is not None and body and not has_more_elements(body, kind, _MOST_ELEMENTS):
-            return kind.FromString(body)
-    return None
-
-
-def _keys_of(request: Message | None) -> tuple[bytes, bytes]:
-    """Return the first key of a request, and the end of its range."""
-    if isinstance(request, TxnRequest):
-        for operation in (*request.success, *request.failure):
-            if kind := operation.WhichOneof("request"):
-                return _keys_of(getattr(operation, kind))
-        request = request.compare[0] if request.compare else None
-    return getattr(request, "key", b""), getattr(request, "range_end", b"")
-
-
-def _reads_of(request: Message | None) -> list[RangeRequest] | None:
-    """Return the ranges of a request that only reads, and None for any other."""
-    if not isinstance(request, TxnRequest):
-        return [request] if isinstance(request, RangeRequest) else None
-    reads: list[RangeRequest] = []
-    for operation in (*request.success, *request.failure):
-        if kind := operation.WhichOneof("request"):
-            if (inner := _reads_of(getattr(operation, kind))) is None:
-                return None
-            reads += inner
-    return reads
 
 
 def _short(text: str) -> str:

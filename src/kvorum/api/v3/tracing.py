@@ -14,7 +14,6 @@ import asyncio
 import threading
 import time
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, ClassVar, Final, final
 
 from google.protobuf.message import DecodeError, Message
@@ -33,6 +32,7 @@ from kvorum.net.calls import Call, Interceptor
 from kvorum.net.grpc.connection import GrpcCall
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.state.apply.operations import DeleteOp, KvOp, PutOp, RangeOp, TxnOp
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.trace import TracerProvider
@@ -50,10 +50,10 @@ _SERVER_ERRORS: Final = frozenset(
 )
 """The status codes that OpenTelemetry counts as the server's errors, not the client's."""
 
-_REQUESTS: Final[Mapping[str, tuple[str, type[Message], Mapping[str, str]]]] = {
+_REQUESTS: Final[Mapping[str, tuple[str, type[Message] | None, Mapping[str, str]]]] = {
     "/etcdserverpb.KV/Range": (
         "range",
-        pb.RangeRequest,
+        None,
         {
             "range_begin": "key",
             "range_end": "range_end",
@@ -63,13 +63,13 @@ _REQUESTS: Final[Mapping[str, tuple[str, type[Message], Mapping[str, str]]]] = {
             "keys_only": "keys_only",
         },
     ),
-    "/etcdserverpb.KV/Put": ("put", pb.PutRequest, {"key": "key"}),
+    "/etcdserverpb.KV/Put": ("put", None, {"key": "key"}),
     "/etcdserverpb.KV/DeleteRange": (
         "delete_range",
-        pb.DeleteRangeRequest,
+        None,
         {"range_begin": "key", "range_end": "range_end"},
     ),
-    "/etcdserverpb.KV/Txn": ("txn", pb.TxnRequest, {}),
+    "/etcdserverpb.KV/Txn": ("txn", None, {}),
     "/etcdserverpb.KV/Compact": (
         "compact",
         pb.CompactionRequest,
@@ -78,7 +78,8 @@ _REQUESTS: Final[Mapping[str, tuple[str, type[Message], Mapping[str, str]]]] = {
     "/etcdserverpb.Lease/LeaseGrant": ("lease_grant", pb.LeaseGrantRequest, {"id": "ID", "ttl": "TTL"}),
     "/etcdserverpb.Lease/LeaseRevoke": ("lease_revoke", pb.LeaseRevokeRequest, {"id": "ID"}),
 }
-"""Name of the span, type of the request, and the field of each attribute."""
+"""Name of the span, message of a request that is not typed, and the field of each attribute."""
+_KINDS: Final[Mapping[type, str]] = {RangeOp: "range", PutOp: "put", DeleteOp: "delete_range", TxnOp: "txn"}
 
 
 def open_traces(address: str, service_name: str, instance_id: str, sampled_share: float) -> "Traces":
@@ -156,16 +157,10 @@ class Traces(Interceptor):
             )
             if call.code in _SERVER_ERRORS:
                 span.set_status(StatusCode.ERROR)
-            kind = _REQUESTS.get(call.method)
-            if kind is not None and isinstance(call, UnaryCall) and call.message:
-                with suppress(DecodeError):  # a malformed request has no span of its own
-                    inner = self._tracer.start_span(
-                        kind[0],
-                        set_span_in_context(span),
-                        attributes=_attributes(kind[1].FromString(call.message), kind[2]),
-                        start_time=start,
-                    )
-                    inner.end(end)
+            attributes = _attributes(call) if isinstance(call, UnaryCall) and call.message else None
+            if attributes is not None:
+                name, parent = _REQUESTS[call.method][0], set_span_in_context(span)
+                self._tracer.start_span(name, parent, attributes=attributes, start_time=start).end(end)
         span.end(end)
 
     def close(self) -> None:
@@ -183,32 +178,33 @@ def _address(sockname: object) -> dict[str, Any]:
     return {"server.address": host, "server.port": sockname[1]}
 
 
-def _attributes(request: Message, fields: Mapping[str, str]) -> dict[str, Any]:
-    if isinstance(request, pb.TxnRequest):
+def _attributes(call: UnaryCall) -> dict[str, Any] | None:
+    """Return the attributes of a request's span. A KV request that was not decoded has no span."""
+    _, kind, fields = _REQUESTS.get(call.method, ("", None, {}))
+    try:
+        request = call.parsed if kind is None else kind.FromString(call.message)
+    except DecodeError:
+        return None
+    if isinstance(request, TxnOp):
         return _attributes_of_txn(request)
+    if not isinstance(request, KvOp | Message):
+        return None
     values = {name: getattr(request, field) for name, field in fields.items()}
     return {name: _first([value]) if isinstance(value, bytes) else value for name, value in values.items()}
 
 
-def _attributes_of_txn(request: pb.TxnRequest) -> dict[str, Any]:
+def _attributes_of_txn(request: TxnOp) -> dict[str, Any]:
     operations = request.success
-    kinds = [operation.WhichOneof("request") for operation in operations]
-    puts = (operation.request_put.lease for operation in operations if operation.HasField("request_put"))
     return {
-        "compare_first_key": _first(compare.key for compare in request.compare),
-        "success_first_key": _first(map(_key_of, operations)),
-        "success_first_type": next(filter(None, kinds), "").removeprefix("request_"),
-        "success_first_lease": next(puts, -1),
-        "compare_len": len(request.compare),
+        "compare_first_key": _first(compare.key for compare in request.compares),
+        "success_first_key": _first(getattr(one, "key", b"") for one in operations),
+        "success_first_type": next((_KINDS[type(one)] for one in operations if type(one) in _KINDS), ""),
+        "success_first_lease": next((one.lease for one in operations if isinstance(one, PutOp)), -1),
+        "compare_len": len(request.compares),
         "success_len": len(operations),
         "failure_len": len(request.failure),
-        "read_only": all(one.HasField("request_range") for one in (*operations, *request.failure)),
+        "read_only": request.is_read_only,
     }
-
-
-def _key_of(operation: pb.RequestOp) -> bytes:
-    kind = operation.WhichOneof("request")
-    return b"" if kind in (None, "request_txn") else getattr(operation, kind).key
 
 
 def _first(values: Iterable[bytes]) -> str:

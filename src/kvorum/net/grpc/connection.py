@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, final
 from kvorum.base import limits
 from kvorum.base.subclasses import mypyc_attr
 from kvorum.errors import OK
-from kvorum.net.calls import Chain
+from kvorum.net.calls import Caller, Chain
 from kvorum.net.grpc.call_counters import ClientCounters, MethodCounters, RpcCounters
 from kvorum.net.grpc.messages import (
     PREFIX_BYTES,
@@ -158,7 +158,7 @@ class CallConnection(asyncio.Protocol):
         "blocked_since",
         "blocked_until",
         "call_counters",
-        "client",
+        "caller",
         "engine",
         "flush_pending",
         "granted",
@@ -182,7 +182,7 @@ class CallConnection(asyncio.Protocol):
         self.call_counters = call_counters
         self.max_message_bytes = max_message_bytes
         self.peer = ""
-        self.client: Any = None  # what ``api/caller.py`` knows of it
+        self.caller: Caller | None = None  # of the last call that ``api/caller.py`` has identified
         self.tally = Tally()
         self.flush_pending = False
         self.blocked_since = self.blocked_until = 0.0

@@ -60,13 +60,17 @@ class UnaryCall(GrpcCall):
     """A call with one request message and one answer.
 
     The handler is called synchronously with the complete, decompressed message. It answers exactly once, then
-    or later, with ``reply`` or ``fail``. ``message`` is the request, unless it is long.
+    or later, with ``reply`` or ``fail``. ``message`` is the request, unless it is long. ``parsed`` and
+    ``log_form`` belong to ``api/v3/kv_requests.py``, which keeps the typed request of a KV call in them.
+    ``steps_began`` is when the handler began a read that is too long to answer at once, or 0.
 
     When the call is cancelled (reset, disconnect, deadline), ``cancelled`` becomes true and ``on_cancel`` is
     called. Answers have no effect afterwards.
     """
 
-    __slots__ = ("incomplete", "message", "parsed")
+    __slots__ = ("incomplete", "log_form", "message", "parsed", "steps_began")
+
+    log_form: bytes
 
     def __init__(
         self, stream_id: int, request: Request, send_window: int, connection: CallConnection
@@ -82,9 +86,11 @@ class UnaryCall(GrpcCall):
         self.deadline = None
         self.on_cancel = None
         self.phase = RECEIVING
-        self.parsed: object = None  # the typed request of a KV call (``api/v3/kv_requests.py``)
+        self.parsed: object = None
         self.incomplete: IncompleteMessage | None = None
         self.started = connection.engine.now
+        self.steps_began = 0.0
+        self.user = ""
         self.caller = None
         self.weight = self.revision = 0
         self.prefix = b""
@@ -94,7 +100,7 @@ class UnaryCall(GrpcCall):
     def reply(self, message: bytes) -> None:
         """Answer with a serialized message and status OK."""
         if self.phase != RUNNING:
-            self._drop_answer(OK, "", [message])
+            self._drop_answer(OK, "", [message], len(message))
             return
         self.phase = ANSWERED
         connection = self.connection
@@ -123,7 +129,7 @@ class UnaryCall(GrpcCall):
         if length <= DEFAULT_MAX_FRAME_SIZE:
             self.reply(joined(pieces))
         elif self.phase != RUNNING:
-            self._drop_answer(OK, "", in_memory(pieces))
+            self._drop_answer(OK, "", in_memory(pieces), length)
         elif length > limits.MAX_SEND_BYTES:
             text = f"grpc: trying to send message larger than max ({length} vs. {limits.MAX_SEND_BYTES})"
             self._end(ANSWERED, RESOURCE_EXHAUSTED, text, in_memory(pieces), 0)
@@ -142,7 +148,7 @@ class UnaryCall(GrpcCall):
             self._end(ANSWERED, code, message, NO_RESPONSE, 0)
             self._send_status(code, message)
         else:
-            self._drop_answer(code, message, NO_RESPONSE)
+            self._drop_answer(code, message, NO_RESPONSE, 0)
 
     def _fail_with(self, refusal: EtcdError) -> None:
         self.fail(refusal.code, refusal.message)
@@ -155,9 +161,9 @@ class UnaryCall(GrpcCall):
         plan.counters.handled[code] += 1
         self.pass_end(plan.chain.all, code, error, response, size)
 
-    def _drop_answer(self, code: int, error: str, response: list[bytes]) -> None:
+    def _drop_answer(self, code: int, error: str, response: list[bytes], size: int) -> None:
         if self.phase == CANCELLED:
-            self.pass_late_end(self.request.plan.chain, code, error, response)
+            self.pass_late_end(self.request.plan.chain, code, error, response, size)
 
     @property
     def takes_answer(self) -> bool:

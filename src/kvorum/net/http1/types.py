@@ -141,7 +141,6 @@ class HttpRequest(Call):
         "route",
         "size",
         "target",
-        "user",
         "version",
         "waits",
     )
@@ -166,7 +165,6 @@ class HttpRequest(Call):
         self.chain: Chain | None = None
         self.is_linearizable = False
         self.outcome: object = None
-        self.user = ""  # set by the handler that has checked the credentials
         # Recorded for the load, because handlers free the content.
         self.request_bytes = 0
         self.by_console = False
@@ -192,7 +190,7 @@ class HttpRequest(Call):
     def pass_response(self, chain: Chain, status: int, size: int) -> None:
         """Show the response to the interceptors, also one that is dropped, or the head of a stream."""
         if self.cancelled:
-            self.pass_late_end(chain, status, "", NO_RESPONSE)
+            self.pass_late_end(chain, status, "", NO_RESPONSE, size)
         elif self.weight or self.is_charged or size >= LARGE_BYTES or self.started < chain.meter.slow_before:
             self.pass_end(chain.all, status, "", NO_RESPONSE, size)
         elif chain.at_end:

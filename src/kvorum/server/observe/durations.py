@@ -190,7 +190,7 @@ class RangeTimes:
         """The sum of the times at which they arrived."""
         self.txns = 0
         self.txn_arrivals = 0.0
-        """The same for plain transactions that only read."""
+        """The same for small transactions that only read."""
 
     def run(self, read_all: Callable[[], None]) -> None:
         """Read a group of ranges."""

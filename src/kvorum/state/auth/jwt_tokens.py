@@ -180,6 +180,11 @@ class JwtTokens:
         now = self._wall_clock()
         return None if now >= expires_at or now < not_before else identity
 
+    def owner_of(self, token: str) -> str:
+        """Return the name of the token's user, or "" if it is invalid."""
+        found = self.identify(token, 0)
+        return "" if found is None else found.username
+
     def index_of(self, token: str) -> int:
         """Return 0: signed tokens have no log index."""
         return 0

@@ -35,6 +35,9 @@ class TokenProvider(Protocol):
     def identify(self, token: str, revision: int) -> Identity | None:
         """Return the token's user, None if it is invalid; ``revision`` is the auth store's current one."""
 
+    def owner_of(self, token: str) -> str:
+        """Return the name of the token's user, or "" if it is invalid. This does not prolong its life."""
+
     def index_of(self, token: str) -> int:
         """Return the log index at which the token was assigned, 0 if the token has none."""
 
@@ -97,6 +100,11 @@ class SimpleTokens:
         self._tokens[letters] = (username, now + self._ttl_seconds)
         return identity_of(username, revision)
 
+    def owner_of(self, token: str) -> str:
+        """Return the name of the token's user, or "" if it is invalid."""
+        found = self._tokens.get(token.partition(".")[0])
+        return "" if found is None or found[1] < self._clock() else found[0]
+
     def index_of(self, token: str) -> int:
         """Return the index of a token's entry, 0 if it does not have the form of a simple token."""
         _, dot, index = token.partition(".")
@@ -151,6 +159,10 @@ class NoTokens:
     def identify(self, token: str, revision: int) -> Identity | None:
         """Return None: tokens are disabled."""
         return None
+
+    def owner_of(self, token: str) -> str:
+        """Return "": tokens are disabled."""
+        return ""
 
     def index_of(self, token: str) -> int:
         """Return 0: tokens are disabled."""
