@@ -29,11 +29,13 @@ class Callers:
         self._access: Final = access
 
     def of(self, call: Call) -> Caller:
-        """Return the caller, and record it in the call. A call that has no user yet may get one later."""
+        """Return the caller, and record it in the call. It gets the user that a later check has found."""
         caller = call.caller
-        if isinstance(call, HttpRequest):
-            caller = self._of_request(call) if caller is None else _as_user(caller, call.user)
-        elif caller is None or not caller.user:
+        if caller is not None:
+            caller = _as_user(caller, call.user or caller.user)
+        elif isinstance(call, HttpRequest):
+            caller = self._of_request(call)
+        else:
             assert isinstance(call, (UnaryCall, StreamCall)), "the kinds of gRPC calls"
             caller = self._of_call(call)
         call.caller = caller
@@ -65,6 +67,6 @@ class Callers:
 
 
 def _as_user(caller: Caller, user: str) -> Caller:
-    return (
-        caller if user == caller.user else Caller(user, caller.certificate, caller.address, caller.is_console)
-    )
+    if user == caller.user:
+        return caller
+    return Caller(user, caller.certificate, caller.address, caller.is_console)

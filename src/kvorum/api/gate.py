@@ -254,14 +254,16 @@ class Gate:
         self._auth.when_applied(index, work, request_bytes)
 
     def user_of(self, call: UnaryCall | StreamCall, *, final: bool = True) -> Identity:
-        """Return the user of a call, or ANONYMOUS if the call has no credentials.
+        """Return the user of a call, or ANONYMOUS if it has no credentials, and record the name in it.
 
         With ``final=False``, the token may come from a log entry that is not applied yet.
 
         Raises:
             TokenNotAppliedError: it does, and the call has to wait for that entry.
         """
-        return self.identify(call.request.fields, call.connection, call.peer, final=final)
+        user = self.identify(call.request.fields, call.connection, call.peer, final=final)
+        call.user = user.username
+        return user
 
     def identify(
         self, fields: list[tuple[str, str]], connection: TransportInfo, peer: str, *, final: bool = True
@@ -322,7 +324,7 @@ class Gate:
     # --- permissions --------------------------------------------------------------------------------------
 
     def check(self, rule: str, call: UnaryCall | StreamCall, *, final: bool = False) -> None:
-        """Apply the part of a rule that doesn't depend on the call's keys, and record the call's user.
+        """Apply the part of a rule that doesn't depend on the call's keys.
 
         Raises:
             EtcdError: the rule refuses the call.
@@ -331,7 +333,6 @@ class Gate:
         if rule == OPEN:
             return
         user = self.user_of(call, final=final)
-        call.user = user.username
         if rule == ROOT:
             _raise_if_refused(self.users.refuses_admin(user))
         elif not user.revision:

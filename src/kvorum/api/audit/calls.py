@@ -1,7 +1,7 @@
 """Writes the audit lines of gRPC calls, and of leases that expire.
 
 The caller and the subject of a change are recorded when it begins, because a waiting call keeps no long
-request, and a cancelled one loses its token. A change whose client leaves has a line at once. If it is
+message, and a cancelled one loses its token. A change whose client leaves has a line at once. If it is
 applied afterwards, it has a second line.
 """
 
@@ -98,7 +98,7 @@ class _Read(Interceptor):
     def authorized(self, call: Call, key: bytes, range_end: bytes, refusal: EtcdError | None) -> bool:
         if refusal is not None and refusal.message in _REFUSALS:
             keys = lines.one_key(lines.READ, key, range_end) if self._name == "Watch/Watch" else ""
-            self._write(self._log.callers.of(call), keys, _failure(refusal.code, refusal.message))
+            self._write(call, keys, _failure(refusal.code, refusal.message))
         return True
 
     def end(self, call: Call) -> None:
@@ -108,13 +108,14 @@ class _Read(Interceptor):
                 subject = lines.one_key(lines.READ, keys.key, keys.range_end)
             elif isinstance(call, UnaryCall) and call.message:
                 subject = _subject_of(subjects.READS.get(self._name), call.message)
-            self._write(self._log.callers.of(call), subject, _failure(call.code, call.error))
+            self._write(call, subject, _failure(call.code, call.error))
 
     def end_late(self, call: Call) -> None:
         self.end(call)
 
-    def _write(self, caller: Caller, subject: str, result: str) -> None:
-        self._log.file.add(f'{lines.caller_fields(caller)},"call":"{self._name}"{subject}{result}')
+    def _write(self, call: Call, subject: str, result: str) -> None:
+        caller = lines.caller_fields(self._log.callers.of(call))
+        self._log.file.add(f'{caller},"call":"{self._name}"{subject}{result}')
 
 
 class _Change(_Read):
@@ -146,10 +147,9 @@ class _Change(_Read):
 
     def _write_change(self, call: Call, is_done: bool, result: str) -> None:
         assert call.subject is not None
-        assert call.caller is not None, "recorded with the subject"
         subject = self._subject_at_end(call, call.subject, is_done)
         if subject is not None:
-            self._write(call.caller, subject, result)
+            self._write(call, subject, result)
 
     def _subject_at_begin(self, call: Call, message: bytes) -> str | None:
         subject = _subject_of(subjects.RECORDED.get(self._name), message)

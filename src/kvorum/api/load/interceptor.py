@@ -6,7 +6,7 @@ from http import HTTPStatus
 from typing import Final, final
 
 from kvorum.api.caller import Callers
-from kvorum.api.load.budgets import Budgets
+from kvorum.api.load.budgets import Budget, Budgets
 from kvorum.api.load.prefixes import prefix_of, prefix_of_request, shared_by
 from kvorum.api.load.table import Counts, LoadTable, RowKey
 from kvorum.api.v2.key_request import PREFIX as V2_KEYS
@@ -99,11 +99,12 @@ class Load(Interceptor):
         """Count a call, and refuse it if a budget is used up."""
         if isinstance(call, HttpRequest):
             return self._begin_v2(call)
-        assert isinstance(call, UnaryCall | StreamCall)
+        assert isinstance(call, (UnaryCall, StreamCall))
         path, is_stream = call.request.path, isinstance(call, StreamCall)
         is_free = not self.budgets.rules or path in _EXEMPT or path == WATCH or _PROBES.get(path) == message
-        is_admitted = is_free or self._admit(call, self._callers.of(call), len(message))
-        call.is_charged = is_admitted and not is_free and path not in _EVENT_STREAMS
+        budgets = () if is_free else self._budgets_of(call)
+        is_admitted = not budgets or self._admit(call, budgets, len(message))
+        call.is_charged = is_admitted and bool(budgets) and path not in _EVENT_STREAMS
         if call.weight and isinstance(call, UnaryCall):
             call.prefix = _prefix(path, message, self._requests.before_handler(call, message))
         if call.weight or (is_stream and not is_admitted):  # a stream counts by its requests
@@ -116,9 +117,9 @@ class Load(Interceptor):
         """Apply the limits for the address and the certificate. The user is known only later."""
         request.request_bytes = len(request.target) + len(request.body)
         request.by_console = request.header(_CONSOLE_FIELD[0]) is not None
-        caller = self._callers.of(request)
+        budgets = self._budgets_of(request)  # which records the caller, too
         request.is_charged = bool(self.budgets.rules) and not _is_refresh(request)
-        if request.is_charged and not self._admit(request, caller, request.request_bytes):
+        if request.is_charged and not self._admit(request, budgets, request.request_bytes):
             request.respond(too_many_requests())
             return False
         return True
@@ -137,11 +138,13 @@ class Load(Interceptor):
         Events count under the prefix that the watches of a stream share.
         """
         if isinstance(call, HttpRequest):
-            return not call.is_charged or self._admit(call, Caller(call.user, "", ""), call.request_bytes)
+            return not call.is_charged or self._admit(
+                call, self.budgets.of(call.user, "", ""), call.request_bytes
+            )
         assert isinstance(call, StreamCall)
         if refusal is not None:
             return True
-        if self.budgets.rules and not self._admit(call, self._callers.of(call), len(key)):
+        if self.budgets.rules and not self._admit(call, self._budgets_of(call), len(key)):
             self._row(call, prefix_of(key), 1).refused += 1
             return False
         if not call.has_watches:
@@ -153,8 +156,7 @@ class Load(Interceptor):
     def sent(self, call: Call, size: int, weight: int) -> None:
         """Count responses, and take them from the budgets."""
         if call.is_charged:
-            caller = self._callers.of(call)
-            for budget in self.budgets.of(caller.user, caller.certificate, caller.host):
+            for budget in self._budgets_of(call):
                 budget.size -= size
         if weight:
             self._row(call, call.prefix, weight).sent += weight * size
@@ -191,8 +193,11 @@ class Load(Interceptor):
         if not is_admitted:
             row.refused += weight
 
-    def _admit(self, call: Call, payer: Caller, size: int) -> bool:
-        budgets = self.budgets.of(payer.user, payer.certificate, payer.host)
+    def _budgets_of(self, call: Call) -> tuple[Budget, ...]:
+        caller = self._callers.of(call)
+        return self.budgets.of(caller.user, caller.certificate, caller.host)
+
+    def _admit(self, call: Call, budgets: tuple[Budget, ...], size: int) -> bool:
         if not budgets or self.budgets.admit(budgets, size):
             return True
         user, certificate, host, method, _, _ = self.key_of(call, b"")[0]

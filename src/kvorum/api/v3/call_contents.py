@@ -9,6 +9,7 @@ from kvorum.state.apply.operations import DeleteOp, KvOp, PutOp, RangeOp, TxnOp
 
 _HEAD_BYTES: Final = 64
 """A response's header and the number after it are shorter."""
+_HEADER_TAG: Final = b"\x0a"
 _SECOND_FIELD_TAG: Final = 0x10
 
 
@@ -27,7 +28,7 @@ def first_keys(request: KvOp | None) -> tuple[bytes, bytes]:
 
 def revision_of(call: Call) -> int:
     """Return the revision of a response, or 0. Only the frequent writes have it in their record."""
-    if call.revision or not call.response or not call.response[0]:
+    if call.revision or not call.response or not call.response[0].startswith(_HEADER_TAG):
         return call.revision
     head = call.response[0]
     return ResponseHeader.FromString(head[2 : 2 + head[1]]).revision
