@@ -267,6 +267,7 @@ class _Parts:
             timeout_seconds=self._options.request_timeout_seconds,
             pool=self._options.memory.reads,
             run_batch=self.times.ranges.run,
+            timeline=self.ready.timeline,
         )
         return Reader(
             store=self._store,

@@ -190,9 +190,7 @@ class Member:
         add("clients", start=self._serve_clients, stop=lambda: ports.shutdown_clients(self._grace_seconds))
         add("password hashes", stop=self._passwords.close)
         add("streams", stop=self._streams.stop)
-        add(
-            "new calls", stop=ports.grpc.drain
-        )  # clients reopen their streams at once, but must not do so here
+        add("new calls", stop=ports.grpc.drain)  # or clients would reopen their ended streams here
         add("automatic maintenance", stop=cluster.care.stop)
         add("health", stop=self._health.shutdown)
 
@@ -341,7 +339,7 @@ class Member:
         self._revision_clock = RevisionClock(self.node, config.member_path / REVISION_TIMES_FILE, log)
         add("peer port", stop=partial(self._ports.shutdown_peers, 0))
         add("defragmentation", stop=self.node.background_jobs.defragmenter.stop)
-        add("transport", stop=transport.stop)  # the node may be installing a snapshot that it holds
+        add("transport", stop=transport.stop)  # it holds the snapshot that the node may be installing
         add("cluster services", stop=self._cluster_services.stop)
         add("node", start=self.driver.start, stop=self.driver.close)
 
@@ -562,7 +560,7 @@ class Member:
         node, config, explicit = self.node, self.config, self.config.is_given("enable-v2")
         peers = self._transport.connections.metrics
         v2 = V2Api(node, self.log, config.name, peers, self._passwords, gate, is_explicit=explicit)
-        v2.install(self._ports.http, config.max_request_bytes)
+        v2.install(self._ports.http)
         return v2
 
     def _gate_of_gateway(self, request: HttpRequest) -> HttpResponse | None:

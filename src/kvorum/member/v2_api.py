@@ -48,7 +48,8 @@ class V2Api:
         is_explicit: bool = False,
     ) -> None:
         """``is_explicit``: ``--enable-v2`` is given, so the users of v3 do not guard this API."""
-        v2 = node.v2
+        v2, max_request_bytes = node.v2, node.options.max_request_bytes
+        self._body_bytes: Final = max_request_bytes * V2_FORM_FACTOR + V2_FORM_OVERHEAD_BYTES
         responses = V2Responses(node.position, node.cluster.id)
         credentials = Credentials(v2, node.reader.catch_up, V2Passwords(passwords), log)
         v3 = V3Users(gate, passwords, node.reader.catch_up)
@@ -57,7 +58,14 @@ class V2Api:
         self.membership: Final = MembershipAccess(v3, access, node.reader.catch_up, log)
         """Decides whether a request may change members, for the v2 and the v3 API."""
         keys = KeyOperations(v2, responses, LongPolls(v2, responses, log))
-        self._keys: Final = KeysHandler(keys, responses, access, node.reader.linearizable_read, time.time_ns)
+        self._keys: Final = KeysHandler(
+            keys,
+            responses,
+            access,
+            node.reader.linearizable_read,
+            time.time_ns,
+            max_request_bytes + V2_FORM_OVERHEAD_BYTES,
+        )
         self._auth: Final = AuthHandlers(responses, credentials, access, node.background_jobs.reads)
         self._members: Final = MembersHandler(
             responses, self.membership, node.cluster, node.reconfigure, lambda: node.position.leader
@@ -66,12 +74,10 @@ class V2Api:
             node.position, v2, node.cluster, peers, name, time.time_ns, node.timers.time
         )
 
-    def install(self, http: HttpServer, max_request_bytes: int) -> None:
+    def install(self, http: HttpServer) -> None:
         """Register all routes below ``/v2``."""
-        body_bytes = max_request_bytes * V2_FORM_FACTOR + V2_FORM_OVERHEAD_BYTES
-        self._keys.max_form_bytes = max_request_bytes + V2_FORM_OVERHEAD_BYTES
         for path in (PREFIX, PREFIX + "/"):
-            http.route(METHODS, path, self._keys, max_body_bytes=body_bytes)
+            http.route(METHODS, path, self._keys, max_body_bytes=self._body_bytes)
         self._auth.install(http)
         self._members.install(http)
         self._stats.install(http)

@@ -231,7 +231,6 @@ class ReadyLoop:
         """Set the loop's inputs and its state machine; call once, before the first ``schedule_round``."""
         self._proposals = proposals
         self._reads = reads
-        reads.timeline = self.timeline
         self._machine = machine
 
     def set_observer(self, observer: Observer | None) -> None:

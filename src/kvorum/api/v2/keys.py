@@ -5,7 +5,6 @@ read needs a task. So does a request with a password, because the password is ch
 etcd 3.4.23 ``v2http/client.go`` (keysHandler), ``v2_server.go``.
 """
 
-import sys
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeAlias, final
 
@@ -90,6 +89,7 @@ class KeysHandler:
         access: V2Access,
         up_to_date: UpToDate,
         clock: Callable[[], int],
+        max_form_bytes: int,
     ) -> None:
         self._keys: Final = keys
         self._responses: Final = responses
@@ -97,7 +97,7 @@ class KeysHandler:
         self._is_open: Final = access.is_open
         self._up_to_date: Final = up_to_date
         self._clock: Final = clock
-        self.max_form_bytes = sys.maxsize
+        self._max_form_bytes: Final = max_form_bytes
         """The size of a decoded form from which its values cannot fit into a log entry."""
 
     def __call__(
@@ -105,7 +105,7 @@ class KeysHandler:
     ) -> Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None:
         """Handle a request. Returns the same as ``KeyOperations.run``."""
         body = request.body
-        if len(body) > self.max_form_bytes and len(body) - 2 * body.count(b"%") > self.max_form_bytes:
+        if len(body) > self._max_form_bytes and len(body) - 2 * body.count(b"%") > self._max_form_bytes:
             return self._responses.outcome(request, ERR_REQUEST_TOO_LARGE())  # decoding it would take long
         try:
             parsed, no_value = parse_key_request(request, self._clock())

@@ -32,7 +32,7 @@ class ValueKeepingPuts:
         self._timed_out: Final = timed_out
 
     def propose(self, puts: int, number: int, body: bytes, done: Done, parsed: object, user: bytes) -> None:
-        """Propose a request with this many such puts, as ``Node.propose`` does. One request always passes."""
+        """Propose a request with this many such puts, like ``Proposer``. One request always passes."""
         most = self._max_puts if puts == 1 else self._max_puts // 2  # a few transactions must not take all
         waiting = self._puts + self._timed_out.total
         if waiting and waiting + puts > most and self._quota_bytes:

@@ -123,6 +123,7 @@ class LinearizableReads:
         timeout_seconds: float,
         pool: Pool,
         run_batch: Callable[[Callable[[], None]], None] = _run,
+        timeline: Timeline | None = None,
     ) -> None:
         """``run_batch`` runs the reads of a round, and may measure them."""
         self._log: Final = log
@@ -142,7 +143,7 @@ class LinearizableReads:
         """Batches that a change of the leader has ended. etcd counts in the same way."""
         self.slow_total = 0
         """Batches that have timed out."""
-        self.timeline: Timeline | None = None
+        self.timeline: Final = timeline
         self._run_batch: Final = run_batch
 
     def wait(self, read: Read, request_bytes: int = 0) -> None:
