@@ -13,9 +13,8 @@ def conversation(draw: random.Random) -> bytes:
     for stream_id in range(1, 60, 2):
         parts.append(frames.frame(frames.HEADERS, END_HEADERS, stream_id, REQUEST_BLOCK))
         for flags in draw.choice([[END_STREAM], [0, END_STREAM]]):
-            parts.append(
-                frames.frame(frames.DATA, flags, stream_id, draw.randbytes(draw.choice([0, 1, 300])))
-            )
+            content = draw.randbytes(draw.choice([0, 1, 300]))
+            parts.append(frames.frame(frames.DATA, flags, stream_id, content))
     return b"".join(parts)
 
 
