@@ -401,7 +401,6 @@ class Gate:
             return None
         if not user.revision:  # the call began before authentication was enabled
             raise refused
-        self.check_current(user)
         lessor = self._lessor
         for lease_id in dict.fromkeys(lease_ids):
             refused = self.users.refuses_keys(user, lessor.attached(lease_id), write=True)
@@ -421,7 +420,6 @@ class Gate:
         lessor = self._lessor
         for lease_id in lease_ids:
             _raise_if_refused(self.users.refuses_keys(user, lessor.attached(lease_id), write=False))
-        self.check_current(user)
 
 
 def _raise_if_refused(refused: EtcdError | None) -> None:

@@ -167,6 +167,12 @@ def test_a_jwt_in_constant_use_expires(pair: Pair) -> None:
     assert outcomes_of(pair, ExpireToken(), *ALLOWED)[errors.ERR_INVALID_AUTH_TOKEN().message] == 9
 
 
+def test_leases_without_keys_need_no_current_permissions(pair: Pair) -> None:
+    """A JWT from before a change still keeps such a lease alive. With a key on it, the token is too old."""
+    calls = (KeepAlive((OWN, OTHERS)), lease(pb.LeaseTimeToLiveRequest(ID=OWN, keys=True)))
+    assert outcomes_of(pair, Change([grant("READ", b"z")]), *calls).keys() == {"OK"}
+
+
 def test_programs_get_the_same_answers(pair: Pair, kind: str) -> None:
     for seed in range(2):
         steps = make(kind, KINDS.index(kind) * 2 + seed, 40)
