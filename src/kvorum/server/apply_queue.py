@@ -212,13 +212,17 @@ class ApplyQueue:
             self._reads.run_health_checks(self._raft.commit)
             self._loop.schedule_round()
 
-    def _after_apply(self, index: int) -> None:
-        """Report progress to Raft, and run the jobs that depend on the applied index."""
+    def _check_batch(self, index: int) -> None:
+        """Assert that Raft, the store and the watch hub agree after a batch."""
         assert index == self._store.consistent_index, "the store has exactly the applied entries"
         assert index <= self._raft.commit, "only committed entries are applied"
         assert self._watch_hub.revision == self._store.revision, "the watch hub has every revision"
         assert not self._store.paused, "only a long entry pauses the store"
         assert self._waiting or not self._pool.used, "the pool counts the entries that wait"
+
+    def _after_apply(self, index: int) -> None:
+        """Report progress to Raft, and run the jobs that depend on the applied index."""
+        self._check_batch(index)
         self._times.end()
         self._proposals.times.observe_answered()
         for listener in self._position.when_applied:

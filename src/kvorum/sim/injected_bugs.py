@@ -114,10 +114,12 @@ _ARCHIVE: Final = {
     "think_seconds": 0.2,
 }  # fmt: skip
 _TRUST_CLOCK: Final = (WallClock, "_step", bug_patches.do_nothing)
-_NO_ASSERTIONS: Final = [
-    (SyncedLog, name, bug_patches.do_nothing) for name in ("check_response", "check_covers")
-]
-"""For bugs at which the Ready loop would stop the member before a checker could show that it finds them."""
+_NO_ASSERTIONS: Final = (
+    (SyncedLog, "check_response", bug_patches.do_nothing),
+    (SyncedLog, "check_covers", bug_patches.do_nothing),
+    (ApplyQueue, "_check_batch", bug_patches.do_nothing),
+)
+"""For bugs at which an assertion would stop the member before a checker could show that it finds them."""
 _ELECTIONS: Final = {
     "members": 5, "seconds": 12.0, "clients": 2, "readers": 0, "leases": 0, "watchers": 0,
     "faults": ("kill", "isolate", "split", "transfer", "delay"), "fault_seconds": 0.4, "delay_seconds": 0.02,
@@ -527,7 +529,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "half-a-transaction": Bug(
         "a transaction that fails midway keeps its first changes",
-        ((WriteTxn, "undo", bug_patches.skip_undo),),
+        ((WriteTxn, "undo", bug_patches.skip_undo), *_NO_ASSERTIONS),
         ("linearizability", "serializability"), 10, {**_CALM, "unusual_requests": True},
     ),
     "read-half-an-entry": Bug(
