@@ -34,6 +34,7 @@ from kvorum.base.limits import (
     LEASE_REVOKES_PER_SECOND,
     MAX_LEASE_TTL_SECONDS,
 )
+from kvorum.base.steps import interruptible
 from kvorum.base.tables import BackendTable
 from kvorum.state.lease import codec
 from kvorum.state.lease.deadlines import Deadlines, Spread
@@ -55,7 +56,7 @@ def _nothing(_ttl: float) -> None:
 
 _NO_KEYS: Final = KeySet()
 """The keys of a lease without keys. Never changed."""
-_STEP_LEASES: Final = 5000
+_STEP_LEASES = 5000  # not final: tests change it
 """Leases that get their deadlines in one step, which takes some 15 ms."""
 _MOST_REVOKED: Final = 500
 """Expired leases revoked at once, however long a tick is (etcd: the same, twice a second)."""
@@ -174,9 +175,9 @@ class Lessor:
         """
         self._lease_of.clear_gradually()
         for fields in (self._ttl, self._remaining):
-            while fields:
+            for _ in interruptible(range(len(fields))):
                 fields.popitem()
-        while self._keys:
+        for _ in interruptible(range(len(self._keys))):
             self._keys.popitem()[1].clear_gradually()
 
     # --- by log entries -----------------------------------------------------------------------------------
@@ -288,7 +289,7 @@ class Lessor:
         million keys would take a second.
         """
         assert not self._keys, "no key is attached before"
-        for name in [name for name in keys if name not in self._ttl]:
+        for name in [name for name in interruptible(keys) if name not in self._ttl]:
             for key in keys.pop(name):
                 del leases[key]
         self._lease_of, self._keys = leases, keys
