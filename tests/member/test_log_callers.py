@@ -19,4 +19,4 @@ def test_each_log_line_names_the_call_that_wrote_it(kvorum: Member) -> None:
         assert re.search(r"\.(debug|info|warn|warning|error|log|_trace)\(", str(calls)), (record, calls)
         places[re.sub(r"\w*\d\w*", "N", record["msg"])] = file
     assert places["N became leader at term N"] == "raft/core.py"
-    assert places["raft.node: N elected leader N at term N"] == "server/node.py"
+    assert places["raft.node: N elected leader N at term N"] == "server/driver.py"

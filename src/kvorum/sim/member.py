@@ -38,7 +38,7 @@ from kvorum.sim.parts import (
 )
 from kvorum.sim.peers import MemberPeers, MessagePeers, StreamPeers
 from kvorum.sim.process import Process
-from kvorum.sim.services import ObservedIds, Services
+from kvorum.sim.services import ObservedIds, SimulatedApi
 from kvorum.sim.trace import Trace, ViolationError
 from kvorum.state.watch.stream import WatchStream
 from kvorum.storage.mvcc.store import Store
@@ -76,7 +76,7 @@ class Running:
     databases: list[Store]
     """All databases that the member has opened."""
     background: BackgroundThread
-    services: Services
+    services: SimulatedApi
     failed: asyncio.Future[BaseException] = field(default_factory=asyncio.Future)
     """Gets the error after which the member cannot continue."""
     published: asyncio.Event = field(default_factory=asyncio.Event)
@@ -285,7 +285,7 @@ class SimulatedMember:
         parts.cluster.version = "3.5.0" if cluster.profile.old_release else str(LOCAL_VERSION.of_cluster)
         peers.attach(driver)
         node = driver.node
-        services = Services(node, ids, silent_log())
+        services = SimulatedApi(node, ids, silent_log())
         return Running(process, parts, wal, writer, driver, node, peers, databases, background, services)
 
     def _observed(self, driver: Driver) -> ObservedNode:

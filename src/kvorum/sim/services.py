@@ -141,7 +141,7 @@ class PlainPasswords:
 
 
 @final
-class Services:
+class SimulatedApi:
     """The methods of one run of a member, by path."""
 
     def __init__(self, node: Node, ids: ObservedIds, log: Logger) -> None:
