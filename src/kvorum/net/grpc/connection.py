@@ -67,7 +67,8 @@ def status_block(code: int, message: str, with_headers: bool, http_status: int =
 class CallPlan:
     """How to handle a request: handler, interceptors and encoding. Calls with equal headers share a plan.
 
-    ``timeout`` is in seconds, or NO_DEADLINE. ``refusal`` is the complete answer for a request without a
+    ``timeout`` is in seconds, or NO_DEADLINE. It is for calls without HTTP/2: the engine passes each stream's
+    own timeout, so that the plan can be shared. ``refusal`` is the complete answer for a request without a
     handler, and ``refusal_code`` its status. ``origin`` is the field that browsers send.
     """
 
