@@ -46,6 +46,15 @@ def without_order_among_equals(message: Message) -> None:
                 value.sort(key=lambda kv: kv.key)
 
 
+def without_leases_of_bare_keys(message: Message) -> None:
+    """Clear the lease of each key without a value in a range: etcd 3.7 mostly omits it with ``keys_only``."""
+    for part in walk(message):
+        if isinstance(part, pb.RangeResponse):
+            for kv in part.kvs:
+                if not kv.value:
+                    kv.ClearField("lease")
+
+
 def without_hash_revision(message: Message) -> None:
     """Clear the revision of a hash, which etcd reports since 3.6."""
     if isinstance(message, pb.HashKVResponse):

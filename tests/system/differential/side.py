@@ -124,6 +124,8 @@ class Side:
         normalize.without_order_among_equals(outcome)
         normalize.without_order_of_lease_keys(outcome)
         normalize.without_hash_revision(outcome)
+        if self.sessions is not None:  # beside etcd 3.7
+            normalize.without_leases_of_bare_keys(outcome)
         if isinstance(outcome, pb.LeaseGrantResponse):
             self._ttls[outcome.ID] = outcome.TTL
         normalize.without_order_among_equal_ttls(outcome, self._ttls)
