@@ -418,7 +418,7 @@ class AuthStore:
 
     def _covers(self, access: UserPermissions, kinds: tuple[int, int], key: bytes, range_end: bytes) -> bool:
         """Return whether a user's permissions of these kinds cover a key or a range."""
-        permitted = access.readable if kinds is _READ_KINDS else access.writable
+        permitted = access.readable if kinds == _READ_KINDS else access.writable
         if not range_end:
             return permitted.has(key)
         if key < range_end or range_end == OPEN_END:
