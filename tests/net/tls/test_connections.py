@@ -356,6 +356,21 @@ def test_of_too_many_handshakes_the_oldest_is_dropped(server: Serving, authority
         client.close()
 
 
+def test_a_begun_handshake_continues_before_new_ones(server: Serving, authority: Authority) -> None:
+    queue = server.listener._handshake_queue
+    assert queue is not None
+    hello, *_ = client_hello(authority.context())
+    with server.connect() as begun, server.connect() as new:
+        begun.sendall(hello)
+        assert begun.recv(1)
+        server.thread.call(lambda: setattr(queue, "_is_reloading", True))  # the queue stands still
+        new.sendall(hello)
+        server.wait_until(lambda: len(queue._ready) == 1)
+        begun.sendall(b"\x14")
+        server.wait_until(lambda: len(queue._ready) == 2)
+        assert [one._channel is not None for one in queue._ready] == [True, False]
+
+
 def test_few_handshakes_begin_in_one_turn(server: Serving, authority: Authority) -> None:
     """Only a few handshakes begin in one turn of the loop, however many hellos arrive at once."""
     queue = server.listener._handshake_queue

@@ -4,8 +4,8 @@ A new connection passes three stages before the protocol above TLS sees it:
 
 1. *Hello*: the bytes are buffered until the ClientHello is complete (``client_hello.py``). No TLS state
    exists yet.
-2. *Handshake*: a few handshakes begin or continue in each turn of the event loop, in the order in which their
-   bytes arrived. So requests continue while thousands of clients reconnect.
+2. *Handshake*: a few handshakes continue or begin in each turn of the event loop. So requests continue while
+   thousands of clients reconnect.
 3. *Check*: the names, addresses and revocation of the verified certificate are checked.
 
 One time limit covers all three stages, and the number of connections in them is bounded. If there are too
@@ -148,9 +148,15 @@ class HandshakeQueue:
             loop = asyncio.get_running_loop()
             self._sweeper = loop.call_later(self._seconds, self._sweep, loop)
 
-    def can_proceed(self, handshake: "PendingHandshake") -> None:
-        """Schedule the next step of a handshake: its ClientHello is complete, or more bytes have arrived."""
-        self._ready.append(handshake)
+    def can_proceed(self, handshake: "PendingHandshake", *, has_begun: bool) -> None:
+        """Schedule the next step of a handshake: its ClientHello is complete, or more bytes have arrived.
+
+        One that has begun goes first. Behind a thousand hellos it might expire, and waste its first step.
+        """
+        if has_begun:
+            self._ready.appendleft(handshake)
+        else:
+            self._ready.append(handshake)
         self._proceed_soon()
 
     def spawn(self, task: "asyncio.Task[None]") -> None:
@@ -340,7 +346,7 @@ class PendingHandshake(asyncio.Protocol):
         """Read nothing more before the queue has handled what arrived."""
         if self._transport is not None:
             self._transport.pause_reading()
-            self._queue.can_proceed(self)
+            self._queue.can_proceed(self, has_begun=self._channel is not None)
 
     def _leave(self) -> bool:
         """Leave the queue. Returns False if the connection was not pending any more."""
