@@ -55,6 +55,14 @@ def without_leases_of_bare_keys(message: Message) -> None:
                     kv.ClearField("lease")
 
 
+def of_faulty_transaction(answer: object) -> object:
+    """Return one error for all faults of a branch: etcd 3.7 names the first one, and Kvorum that of a put."""
+    faults = ("is a future revision", "has been compacted", "key not found", "requested lease not found")
+    if isinstance(answer, tuple) and answer[1].endswith(faults):
+        return "REFUSED", "an operation of the branch is not possible"
+    return answer
+
+
 def without_hash_revision(message: Message) -> None:
     """Clear the revision of a hash, which etcd reports since 3.6."""
     if isinstance(message, pb.HashKVResponse):

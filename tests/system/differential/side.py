@@ -67,6 +67,8 @@ class Side:
     def call(self, method: str, request: Message) -> object:
         """Make a unary call. Returns the comparable response."""
         answer = self.comparable(self.outcome(method, self.placed(request)))
+        if self.sessions is not None and isinstance(request, pb.TxnRequest):  # beside etcd 3.7
+            answer = normalize.of_faulty_transaction(answer)
         self.outcomes[answer[1] if isinstance(answer, tuple) else "OK"] += 1
         return answer
 
