@@ -25,7 +25,7 @@ D. A snapshot from the leader replaces the log. First its ``.snap`` file becomes
    machine. After a crash in between, recovery finds the marker, and the received database next to the old
    one.
 
-``SyncedLog`` asserts rules A to C once for each write and each sync.
+``LogOnDisk`` asserts rules A to C once for each write and each sync.
 
 Sources: Raft Figure 2, thesis §10.2.1, ``AsyncStorageWrites`` of etcd's Raft library.
 """
@@ -135,7 +135,7 @@ class _ObservedTransport:
 
 
 @final
-class SyncedLog:
+class LogOnDisk:
     """The last index and the term that the log has on disk, known only from the writes that have ended.
 
     Raft keeps its own account, by which the loop acts. The assertions here compare the two, so that a mistake
@@ -201,7 +201,7 @@ class ReadyLoop:
         self._wal: Final = wal
         self._writer: Final = writer
         self._database: Final = database
-        self._synced_log: Final = SyncedLog(raft.durable_index, raft.durable_state().term)
+        self._on_disk: Final = LogOnDisk(raft.durable_index, raft.durable_state().term)
         self._plain_transport: Final = transport
         self._transport = transport
         self._observer: Observer | None = None
@@ -382,7 +382,7 @@ class ReadyLoop:
             return
         if self._markers and self._defer_commit() >= self._markers[0][0].index:  # rule C
             marker, done = self._markers.popleft()
-            self._synced_log.check_covers(marker.index)
+            self._on_disk.check_covers(marker.index)
             self._submit(self._wal.prepare_snapshot(marker), done)
         elif self._raft.has_write():
             write = self._raft.take_write()
@@ -394,7 +394,7 @@ class ReadyLoop:
 
     def _begin_write(self, write: Write) -> None:
         assert not self._is_writing, "one write is in progress at a time"
-        self._synced_log.check_write(write)
+        self._on_disk.check_write(write)
         if write.snapshot is EMPTY_SNAPSHOT:
             self._submit(
                 self._wal.prepare(write.hard_state, write.entries), partial(self._finish_write, write)
@@ -436,7 +436,7 @@ class ReadyLoop:
     def _finish_write(self, write: Write) -> None:
         if failpoint.enabled:
             failpoint.hit("ready_after_persist")
-        self._synced_log.add(write)
+        self._on_disk.add(write)
         if write.snapshot is not EMPTY_SNAPSHOT and not self._stopped:
             self._machine.install_snapshot(write.snapshot)
         self._raft.written()
@@ -446,7 +446,7 @@ class ReadyLoop:
         if write.messages and not self._stopped:
             if failpoint.enabled and not self._raft.is_leader:
                 failpoint.hit("raftBeforeFollowerSend")
-            self._synced_log.check_response(write.messages[-1])  # the newest
+            self._on_disk.check_response(write.messages[-1])  # the newest
             self._transport.send(write.messages)
         if failpoint.enabled:
             failpoint.hit("raftBeforeAdvance")
@@ -486,7 +486,7 @@ class ReadyLoop:
         if self._database_sync_started_at is None and not self._stopped:
             commit = self._database.next_commit()
             if commit is not None and commit.index <= self._raft.durable_index:
-                self._synced_log.check_covers(commit.index)
+                self._on_disk.check_covers(commit.index)
                 self._database_sync_started_at = self._clock()
                 self._in_background(self._database.sync, self._database_synced)
 

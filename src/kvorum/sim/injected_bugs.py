@@ -39,7 +39,7 @@ from kvorum.server.proposer import Proposer
 from kvorum.server.reads import linearizable as reads
 from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.reads.reader import Reader
-from kvorum.server.ready import ReadyLoop, SyncedLog
+from kvorum.server.ready import LogOnDisk, ReadyLoop
 from kvorum.server.snapshots.local import Snapshots
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
 from kvorum.sim import bug_patches, process, storage_patches
@@ -115,8 +115,8 @@ _ARCHIVE: Final = {
 }  # fmt: skip
 _TRUST_CLOCK: Final = (WallClock, "_step", bug_patches.do_nothing)
 _NO_ASSERTIONS: Final = (
-    (SyncedLog, "check_response", bug_patches.do_nothing),
-    (SyncedLog, "check_covers", bug_patches.do_nothing),
+    (LogOnDisk, "check_response", bug_patches.do_nothing),
+    (LogOnDisk, "check_covers", bug_patches.do_nothing),
     (ApplyQueue, "_check_batch", bug_patches.do_nothing),
 )
 """For bugs at which an assertion would stop the member before a checker could show that it finds them."""
