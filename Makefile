@@ -67,7 +67,8 @@ test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, e
 test-compiled: TESTS := $(addprefix tests/, raft storage/wal storage/mvcc state/apply proto base runtime \
 	net/grpc net/http1 net/http2 net/test_listener.py api/http api/json member server \
 	$(addprefix storage/v2/test_, apply.py dump.py hub.py member.py request.py store.py) \
-	api/v2/test_key_request.py api/v2/test_users.py \
+	api/v2/test_key_request.py api/v2/test_users.py api/v3/test_kv_checks.py api/load \
+	$(addprefix state/auth/test_, store.py lease_keys.py tokens.py) system/e2e/test_auth.py \
 	state/lease state/watch system/cluster/test_failures.py console/test_served.py \
 	system/docs/test_pages.py::test_the_simulator_as_a_teacher)
 test-compiled: dist/unpacked $(VENV)/.dev ## compile, and run the tests of the compiled modules and of the packages

@@ -6,6 +6,7 @@ from kvorum.cluster import request_ids
 from kvorum.proto.wire import varint
 from kvorum.raft.types import ENTRY_NORMAL
 from kvorum.server import requests
+from kvorum.state import request_numbers
 from kvorum.storage.layout import member_folder
 from kvorum.telemetry.logging import hex_id
 from tests.support.client import Client
@@ -36,7 +37,7 @@ def test_request_ids_are_unique_across_restarts(tmp_path: Path) -> None:
                 client.put(b"k", b"v")
     entries = read_start(member_folder(tmp_path / "data") / "wal", tmp_path).entries
     decoded = [requests.decode(entry.data) for entry in entries if entry.type == ENTRY_NORMAL and entry.data]
-    assert len({request_id for request_id, number, _, _ in decoded if number == requests.PUT}) == 20
+    assert len({request_id for request_id, number, _, _ in decoded if number == request_numbers.PUT}) == 20
 
 
 def test_the_varint_of_an_id_is_the_ids_varint_beyond_every_carry() -> None:

@@ -15,7 +15,6 @@ from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED
 from kvorum.member import joining
 from kvorum.member.joining import JoinError, RemoteCluster
 from kvorum.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoSetRequest
-from kvorum.server import requests
 from kvorum.server.propose import Done
 from kvorum.server.versions import cluster_version as versions
 from kvorum.server.versions.cluster_version import (
@@ -25,6 +24,7 @@ from kvorum.server.versions.cluster_version import (
     Version,
     VersionMonitor,
 )
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import DEBUG, Logger
 from tests.cluster.kit import LOCAL, HandClock, member, settle
@@ -176,11 +176,11 @@ class Leading:
     def propose(self, number: int, body: bytes, done: Done) -> None:
         if self.full:
             raise ERR_REQUEST_TOO_MANY_REQUESTS
-        if number == requests.DOWNGRADE_INFO_SET:
+        if number == request_numbers.DOWNGRADE_INFO_SET:
             assert not DowngradeInfoSetRequest.FromString(body).enabled
             self.log.append(("stay", done))
             return
-        assert number == requests.CLUSTER_VERSION_SET
+        assert number == request_numbers.CLUSTER_VERSION_SET
         self.log.append((ClusterVersionSetRequest.FromString(body).ver, done))
 
 

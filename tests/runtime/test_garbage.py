@@ -19,7 +19,7 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3lock_pb2 import LockRequest, LockResponse
 from kvorum.runtime import garbage
 from kvorum.runtime.garbage import keep_collections_short
-from kvorum.server import requests
+from kvorum.state import request_numbers
 from kvorum.state.watch.hub import WatchHub
 from kvorum.storage.mvcc.keyvalue import encode_key
 from tests.state.watch.history import MemoryHistory
@@ -90,7 +90,7 @@ def test_no_collection_visits_all_keys_of_a_deletion(tmp_path: Path, is_undone: 
         inside.node.store.commit()
         answered: asyncio.Future[object] = inside.loop.create_future()
         inside.node.proposer.propose(
-            requests.TXN, pb.TxnRequest(success=operations).SerializeToString(), answered.set_result
+            request_numbers.TXN, pb.TxnRequest(success=operations).SerializeToString(), answered.set_result
         )
         most = 0
         while inside.node.store.paused or not answered.done():

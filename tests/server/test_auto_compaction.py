@@ -10,8 +10,8 @@ import pytest
 from kvorum import errors
 from kvorum.base.duration import HOUR, MINUTE, Duration
 from kvorum.proto.rpc_pb2 import CompactionRequest
-from kvorum.server import requests
 from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision, Periodic
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problems import Problems
@@ -45,7 +45,7 @@ class Years:
 
     def propose_as_leader(self, batch: Sequence[tuple[int, bytes, Callable[[Result], None]]]) -> None:
         ((number, body, done),) = batch
-        assert number == requests.COMPACTION
+        assert number == request_numbers.COMPACTION
         self.compactions.append((round(self.now / 60), CompactionRequest.FromString(body).revision))
         done(Result(0, b"", self.error))
 

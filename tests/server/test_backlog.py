@@ -12,10 +12,10 @@ from kvorum.base import limits
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_TIMEOUT, EtcdError
 from kvorum.proto.rpc_pb2 import PutRequest
 from kvorum.runtime import failpoint
-from kvorum.server import requests
 from kvorum.server.v2.store import FULL, Outcome
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
+from kvorum.state import request_numbers
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.event import V2Event
 from kvorum.storage.v2.request import V2Request
@@ -41,7 +41,7 @@ def commit_without_applying(inside: Inside, count: int, value: bytes) -> None:
 
     def propose() -> None:
         for _ in range(count):
-            node.proposer.propose(requests.PUT, body, lambda _: None)
+            node.proposer.propose(request_numbers.PUT, body, lambda _: None)
 
     inside.call(propose)
     wait_until(lambda: node.position.committed_index >= node.position.applied_index + count)
@@ -133,7 +133,7 @@ def test_a_slow_member_takes_no_more_entries_than_may_wait(
         request = PutRequest(key=b"k", value=bytes(50_000))
         puts = []
         for _ in range(15):
-            puts += [asyncio.create_task(propose(fast, requests.PUT, request)) for _ in range(2)]
+            puts += [asyncio.create_task(propose(fast, request_numbers.PUT, request)) for _ in range(2)]
             await asyncio.sleep(0.02)
         assert 6 < slow.parts.raft.last_index - slow.node.position.applied_index < 12
         slow.process.busy_seconds = 0.0

@@ -11,11 +11,11 @@ import pytest
 from kvorum.base import limits
 from kvorum.cluster import conf_changes
 from kvorum.proto.rpc_pb2 import AlarmRequest, CompactionRequest, DeleteRangeRequest, PutRequest
-from kvorum.server import requests
 from kvorum.server.care import notes
 from kvorum.server.care.routine import RoutineCare
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
+from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import CORRUPT, NONE, NOSPACE
 from tests.support.simulated import leader_of, propose, simulate
 
@@ -44,20 +44,20 @@ async def restart(cluster: SimulatedCluster, member: SimulatedMember, **flags: o
 
 
 async def set_alarm(at: SimulatedMember, of: SimulatedMember, kind: int, action: str = "ACTIVATE") -> None:
-    result = await propose(at, requests.ALARM, AlarmRequest(action=action, memberID=of.id, alarm=kind))
+    result = await propose(at, request_numbers.ALARM, AlarmRequest(action=action, memberID=of.id, alarm=kind))
     assert result.error is None
 
 
 async def fill(member: SimulatedMember, values: int) -> None:
     for number in range(values):
         put = PutRequest(key=b"k%d" % number, value=bytes(30_000))
-        assert (await propose(member, requests.PUT, put)).error is None
+        assert (await propose(member, request_numbers.PUT, put)).error is None
 
 
 async def empty(member: SimulatedMember) -> None:
-    await propose(member, requests.DELETE_RANGE, DeleteRangeRequest(key=b"k", range_end=b"l"))
+    await propose(member, request_numbers.DELETE_RANGE, DeleteRangeRequest(key=b"k", range_end=b"l"))
     await propose(
-        member, requests.COMPACTION, CompactionRequest(revision=member.require().node.store.revision)
+        member, request_numbers.COMPACTION, CompactionRequest(revision=member.require().node.store.revision)
     )
 
 
@@ -203,7 +203,7 @@ def test_a_slow_disk_or_an_equal_priority_does_not_move_the_leadership(tmp_path:
         assert leader in (first, second)
         term = leader.require().parts.raft.term
         for _ in range(int(2 * STEADY)):
-            await propose(leader, requests.PUT, PutRequest(key=b"k", value=b"v"))
+            await propose(leader, request_numbers.PUT, PutRequest(key=b"k", value=b"v"))
             await asyncio.sleep(1)
         assert leader.require().parts.raft.term == term
         third.machine.sync_seconds = 0.001

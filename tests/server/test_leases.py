@@ -8,9 +8,9 @@ import pytest
 
 from kvorum import errors
 from kvorum.proto.rpc_pb2 import LeaseCheckpointRequest, LeaseRevokeRequest
-from kvorum.server import requests
 from kvorum.server.leases.keeper import LeaseClock, Leases, NotPrimaryError
 from kvorum.server.propose import Done
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.state.lease.lessor import LEASE_REVOKE_RETRY_SECONDS, Lessor
 from kvorum.storage.mvcc.scan import StoreReplacedError
@@ -97,10 +97,10 @@ class Member:
         """Apply the entries in the log, or refuse them."""
         log, self.log = self.log, []
         for number, body, done in log:
-            if error is None and number == requests.LEASE_REVOKE:
+            if error is None and number == request_numbers.LEASE_REVOKE:
                 self.lessor.revoke(LeaseRevokeRequest.FromString(body).ID)
             elif error is None:
-                assert number == requests.LEASE_CHECKPOINT
+                assert number == request_numbers.LEASE_CHECKPOINT
                 for checkpoint in LeaseCheckpointRequest.FromString(body).checkpoints:
                     self.lessor.checkpoint(checkpoint.ID, checkpoint.remaining_TTL, self.now)
             done(Result(1, b"", error))
@@ -209,7 +209,7 @@ def test_refused_revocations_and_grants_postpone_an_expiry_only_once() -> None:
         assert not member.log
         member.applied_index, member.granted_again = applied, {7: applied + 5}
         member.leases.propose_due(11 + attempt * LEASE_REVOKE_RETRY_SECONDS)
-    assert [number for number, _, _ in member.log] == [requests.LEASE_REVOKE]
+    assert [number for number, _, _ in member.log] == [request_numbers.LEASE_REVOKE]
 
 
 def test_a_revocation_is_repeated_only_after_an_error() -> None:

@@ -20,8 +20,8 @@ from kvorum.errors import ERR_KEY_NOT_FOUND, ERR_TIMEOUT, ERR_TOO_MANY_OPS
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as epb
 from kvorum.runtime import scheduler
-from kvorum.server import requests
 from kvorum.server.passwords import matches_now
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.state.watch.stream import WatchStream
 from tests.net.grpc.grpc_kit import prefixed
@@ -181,7 +181,9 @@ def test_events_for_very_many_watches_take_several_turns(inside: Inside) -> None
 
     async def put() -> None:
         end_turn()
-        await asyncio.gather(*(apply_request(node.proposer, requests.PUT, body, b"") for _ in range(puts)))
+        await asyncio.gather(
+            *(apply_request(node.proposer, request_numbers.PUT, body, b"") for _ in range(puts))
+        )
 
     streams = inside.call(open_streams)
     inside.run(put())
@@ -271,7 +273,7 @@ def test_a_transaction_that_fails_at_its_end_changes_nothing(inside: Inside) -> 
         body = failing.SerializeToString()  # only a member of etcd proposes this
         applied: Future[Result] = Future()
         with watched_turns(inside) as turns:
-            inside.call(lambda: inside.node.proposer.propose(requests.TXN, body, applied.set_result))
+            inside.call(lambda: inside.node.proposer.propose(request_numbers.TXN, body, applied.set_result))
             assert applied.result(WAIT_SECONDS).error == ERR_KEY_NOT_FOUND()
         assert turns.longest < turns.allowed
         found = client.range(b"k", b"l", count_only=True)
@@ -315,7 +317,7 @@ def test_ranges_of_a_write_transaction_end_with_its_call(inside: Inside) -> None
         node, before = inside.node, inside.node.store.ranges
 
         async def time_out_after_the_first_ranges() -> None:
-            node.proposer.propose(requests.TXN, body, lambda result: None)
+            node.proposer.propose(request_numbers.TXN, body, lambda result: None)
             # The store counts a transaction's ranges only at its end.
             while (txn := node.store._writing) is None or txn.ranges <= 2:  # noqa: ASYNC110 - in every turn
                 await asyncio.sleep(0)
@@ -362,7 +364,7 @@ def test_long_entries_in_a_row_leave_time_for_jobs_and_leases(tmp_path: Path) ->
     request = pb.TxnRequest(compare=[compare], success=[op_put(b"other", b"")])
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         fill(client)
-        with proposing(inside, requests.TXN, lambda: request, 3):
+        with proposing(inside, request_numbers.TXN, lambda: request, 3):
             client.grant(2, LEASE)
             client.compact(client.put(b"leased", b"", lease=LEASE).header.revision, physical=True)
             assert client.hash_kv().hash
@@ -373,7 +375,7 @@ def test_long_entries_in_a_row_leave_time_for_jobs_and_leases(tmp_path: Path) ->
 
 def test_a_defragmentation_ends_beside_many_writes(tmp_path: Path) -> None:
     puts = pb.TxnRequest(success=[op_put(b"%d" % number, b"") for number in range(128)])
-    with running_inside(tmp_path / "member") as inside, proposing(inside, requests.TXN, lambda: puts):
+    with running_inside(tmp_path / "member") as inside, proposing(inside, request_numbers.TXN, lambda: puts):
         asyncio.run_coroutine_threadsafe(inside.node.background_jobs.defragmenter.run(), inside.loop).result(
             120
         )
@@ -382,9 +384,11 @@ def test_a_defragmentation_ends_beside_many_writes(tmp_path: Path) -> None:
 def test_a_compaction_ends_beside_many_later_ones(tmp_path: Path) -> None:
     with (
         running_inside(tmp_path / "member") as inside,
-        proposing(inside, requests.PUT, lambda: pb.PutRequest(key=b"k")),
+        proposing(inside, request_numbers.PUT, lambda: pb.PutRequest(key=b"k")),
         proposing(
-            inside, requests.COMPACTION, lambda: pb.CompactionRequest(revision=inside.node.store.revision)
+            inside,
+            request_numbers.COMPACTION,
+            lambda: pb.CompactionRequest(revision=inside.node.store.revision),
         ),
     ):
         wait_until(lambda: inside.node.store.compact_revision > 1000)
@@ -444,7 +448,8 @@ def test_a_member_is_healthy_while_it_applies_many_entries(
 
     async def count_waiting_puts() -> int:
         puts = [
-            asyncio.ensure_future(apply_request(node.proposer, requests.PUT, body, b"")) for _ in range(500)
+            asyncio.ensure_future(apply_request(node.proposer, request_numbers.PUT, body, b""))
+            for _ in range(500)
         ]
         await puts[0]
         await node.reader.linearizable_read(is_health_check=True)
@@ -490,8 +495,10 @@ def test_passwords_in_log_entries_hold_up_nothing(inside: Inside) -> None:
     add = pb.AuthUserAddRequest(name="old", password="first").SerializeToString()
     change = pb.AuthUserChangePasswordRequest(name="old", password="second").SerializeToString()
     with watched_turns(inside) as turns:
-        inside.run(apply_request(inside.node.proposer, requests.AUTH_USER_ADD, add, b""))
-        inside.run(apply_request(inside.node.proposer, requests.AUTH_USER_CHANGE_PASSWORD, change, b""))
+        inside.run(apply_request(inside.node.proposer, request_numbers.AUTH_USER_ADD, add, b""))
+        inside.run(
+            apply_request(inside.node.proposer, request_numbers.AUTH_USER_CHANGE_PASSWORD, change, b"")
+        )
     stored = inside.call(lambda: inside.node.auth.store.known_user("old").password)
     assert matches_now(b"second", stored)
     assert turns.longest < turns.allowed / 3  # to hash one password takes about ``allowed``

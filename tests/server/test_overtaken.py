@@ -8,11 +8,11 @@ from kvorum.cluster.conf_changes import Change, adding, removing
 from kvorum.proto.rpc_pb2 import CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 from kvorum.raft.codec import encode_message
 from kvorum.raft.types import MSG_APP, MSG_SNAP, Message
-from kvorum.server import requests
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.peers import MessagePeers, is_direct
 from kvorum.sim.raft_invariants import raft_of
+from kvorum.state import request_numbers
 from tests.support.simulated import leader_of, propose, simulate
 
 KEYS = 10_000
@@ -53,15 +53,15 @@ def test_membership_changes_after_a_long_entry(tmp_path: Path) -> None:
         follower = next(member for member in cluster.members if member is not leader)
         for first in range(0, KEYS, 100):
             puts = [RequestOp(request_put=PutRequest(key=b"%06d" % key)) for key in range(first, first + 100)]
-            await propose(leader, requests.TXN, TxnRequest(success=puts))
+            await propose(leader, request_numbers.TXN, TxnRequest(success=puts))
         await asyncio.sleep(1.0)
         leading, following = leader.require(), follower.require()
         before = following.node.position.applied_index
         assert before == leading.node.position.applied_index
         cluster.network.cuts |= {(leader.id, follower.id), (follower.id, leader.id)}
         _, learner = cluster.new_member(is_learner=True)
-        await propose(leader, requests.PUT, PutRequest(key=b"last"))
-        await propose(leader, requests.DELETE_RANGE, DeleteRangeRequest(key=b"\0", range_end=b"\0"))
+        await propose(leader, request_numbers.PUT, PutRequest(key=b"last"))
+        await propose(leader, request_numbers.DELETE_RANGE, DeleteRangeRequest(key=b"\0", range_end=b"\0"))
         await change_members(leader, adding(learner))
         await change_members(leader, removing(learner.id))
         log = raft_of(leading).log
@@ -95,10 +95,10 @@ def test_a_compaction_that_the_leader_had_not_finished(tmp_path: Path) -> None:
         follower = next(member for member in cluster.members if member is not leader)
         cluster.network.cuts |= {(leader.id, follower.id), (follower.id, leader.id)}
         for _ in range(3):
-            await propose(leader, requests.PUT, PutRequest(key=b"often"))
+            await propose(leader, request_numbers.PUT, PutRequest(key=b"often"))
         store = leader.require().node.store
         with closing(store.hash_kv_job(0)):  # a running hash delays the compaction
-            await propose(leader, requests.COMPACTION, CompactionRequest(revision=store.revision))
+            await propose(leader, request_numbers.COMPACTION, CompactionRequest(revision=store.revision))
             await install_snapshot(leader, follower)
         assert follower.require().node.store.finished_compact_revision == store.revision
 

@@ -10,6 +10,7 @@ from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.runtime.memory import MemoryBudget
 from kvorum.server import requests
 from kvorum.server.propose import MAX_PROPOSALS_PER_ROUND, Proposals
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger
 from tests.support.logs import Lines
@@ -35,7 +36,7 @@ class Conversation:
 
     def propose(self, name: str, size: int = 10) -> None:
         self.proposals.propose(
-            requests.PUT, b"x" * size, lambda r: self.answers.append((name, r)), parsed=name
+            request_numbers.PUT, b"x" * size, lambda r: self.answers.append((name, r)), parsed=name
         )
 
     @property
@@ -140,8 +141,8 @@ def test_a_large_queue_does_not_wait_for_entries_that_an_old_leader_has_lost() -
 def test_a_leaders_own_proposals_are_not_queued_and_rejected_if_it_does_not_lead() -> None:
     c = Conversation()
     entered = [
-        c.proposals.register(requests.PUT, b"x", lambda r: c.answers.append(("a", r))),
-        c.proposals.register(requests.PUT, b"x", lambda r: c.answers.append(("b", r))),
+        c.proposals.register(request_numbers.PUT, b"x", lambda r: c.answers.append(("a", r))),
+        c.proposals.register(request_numbers.PUT, b"x", lambda r: c.answers.append(("b", r))),
     ]
     assert c.proposals.take() == []
     c.proposals.reject(entered[:1])
@@ -171,7 +172,7 @@ def test_limits_of_size_and_number() -> None:
         c.propose("large", 101)
     gap = limits.MAX_GAP_BETWEEN_APPLY_AND_COMMIT + 1
     with pytest.raises(errors.EtcdError, match="too many requests"):
-        c.proposals.propose(requests.PUT, b"x", lambda _: None, gap)
+        c.proposals.propose(request_numbers.PUT, b"x", lambda _: None, gap)
     assert (c.proposals.pending, c.scheduled_rounds) == (0, 0)
 
 
@@ -213,7 +214,7 @@ def test_another_members_entry_with_the_same_id_is_not_matched() -> None:
     c.propose("a")
     (data,) = c.proposals.take()
     request_id = requests.decode(data)[0]
-    other = requests.encode(requests.PUT, b"y" * 10, request_id)
+    other = requests.encode(request_numbers.PUT, b"y" * 10, request_id)
     assert c.proposals.parsed(request_id, other) is None
     c.proposals.applied(request_id, other, Result(1, b""))
     assert c.answers == []
@@ -227,7 +228,7 @@ def test_a_failing_callback_only_affects_its_own_call() -> None:
     def fail(_result: Result) -> None:
         raise ConnectionError("the client has gone")
 
-    c.proposals.propose(requests.PUT, b"x", fail)
+    c.proposals.propose(request_numbers.PUT, b"x", fail)
     c.propose("b")
     for data in c.proposals.take():
         c.proposals.applied(requests.decode(data)[0], data, Result(1, b""))

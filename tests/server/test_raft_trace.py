@@ -9,11 +9,11 @@ from kvorum.errors import EtcdError
 from kvorum.proto.inspect_pb2 import RaftState, TraceRaftResponse
 from kvorum.proto.rpc_pb2 import PutRequest
 from kvorum.raft.types import MSG_VOTE, Message
-from kvorum.server import requests
 from kvorum.server.observe.raft_trace import MAX_RARE_EVENTS, MAX_STREAMS, RaftTracer
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.parts import silent_log
+from kvorum.state import request_numbers
 from tests.support.simulated import leader_of, propose, simulate
 
 PUT = PutRequest(key=b"secret key", value=b"secret value")
@@ -52,7 +52,7 @@ def test_an_entry_is_appended_then_stored_then_applied(tmp_path: Path) -> None:
         leader = await leader_of(cluster)
         reader = Reader(tracer_of(next(one for one in cluster.members if one is not leader)))
         await asyncio.sleep(1)
-        await propose(leader, requests.PUT, PUT)
+        await propose(leader, request_numbers.PUT, PUT)
         await asyncio.sleep(1)
         first = reader.states()[0]
         stages = [(one.last, one.stored, one.applied).count(first.last + 1) for one in reader.states()]
@@ -69,7 +69,7 @@ def test_a_busy_member_samples_appends_but_not_an_election(tmp_path: Path) -> No
         successor = next(one for one in cluster.members if one is not leader)
         reader = Reader(tracer_of(successor))
         for _ in range(200):
-            await propose(leader, requests.PUT, PUT)
+            await propose(leader, request_numbers.PUT, PUT)
         leader.require().parts.raft.transfer_leadership(successor.id)
         leader.require().node.ready.schedule_round()
         await asyncio.sleep(1)
@@ -113,7 +113,7 @@ def test_a_fault_ends_only_the_streams_and_detaches_the_tracer(tmp_path: Path) -
         assert reader.end == "the trace has failed"
         assert member.require().node.ready._observer is None
         again = Reader(tracer)
-        await propose(member, requests.PUT, PUT)
+        await propose(member, request_numbers.PUT, PUT)
         await asyncio.sleep(1)
         assert again.states()[-1].applied == member.require().node.position.applied_index
 

@@ -30,6 +30,7 @@ from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Proposals
 from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.ready import GATHER_SECONDS, ReadyLoop, Written
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.storage.wal.memdisk import MemoryDisk
 from kvorum.storage.wal.record import WalSnapshot
@@ -257,7 +258,7 @@ def test_only_the_acknowledgement_waits_for_the_disk() -> None:
     follower.loop.schedule_round()
     follower.steps.popleft()()
     write = follower.steps.popleft()
-    follower.proposals.propose(requests.PUT, b"during", lambda result: None)
+    follower.proposals.propose(request_numbers.PUT, b"during", lambda result: None)
     follower.raft.step(from_leader(MSG_APP, 2, 1))
     follower.raft.step(from_leader(MSG_HEARTBEAT, 0, 0))
     follower.run()
@@ -271,7 +272,7 @@ def test_proposals_gather_while_an_earlier_one_is_not_answered() -> None:
     follower = Follower(MemoryDisk())
     follower.raft.step(MESSAGES[0])
     for body in (b"1", b"2", b"3"):
-        follower.proposals.propose(requests.PUT, body, lambda result: None)
+        follower.proposals.propose(request_numbers.PUT, body, lambda result: None)
         follower.run()
     assert follower.forwarded() == [b"1"]
     follower.now += GATHER_SECONDS
@@ -287,7 +288,7 @@ def test_requests_that_arrive_during_a_snapshot_are_forwarded_after_it() -> None
     follower.loop.schedule_round()
     follower.steps.popleft()()
     ended: list[Result] = []
-    follower.proposals.propose(requests.PUT, b"during", ended.append)
+    follower.proposals.propose(request_numbers.PUT, b"during", ended.append)
     follower.run()
     assert follower.forwarded() == [b"during"]
     assert not ended

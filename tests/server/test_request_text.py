@@ -7,7 +7,6 @@ from kvorum.proto import raft_internal_pb2 as raft_pb
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.etcdserver_pb2 import Request
 from kvorum.proto.wire import varint
-from kvorum.server import requests
 from kvorum.server.observe.request_text import (
     LOGGED_ELEMENTS,
     LOGGED_KEY_BYTES,
@@ -15,6 +14,7 @@ from kvorum.server.observe.request_text import (
     text_of_entry,
     type_of,
 )
+from kvorum.state import request_numbers
 from kvorum.state.auth.identity import Identity
 
 PUT = pb.RequestOp(request_put=pb.PutRequest(key=b"n", value=b"secret2"))
@@ -53,14 +53,14 @@ def test_requests_are_written_as_by_etcd(request_: Message, text: str) -> None:
 @pytest.mark.parametrize(
     ("number", "request_", "text"),
     [
-        (requests.PUT, pb.PutRequest(key=b"p", value=b"vv"), 'put:<key:"p" value_size:2 >'),
+        (request_numbers.PUT, pb.PutRequest(key=b"p", value=b"vv"), 'put:<key:"p" value_size:2 >'),
         (
-            requests.AUTH_USER_ADD,
+            request_numbers.AUTH_USER_ADD,
             pb.AuthUserAddRequest(name="u", password="geheim"),
             'auth_user_add:<name:"u">',
         ),
         (
-            requests.AUTHENTICATE,
+            request_numbers.AUTHENTICATE,
             raft_pb.InternalAuthenticateRequest(name="u", password="geheim", simple_token="geheim"),
             'authenticate:<name:"u">',
         ),
@@ -80,13 +80,13 @@ def test_long_requests_are_cut() -> None:
 
 def test_any_entry_has_a_text() -> None:
     assert text_of_entry(b"\1", 77, b"", b"") == "header:<ID:1>"
-    assert text_of_entry(b"\1", requests.PUT, b"\xff", b"") == "header:<ID:1> put:<>"
-    assert [type_of(number) for number in (requests.DELETE_RANGE, 77)] == ["DeleteRange", "unknown"]
+    assert text_of_entry(b"\1", request_numbers.PUT, b"\xff", b"") == "header:<ID:1> put:<>"
+    assert [type_of(number) for number in (request_numbers.DELETE_RANGE, 77)] == ["DeleteRange", "unknown"]
 
 
 def test_a_nested_transaction_with_very_many_operations_is_described_by_its_size() -> None:
     request = pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))] * 10)
     for _ in range(3):
         request = pb.TxnRequest(success=[pb.RequestOp(request_txn=request)] * 10)
-    text = text_of_entry(b"\x01", requests.TXN, request.SerializeToString(), b"")
+    text = text_of_entry(b"\x01", request_numbers.TXN, request.SerializeToString(), b"")
     assert text == f"header:<ID:1> txn:<size:{request.ByteSize()}>"

@@ -14,6 +14,7 @@ from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.rpc_pb2 import LeaseGrantRequest, PutRequest, RangeRequest
 from kvorum.proto.wire import varint
 from kvorum.server import requests
+from kvorum.state import request_numbers
 from kvorum.state.auth import identity
 from kvorum.state.auth.identity import Identity
 from kvorum.storage.v2.request import V2Request
@@ -26,9 +27,9 @@ def test_a_put_is_encoded_as_by_protobuf_and_decoded_again(request_id: int, key:
     put = PutRequest(key=key, value=value)
     message = InternalRaftRequest(put=put)
     message.header.ID = request_id
-    data = requests.encode(requests.PUT, put.SerializeToString(), varint(request_id))
+    data = requests.encode(request_numbers.PUT, put.SerializeToString(), varint(request_id))
     assert data == message.SerializeToString()
-    assert requests.decode(data) == (varint(request_id), requests.PUT, put.SerializeToString(), b"")
+    assert requests.decode(data) == (varint(request_id), request_numbers.PUT, put.SerializeToString(), b"")
 
 
 @given(IDS, st.text(max_size=200), st.integers(0, 1 << 63), st.binary(max_size=200))
@@ -39,24 +40,24 @@ def test_the_user_is_encoded_as_by_protobuf(request_id: int, name: str, revision
     message.header.username = name
     message.header.auth_revision = revision
     who = Identity(name, revision)
-    data = requests.encode(requests.PUT, put.SerializeToString(), varint(request_id), who.encode())
+    data = requests.encode(request_numbers.PUT, put.SerializeToString(), varint(request_id), who.encode())
     assert data == message.SerializeToString()
-    opened = (varint(request_id), requests.PUT, put.SerializeToString(), who.encode())
+    opened = (varint(request_id), request_numbers.PUT, put.SerializeToString(), who.encode())
     assert requests.decode(data) == opened
     assert requests.decode(message.SerializeToString()) == opened
     assert identity.decode(opened[3]) == who
 
 
 def test_unknown_header_fields_of_later_versions_are_ignored() -> None:
-    data = requests.encode(requests.PUT, b"", b"\x05", b"\x12\x01a\x18\x03\x20\x01")
-    assert requests.decode(data) == (b"\x05", requests.PUT, b"", Identity("a", 3).encode())
+    data = requests.encode(request_numbers.PUT, b"", b"\x05", b"\x12\x01a\x18\x03\x20\x01")
+    assert requests.decode(data) == (b"\x05", request_numbers.PUT, b"", Identity("a", 3).encode())
 
 
 def test_fields_are_ordered_by_their_numbers() -> None:
     downgrade = DowngradeInfoSetRequest(enabled=True, ver="3.5.0")
     message = InternalRaftRequest(downgrade_info_set=downgrade)
     message.header.ID = 7
-    data = requests.encode(requests.DOWNGRADE_INFO_SET, downgrade.SerializeToString(), b"\x07")
+    data = requests.encode(request_numbers.DOWNGRADE_INFO_SET, downgrade.SerializeToString(), b"\x07")
     assert data == message.SerializeToString()
     assert requests.decode(data)[2] == downgrade.SerializeToString()
 
@@ -64,18 +65,18 @@ def test_fields_are_ordered_by_their_numbers() -> None:
 def test_the_cluster_version_is_written_for_every_release() -> None:
     """Members up to 3.6 apply the v2 request, later ones the other."""
     version = ClusterVersionSetRequest(ver="3.5.0")
-    data = requests.encode(requests.CLUSTER_VERSION_SET, version.SerializeToString(), b"\x07")
+    data = requests.encode(request_numbers.CLUSTER_VERSION_SET, version.SerializeToString(), b"\x07")
     message = InternalRaftRequest.FromString(data)
     assert message.cluster_version_set == version
     assert (message.v2.Method, message.v2.Path, message.v2.Val) == ("PUT", "/0/version", "3.5.0")
-    assert requests.decode(data)[:2] == (b"\x07", requests.V2)
+    assert requests.decode(data)[:2] == (b"\x07", request_numbers.V2)
 
 
 def test_the_attributes_of_a_member_are_written_for_every_release() -> None:
     published = ClusterMemberAttrSetRequest(
         member_ID=0xAB, member_attributes=Attributes(name="m1", client_urls=["http://127.0.0.1:2379"])
     )
-    data = requests.encode(requests.CLUSTER_MEMBER_ATTR_SET, published.SerializeToString(), b"\x07")
+    data = requests.encode(request_numbers.CLUSTER_MEMBER_ATTR_SET, published.SerializeToString(), b"\x07")
     message = InternalRaftRequest.FromString(data)
     assert message.cluster_member_attr_set == published
     assert (message.v2.Method, message.v2.Path) == ("PUT", "/0/members/ab/attributes")
@@ -85,8 +86,8 @@ def test_the_attributes_of_a_member_are_written_for_every_release() -> None:
 @given(IDS, st.binary(max_size=2))
 def test_a_v2_request_is_an_empty_read_for_etcd_3_7(request_id: int, end: bytes) -> None:
     body = V2Request("PUT", "/1/key", "value").encode() + end
-    data = requests.encode(requests.V2, body, varint(request_id))
-    assert requests.decode(data) == (varint(request_id), requests.V2, body, b"")
+    data = requests.encode(request_numbers.V2, body, varint(request_id))
+    assert requests.decode(data) == (varint(request_id), request_numbers.V2, body, b"")
     if not end:
         message = InternalRaftRequest.FromString(data)
         assert message.HasField("range")
@@ -98,7 +99,7 @@ def test_a_v2_request_is_an_empty_read_for_etcd_3_7(request_id: int, end: bytes)
 def test_a_damaged_v2_entry_is_decoded_as_without_the_shortcut(
     request_id: int, value: str, at: int, damage: bytes
 ) -> None:
-    data = requests.encode(requests.V2, V2Request("PUT", "/1/key", value).encode(), varint(request_id))
+    data = requests.encode(request_numbers.V2, V2Request("PUT", "/1/key", value).encode(), varint(request_id))
     for entry in (data, data[:at] + damage + data[at + 1 :], data[:at] + damage + data[at:]):
         assert requests._decode_v2(entry) in (None, requests._decode_slowly(entry))
 
@@ -107,7 +108,7 @@ def test_a_v2_request_with_a_header_is_decoded() -> None:
     """Earlier versions of Kvorum have written this form."""
     body = V2Request("PUT", "/1/key", "value").encode()
     data = b"\x12" + varint(len(body)) + body + b"\xa2\x06\x02\x08\x07\x1a\x00"
-    assert requests.decode(data) == (b"\x07", requests.V2, body, b"")
+    assert requests.decode(data) == (b"\x07", request_numbers.V2, body, b"")
 
 
 def test_entries_of_etcds_members_are_decoded() -> None:
@@ -125,7 +126,7 @@ def test_any_data_is_decoded_and_like_protobuf_if_valid(data: bytes) -> None:
         put = PutRequest.FromString(body)
     except DecodeError:
         return
-    if number == requests.PUT:
+    if number == request_numbers.PUT:
         assert put == message.put
         assert varint(message.ID or message.header.ID) == request_id
 
@@ -135,9 +136,9 @@ def test_a_body_that_looks_like_a_header(request_id: int, key: bytes, value: byt
     body = PutRequest(
         key=key + b"\xa2\x06\x02\x08\x01", value=value + b"\xa2\x06\x02\x08\x01"
     ).SerializeToString()
-    assert requests.decode(requests.encode(requests.PUT, body, varint(request_id))) == (
+    assert requests.decode(requests.encode(request_numbers.PUT, body, varint(request_id))) == (
         varint(request_id),
-        requests.PUT,
+        request_numbers.PUT,
         body,
         b"",
     )
@@ -148,17 +149,19 @@ def test_an_empty_request_keeps_its_id() -> None:
 
 
 def test_a_truncated_header_makes_the_data_invalid() -> None:
-    assert requests.decode(b"\x22\x00\xa2\x06\x01\x08")[1] == requests.NO_REQUEST
+    assert requests.decode(b"\x22\x00\xa2\x06\x01\x08")[1] == request_numbers.NO_REQUEST
 
 
 @given(IDS, st.text(max_size=3), st.integers(0, 300))
 def test_short_ids_and_names_are_distinguished(request_id: int, name: str, revision: int) -> None:
     request_id %= 1 << 20
     who = Identity(name, revision).encode()
-    data = requests.encode(requests.PUT, b"", varint(request_id), who)
-    assert requests.decode(data) == (varint(request_id), requests.PUT, b"", who)
+    data = requests.encode(request_numbers.PUT, b"", varint(request_id), who)
+    assert requests.decode(data) == (varint(request_id), request_numbers.PUT, b"", who)
 
 
 def test_truncated_data_contains_no_request() -> None:
-    data = requests.encode(requests.PUT, PutRequest(key=b"k", value=b"v" * 50).SerializeToString(), b"\x4d")
-    assert requests.decode(data[:-30])[1] == requests.NO_REQUEST
+    data = requests.encode(
+        request_numbers.PUT, PutRequest(key=b"k", value=b"v" * 50).SerializeToString(), b"\x4d"
+    )
+    assert requests.decode(data[:-30])[1] == request_numbers.NO_REQUEST

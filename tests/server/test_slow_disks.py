@@ -6,13 +6,13 @@ import pytest
 
 from kvorum import errors
 from kvorum.proto.rpc_pb2 import PutRequest
-from kvorum.server import requests
+from kvorum.state import request_numbers
 from kvorum.storage.mvcc.syncs import MAX_UNSYNCED_COMMITS
 from tests.support.simulated import leader_of, propose, simulate
 
 
 async def put(member):
-    result = await propose(member, requests.PUT, PutRequest(key=b"k", value=b"v"))
+    result = await propose(member, request_numbers.PUT, PutRequest(key=b"k", value=b"v"))
     assert result.error is None
 
 
@@ -130,7 +130,7 @@ def test_a_member_whose_writes_time_out_is_not_healthy(tmp_path):
         member = await leader_of(cluster)
         running = member.require()
         member.machine.stalled_until = cluster.loop.now + 10
-        result = await propose(member, requests.PUT, PutRequest(key=b"k"))
+        result = await propose(member, request_numbers.PUT, PutRequest(key=b"k"))
         assert result.error == errors.ERR_TIMEOUT()
         await read(member)
         with pytest.raises(errors.ERR_TIMEOUT):

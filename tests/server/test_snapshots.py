@@ -21,9 +21,9 @@ from kvorum.raft.types import (
     SnapshotMetadata,
 )
 from kvorum.runtime.memory import MemoryBudget
-from kvorum.server import requests
 from kvorum.server.snapshots.local import LoadedState, SnapshotOptions, Snapshots
 from kvorum.sim.cluster import SimulatedCluster
+from kvorum.state import request_numbers
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.telemetry.logging import Logger
@@ -190,7 +190,7 @@ def test_a_slow_follower_gets_large_entries_and_no_snapshot(
         slow = next(member for member in cluster.members if member is not leader)
         slow.machine.sync_seconds = 0.5
         for _ in range(10):
-            await propose(leader, requests.DELETE_RANGE, DeleteRangeRequest(key=bytes(100_000)))
+            await propose(leader, request_numbers.DELETE_RANGE, DeleteRangeRequest(key=bytes(100_000)))
         await asyncio.sleep(0.1)
         assert leader.require().parts.raft.first_index <= slow.require().node.position.applied_index + 1
 

@@ -5,9 +5,9 @@ from pathlib import Path
 
 from kvorum.cluster import conf_changes
 from kvorum.proto.rpc_pb2 import LeaseGrantRequest
-from kvorum.server import requests
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
+from kvorum.state import request_numbers
 from tests.support.simulated import leader_of, propose, simulate
 
 
@@ -19,7 +19,9 @@ def test_a_refused_membership_change_does_not_begin_a_term(tmp_path: Path) -> No
         node = leader.require().node
         began: list[int] = []
         node.position.when_term_begins.append(lambda: began.append(node.position.term))
-        assert (await propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=8))).error is None
+        assert (
+            await propose(leader, request_numbers.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=8))
+        ).error is None
         granted = cluster.loop.now
         follower = next(member for member in cluster.members if member is not leader)
         same = conf_changes.updating(node.cluster.members[follower.id])

@@ -13,9 +13,9 @@ from kvorum.proto.rpc_pb2 import (
     LeaseRevokeRequest,
     PutRequest,
 )
-from kvorum.server import requests
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
+from kvorum.state import request_numbers
 from tests.support.simulated import leader_of, propose, simulate
 
 
@@ -43,13 +43,13 @@ def test_a_learner_is_not_promoted_while_its_addition_is_in_the_log(tmp_path: Pa
 def test_the_expiry_of_a_lease_does_not_revoke_a_new_one_with_its_id(tmp_path: Path) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         leader = await leader_of(cluster)
-        await propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=3))
+        await propose(leader, request_numbers.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=3))
         await asyncio.sleep(2.9)
         stall_commits(cluster, leader)  # the first lease expires meanwhile
         results = await asyncio.gather(
-            propose(leader, requests.LEASE_REVOKE, LeaseRevokeRequest(ID=7)),
-            propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=10)),
-            propose(leader, requests.PUT, PutRequest(key=b"a", lease=7)),
+            propose(leader, request_numbers.LEASE_REVOKE, LeaseRevokeRequest(ID=7)),
+            propose(leader, request_numbers.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=10)),
+            propose(leader, request_numbers.PUT, PutRequest(key=b"a", lease=7)),
         )
         assert [result.error for result in results] == [None] * 3
         lessor = leader.require().node.lessor
@@ -65,10 +65,10 @@ def test_refused_grants_do_not_delay_an_expiry(tmp_path: Path) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         leader = await leader_of(cluster)
         node, grant = leader.require().node, LeaseGrantRequest(ID=7, TTL=3)
-        await propose(leader, requests.LEASE_GRANT, grant)
+        await propose(leader, request_numbers.LEASE_GRANT, grant)
         cluster.network.delay_seconds = 0.03  # the log always has some of the following grants
         for _ in range(380):
-            node.proposer.propose(requests.LEASE_GRANT, grant.SerializeToString(), lambda _: None)
+            node.proposer.propose(request_numbers.LEASE_GRANT, grant.SerializeToString(), lambda _: None)
             await asyncio.sleep(0.01)
         assert node.lessor.revoked == 1
 
@@ -87,12 +87,12 @@ async def _remaining_after_a_change_of_leader(cluster: SimulatedCluster, lease_i
 def test_the_checkpoint_of_a_lease_does_not_shorten_a_new_one_with_its_id(tmp_path: Path) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         leader = await leader_of(cluster)
-        await propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=305))
+        await propose(leader, request_numbers.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=305))
         await asyncio.sleep(299.9)
         stall_commits(cluster, leader)  # the checkpoint is due meanwhile
         await asyncio.gather(
-            propose(leader, requests.LEASE_REVOKE, LeaseRevokeRequest(ID=7)),
-            propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=3600)),
+            propose(leader, request_numbers.LEASE_REVOKE, LeaseRevokeRequest(ID=7)),
+            propose(leader, request_numbers.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=3600)),
         )
         assert await _remaining_after_a_change_of_leader(cluster, 7) > 3590
 
@@ -104,11 +104,11 @@ def test_no_checkpoint_follows_a_reset_that_is_not_applied(tmp_path: Path) -> No
 
     async def scenario(cluster: SimulatedCluster) -> None:
         leader = await leader_of(cluster)
-        await propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=305))
+        await propose(leader, request_numbers.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=305))
         await asyncio.sleep(299.9)
         stall_commits(cluster, leader)
         reset = LeaseCheckpointRequest(checkpoints=[LeaseCheckpoint(ID=7)])
-        await propose(leader, requests.LEASE_CHECKPOINT, reset)
+        await propose(leader, request_numbers.LEASE_CHECKPOINT, reset)
         assert await _remaining_after_a_change_of_leader(cluster, 7) > 300
 
     simulate(scenario, tmp_path)
@@ -135,11 +135,11 @@ def test_a_reset_does_not_delay_an_expiry(tmp_path: Path) -> None:
 
     async def scenario(cluster: SimulatedCluster) -> None:
         leader = await leader_of(cluster)
-        await propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=3))
+        await propose(leader, request_numbers.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=3))
         await asyncio.sleep(2.9)
         stall_commits(cluster, leader)
         reset = LeaseCheckpointRequest(checkpoints=[LeaseCheckpoint(ID=7)])
-        await propose(leader, requests.LEASE_CHECKPOINT, reset)
+        await propose(leader, request_numbers.LEASE_CHECKPOINT, reset)
         await asyncio.sleep(0.5)
         assert 7 not in leader.require().node.lessor
 

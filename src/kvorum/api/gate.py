@@ -26,12 +26,12 @@ from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.runtime.timers import Timers
 from kvorum.server.auth import Auth
 from kvorum.server.position import MemberPosition
-from kvorum.server.requests import LEASE_REVOKE
 from kvorum.state.apply import access
 from kvorum.state.apply.operations import KvOp
 from kvorum.state.auth.identity import ANONYMOUS, Identity, decode, identity_of
 from kvorum.state.auth.store import LENIENT_VERSIONS, AuthStore
 from kvorum.state.lease.lessor import Lessor
+from kvorum.state.request_numbers import LEASE_REVOKE
 from kvorum.telemetry.logging import Logger
 
 COMMON_NAME: Final = "common_name"

@@ -19,9 +19,14 @@ from kvorum.base.time_search import candidates_at
 from kvorum.base.utc import time_text
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import requests
+from kvorum.state import request_numbers
 from kvorum.storage.v2.request import V2Request
 
-_OF_MEMBERS: Final = (requests.RANGE, requests.CLUSTER_VERSION_SET, requests.CLUSTER_MEMBER_ATTR_SET)
+_OF_MEMBERS: Final = (
+    request_numbers.RANGE,
+    request_numbers.CLUSTER_VERSION_SET,
+    request_numbers.CLUSTER_MEMBER_ATTR_SET,
+)
 """Requests that members log for themselves, for example at each start."""
 _FILES_BEFORE: Final = 16
 """Files that are read before one that the search needs. It usually needs only the last of them."""
@@ -162,6 +167,6 @@ def _is_change(entry: Entry) -> bool:
     _, number, body, _ = requests.decode(entry.data)
     return (
         not V2Request.decode(body).path.startswith("/0/")
-        if number == requests.V2
+        if number == request_numbers.V2
         else number not in _OF_MEMBERS
     )

@@ -14,13 +14,13 @@ from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import MSG_APP, MSG_PROP, Entry, Message, Snapshot
 from kvorum.runtime import failpoint
-from kvorum.server import requests
 from kvorum.server.apply_queue import ApplyQueue
 from kvorum.server.forwarded import ForwardedRequests
 from kvorum.server.node import Node
 from kvorum.server.proposer import ignore_result
 from kvorum.server.snapshots.local import Snapshots
 from kvorum.server.watch_driver import WatchDriver
+from kvorum.state import request_numbers
 from kvorum.telemetry.logging import Logger
 
 
@@ -92,7 +92,7 @@ class Driver:
             self._raft.report_snapshot(member_id, ok)
             self._loop.schedule_round()
             if ok:
-                self.node.proposer.propose_as_leader([(requests.RANGE, b"", ignore_result)])
+                self.node.proposer.propose_as_leader([(request_numbers.RANGE, b"", ignore_result)])
 
     # --- callbacks of the Ready loop -------------------------------------------------------------------
 

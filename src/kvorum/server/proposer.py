@@ -9,9 +9,9 @@ from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
 from kvorum.raft.core import ProposalDropped
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime.memory import Pool
-from kvorum.server import requests
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Done, Proposals
+from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import NOSPACE, Alarms
 from kvorum.state.apply.applier import Result
 from kvorum.storage.mvcc.store import Store
@@ -113,6 +113,6 @@ class Quota:
         if not self.alarms.is_raised(NOSPACE):
             member_id, action = self.proposer.position.member_id, AlarmRequest.AlarmAction.ACTIVATE
             alarm = AlarmRequest(action=action, memberID=member_id, alarm=AlarmType.NOSPACE)
-            self.proposer.propose(requests.ALARM, alarm.SerializeToString(), ignore_result)
+            self.proposer.propose(request_numbers.ALARM, alarm.SerializeToString(), ignore_result)
             self.log.warn("alarm raised", alarm="NOSPACE", quota_size_bytes=limit)
         return False

@@ -13,8 +13,8 @@ from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
 from kvorum.proto.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from kvorum.runtime import failpoint
 from kvorum.runtime.callbacks import settle
-from kvorum.server import requests
 from kvorum.server.propose import Propose
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger, hex_id
 
@@ -67,7 +67,7 @@ class Publisher:
     async def _attempt(self) -> Result:
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
         try:
-            self._propose(requests.CLUSTER_MEMBER_ATTR_SET, self._body, partial(settle, applied))
+            self._propose(request_numbers.CLUSTER_MEMBER_ATTR_SET, self._body, partial(settle, applied))
         except ERR_REQUEST_TOO_MANY_REQUESTS:  # the member has to apply thousands of entries first
             refused = Result(0, b"", ERR_REQUEST_TOO_MANY_REQUESTS())
             applied.get_loop().call_later(_RETRY_SECONDS, settle, applied, refused)

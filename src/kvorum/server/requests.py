@@ -17,85 +17,20 @@ from typing import Final
 from kvorum.proto.go_strings import text
 from kvorum.proto.wire import SHORT_VARINTS, fields, read_varint, varint
 from kvorum.server import published
-from kvorum.state.apply.auth import (
-    AUTH_DISABLE as AUTH_DISABLE,
-)
-from kvorum.state.apply.auth import (
-    AUTH_ENABLE as AUTH_ENABLE,
-)
-from kvorum.state.apply.auth import (
-    AUTH_ROLE_ADD as AUTH_ROLE_ADD,
-)
-from kvorum.state.apply.auth import (
-    AUTH_ROLE_DELETE as AUTH_ROLE_DELETE,
-)
-from kvorum.state.apply.auth import (
-    AUTH_ROLE_GET as AUTH_ROLE_GET,
-)
-from kvorum.state.apply.auth import (
-    AUTH_ROLE_GRANT_PERMISSION as AUTH_ROLE_GRANT_PERMISSION,
-)
-from kvorum.state.apply.auth import (
-    AUTH_ROLE_LIST as AUTH_ROLE_LIST,
-)
-from kvorum.state.apply.auth import (
-    AUTH_ROLE_REVOKE_PERMISSION as AUTH_ROLE_REVOKE_PERMISSION,
-)
-from kvorum.state.apply.auth import (
-    AUTH_STATUS as AUTH_STATUS,
-)
-from kvorum.state.apply.auth import (
-    AUTH_USER_ADD as AUTH_USER_ADD,
-)
-from kvorum.state.apply.auth import (
-    AUTH_USER_CHANGE_PASSWORD as AUTH_USER_CHANGE_PASSWORD,
-)
-from kvorum.state.apply.auth import (
-    AUTH_USER_DELETE as AUTH_USER_DELETE,
-)
-from kvorum.state.apply.auth import (
-    AUTH_USER_GET as AUTH_USER_GET,
-)
-from kvorum.state.apply.auth import (
-    AUTH_USER_GRANT_ROLE as AUTH_USER_GRANT_ROLE,
-)
-from kvorum.state.apply.auth import (
-    AUTH_USER_LIST as AUTH_USER_LIST,
-)
-from kvorum.state.apply.auth import (
-    AUTH_USER_REVOKE_ROLE as AUTH_USER_REVOKE_ROLE,
-)
-from kvorum.state.apply.auth import (
-    AUTHENTICATE as AUTHENTICATE,
-)
+from kvorum.state import request_numbers as numbers
 from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.identity import decode as decode_identity
 from kvorum.storage.v2.request import is_raw
 
-# Field numbers of InternalRaftRequest (facts/wire.json), named after their requests.
-V2: Final = 2
-RANGE: Final = 3
-PUT: Final = 4
-DELETE_RANGE: Final = 5
-TXN: Final = 6
-COMPACTION: Final = 7
-LEASE_GRANT: Final = 8
-LEASE_REVOKE: Final = 9
-ALARM: Final = 10
-LEASE_CHECKPOINT: Final = 11
-CLUSTER_VERSION_SET: Final = 1300
-CLUSTER_MEMBER_ATTR_SET: Final = 1301
-DOWNGRADE_INFO_SET: Final = 1302
-
 _TAGS: Final = {
     number: varint(number << 3 | 2)
     for number in (
-        *range(V2, LEASE_CHECKPOINT + 1),
-        AUTH_ENABLE,
-        *range(AUTH_DISABLE, AUTH_STATUS + 1),
-        *range(AUTH_USER_ADD, AUTH_ROLE_LIST + 1),
-        *range(AUTH_ROLE_ADD, AUTH_ROLE_REVOKE_PERMISSION + 1),
-        *range(CLUSTER_VERSION_SET, DOWNGRADE_INFO_SET + 1),
+        *range(numbers.V2, numbers.LEASE_CHECKPOINT + 1),
+        numbers.AUTH_ENABLE,
+        *range(numbers.AUTH_DISABLE, numbers.AUTH_STATUS + 1),
+        *range(numbers.AUTH_USER_ADD, numbers.AUTH_ROLE_LIST + 1),
+        *range(numbers.AUTH_ROLE_ADD, numbers.AUTH_ROLE_REVOKE_PERMISSION + 1),
+        *range(numbers.CLUSTER_VERSION_SET, numbers.DOWNGRADE_INFO_SET + 1),
     )
 }
 _HEADER_TAG: Final = varint(100 << 3 | 2)
@@ -104,17 +39,15 @@ _HIGH_BITS: Final = bytes(byte >> 7 for byte in range(256))
 _VARINT_SHAPES: Final = tuple(b"\1" * length + b"\0" for length in range(10))
 """By length minus one: the highest bits of the bytes of a varint."""
 _NUMBER_OF_FAST_TAG: Final = {
-    _TAGS[number][0]: number for number in (RANGE, PUT, DELETE_RANGE, TXN, COMPACTION)
+    _TAGS[number][0]: number
+    for number in (numbers.RANGE, numbers.PUT, numbers.DELETE_RANGE, numbers.TXN, numbers.COMPACTION)
 }
 _HEADER: Final = 100
-_EMPTY_RANGE: Final = _TAGS[RANGE] + b"\0"
+_EMPTY_RANGE: Final = _TAGS[numbers.RANGE] + b"\0"
 _AS_V2_PUT: Final = {
-    CLUSTER_VERSION_SET: published.version_put,
-    CLUSTER_MEMBER_ATTR_SET: published.attributes_put,
+    numbers.CLUSTER_VERSION_SET: published.version_put,
+    numbers.CLUSTER_MEMBER_ATTR_SET: published.attributes_put,
 }
-
-NO_REQUEST: Final = 0
-"""The field number that ``decode`` returns for data without a request."""
 
 
 def encode(number: int, body: bytes, request_id: bytes, identity: bytes = b"") -> bytes:
@@ -125,7 +58,7 @@ def encode(number: int, body: bytes, request_id: bytes, identity: bytes = b"") -
     """
     length = len(body)
     tag, size = _TAGS[number], SHORT_VARINTS[length] if length < 0x4000 else varint(length)
-    if number == V2:
+    if number == numbers.V2:
         return b"".join((_ID_TAG, request_id, tag, size, body, _EMPTY_RANGE))
     length = len(request_id) + len(identity) + 1
     header_size = SHORT_VARINTS[length] if length < 0x4000 else varint(length)
@@ -136,7 +69,7 @@ def encode(number: int, body: bytes, request_id: bytes, identity: bytes = b"") -
     if as_v2_put is None:
         return header + request
     put = as_v2_put(body)
-    return _TAGS[V2] + varint(len(put)) + put + header + request
+    return _TAGS[numbers.V2] + varint(len(put)) + put + header + request
 
 
 def decode(data: bytes) -> tuple[bytes, int, bytes, bytes]:
@@ -178,7 +111,7 @@ def _decode_v2(data: bytes) -> tuple[bytes, int, bytes, bytes] | None:
     last = 1
     while last < 10 and data[last] > 127:
         last += 1
-    if not 0 < data[last] < (2 if last == 10 else 128) or data[last + 1] != V2 << 3 | 2:
+    if not 0 < data[last] < (2 if last == 10 else 128) or data[last + 1] != numbers.V2 << 3 | 2:
         return None
     try:
         length, at = read_varint(data, last + 2)
@@ -186,7 +119,7 @@ def _decode_v2(data: bytes) -> tuple[bytes, int, bytes, bytes] | None:
         return None
     if length <= len("DELETE") or at + length + len(_EMPTY_RANGE) != len(data):
         return None  # so short a field may be the method of a raw request
-    return data[1 : last + 1], V2, data[at : at + length], b""
+    return data[1 : last + 1], numbers.V2, data[at : at + length], b""
 
 
 def _decode_header(header: bytes, number: int, body: bytes) -> tuple[bytes, int, bytes, bytes] | None:
@@ -201,7 +134,7 @@ def _decode_header(header: bytes, number: int, body: bytes) -> tuple[bytes, int,
     return header[:end], number, body, header[end:]
 
 
-_NOTHING: Final = (b"\0", NO_REQUEST, b"", b"")
+_NOTHING: Final = (b"\0", numbers.NO_REQUEST, b"", b"")
 
 
 def _decode_slowly(data: bytes) -> tuple[bytes, int, bytes, bytes]:
@@ -212,7 +145,7 @@ def _decode_slowly(data: bytes) -> tuple[bytes, int, bytes, bytes]:
     """
     try:
         if data[0] == _ID_TAG[0] and is_raw(data):
-            return varint(read_varint(data, 1)[0]), V2, data, b""
+            return varint(read_varint(data, 1)[0]), numbers.V2, data, b""
         request_id = 0
         parts: dict[int, list[bytes]] = {}
         for number, content in fields(data):
@@ -228,5 +161,5 @@ def _decode_slowly(data: bytes) -> tuple[bytes, int, bytes, bytes]:
         text(username) if isinstance(username, bytes) else "", revision if isinstance(revision, int) else 0
     )
     request_id = request_id or (header_id if isinstance(header_id, int) else 0)
-    number = min(parts, default=NO_REQUEST)
+    number = min(parts, default=numbers.NO_REQUEST)
     return varint(request_id), number, b"".join(parts.get(number, ())), identity.encode()

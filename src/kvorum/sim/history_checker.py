@@ -51,6 +51,7 @@ from kvorum.server import requests
 from kvorum.sim.entries import request_of
 from kvorum.sim.model import COMPACTED, FUTURE, Answer, Model
 from kvorum.sim.trace import ViolationError
+from kvorum.state import request_numbers
 from kvorum.state.apply.decode import txn_of
 from kvorum.state.apply.older_members import for_lenient_members
 
@@ -289,7 +290,7 @@ class Oracle:
         if entry.type != ENTRY_NORMAL or not data:
             self.model.apply(entry, None)
             return None
-        if requests.decode(data)[1] == requests.V2:
+        if requests.decode(data)[1] == request_numbers.V2:
             self.model.apply(entry, None)
             return None
         request = request_of(entry)

@@ -24,11 +24,11 @@ from kvorum.proto.rpc_pb2 import (
     TxnRequest,
 )
 from kvorum.proto.wire import delimited
-from kvorum.server import requests
 from kvorum.sim.client import METHODS
 from kvorum.sim.member import Running
 from kvorum.sim.parts import DELIBERATE_FAULT
 from kvorum.sim.services import Call, new_connection
+from kvorum.state import request_numbers
 
 if TYPE_CHECKING:
     from kvorum.sim.cluster import SimulatedCluster
@@ -66,20 +66,22 @@ def _nest_deeply(at: Running) -> None:
     body = TxnRequest(success=[RequestOp(request_put=_PUT)]).SerializeToString()
     for _ in range(DEPTH):
         body = delimited(_SUCCESS_TAG, delimited(_NESTED_TXN_TAG, body))
-    _propose(at, requests.TXN, body)
+    _propose(at, request_numbers.TXN, body)
 
 
 def _keep_a_deleted_value(at: Running) -> None:
     """Propose a transaction that fails after it has deleted keys."""
     delete = RequestOp(request_delete_range=DeleteRangeRequest(key=b"k", range_end=b"\0"))
     put = RequestOp(request_put=PutRequest(key=b"k00", ignore_value=True))
-    _propose(at, requests.TXN, TxnRequest(success=[delete, put]).SerializeToString())
+    _propose(at, request_numbers.TXN, TxnRequest(success=[delete, put]).SerializeToString())
 
 
 def _add_names_that_are_not_text(at: Running) -> None:
     user = with_bytes(AuthUserAddRequest)(name=NOT_UTF_8, options={"no_password": True})
-    _propose(at, requests.AUTH_USER_ADD, user.SerializeToString())
-    _propose(at, requests.AUTH_ROLE_ADD, with_bytes(AuthRoleAddRequest)(name=NOT_UTF_8).SerializeToString())
+    _propose(at, request_numbers.AUTH_USER_ADD, user.SerializeToString())
+    _propose(
+        at, request_numbers.AUTH_ROLE_ADD, with_bytes(AuthRoleAddRequest)(name=NOT_UTF_8).SerializeToString()
+    )
 
 
 def _put_with_wrong_wire_type(at: Running) -> None:
@@ -99,7 +101,9 @@ def _fail(_outcome: object) -> None:
 
 def _fail_in_callbacks(at: Running) -> None:
     """Write, read, and update a member that does not exist. Each callback raises."""
-    at.node.proposer.propose(requests.PUT, _PUT.SerializeToString(), _fail, identity=at.node.auth.root())
+    at.node.proposer.propose(
+        request_numbers.PUT, _PUT.SerializeToString(), _fail, identity=at.node.auth.root()
+    )
     at.node.reader.linearizable.wait(_fail)
     at.node.reconfigure.propose(updating(MemberInfo(1, ("http://unknown.sim:2380",))), _fail)
 

@@ -18,6 +18,7 @@ from kvorum.proto.wire import delimited, varint
 from kvorum.raft.codec import encode_conf_change
 from kvorum.raft.types import ENTRY_CONF_CHANGE, ENTRY_NORMAL, ConfChange
 from kvorum.server import requests
+from kvorum.state import request_numbers
 from kvorum.storage.v2.request import V2Request
 
 PRESENT_KEYS: Final = (b"a", b"c")
@@ -102,45 +103,47 @@ _ATTRIBUTES: Final = st.builds(
     NAMES,
 )
 REQUESTS: Final = st.one_of(
-    _field(requests.RANGE, RANGES),
-    _field(requests.PUT, PUTS),
-    _field(requests.DELETE_RANGE, DELETES),
-    _field(requests.TXN, TXNS),
-    _field(requests.TXN, TXNS),
-    _field(requests.TXN, _LOST_KEYS),
-    _field(requests.COMPACTION, made(pb.CompactionRequest, revision=NUMBERS, physical=FLAGS)),
-    _field(requests.LEASE_GRANT, _GRANTS),
-    _field(requests.LEASE_REVOKE, made(pb.LeaseRevokeRequest, ID=LEASES)),
-    _field(requests.LEASE_CHECKPOINT, _CHECKPOINTS),
-    _field(requests.ALARM, made(pb.AlarmRequest, action=ENUMS, memberID=st.integers(0, 2), alarm=ENUMS)),
-    _field(requests.AUTH_ENABLE, st.just(pb.AuthEnableRequest())),
-    _field(requests.AUTH_DISABLE, st.just(pb.AuthDisableRequest())),
-    _field(requests.AUTHENTICATE, made(InternalAuthenticateRequest, name=NAMES, simple_token=NAMES)),
-    _field(requests.AUTH_STATUS, st.just(pb.AuthStatusRequest())),
-    _field(requests.AUTH_USER_ADD, made(pb.AuthUserAddRequest, name=NAMES, hashedPassword=NAMES)),
-    _field(requests.AUTH_USER_DELETE, made(pb.AuthUserDeleteRequest, name=NAMES)),
-    _field(requests.AUTH_USER_GET, made(pb.AuthUserGetRequest, name=NAMES)),
-    _field(requests.AUTH_USER_GRANT_ROLE, made(pb.AuthUserGrantRoleRequest, user=NAMES, role=NAMES)),
-    _field(requests.AUTH_USER_REVOKE_ROLE, made(pb.AuthUserRevokeRoleRequest, name=NAMES, role=NAMES)),
-    _field(requests.AUTH_USER_LIST, st.just(pb.AuthUserListRequest())),
-    _field(requests.AUTH_ROLE_LIST, st.just(pb.AuthRoleListRequest())),
-    _field(requests.AUTH_ROLE_ADD, made(pb.AuthRoleAddRequest, name=NAMES)),
-    _field(requests.AUTH_ROLE_DELETE, made(pb.AuthRoleDeleteRequest, role=NAMES)),
-    _field(requests.AUTH_ROLE_GET, made(pb.AuthRoleGetRequest, role=NAMES)),
+    _field(request_numbers.RANGE, RANGES),
+    _field(request_numbers.PUT, PUTS),
+    _field(request_numbers.DELETE_RANGE, DELETES),
+    _field(request_numbers.TXN, TXNS),
+    _field(request_numbers.TXN, TXNS),
+    _field(request_numbers.TXN, _LOST_KEYS),
+    _field(request_numbers.COMPACTION, made(pb.CompactionRequest, revision=NUMBERS, physical=FLAGS)),
+    _field(request_numbers.LEASE_GRANT, _GRANTS),
+    _field(request_numbers.LEASE_REVOKE, made(pb.LeaseRevokeRequest, ID=LEASES)),
+    _field(request_numbers.LEASE_CHECKPOINT, _CHECKPOINTS),
     _field(
-        requests.AUTH_ROLE_GRANT_PERMISSION,
+        request_numbers.ALARM, made(pb.AlarmRequest, action=ENUMS, memberID=st.integers(0, 2), alarm=ENUMS)
+    ),
+    _field(request_numbers.AUTH_ENABLE, st.just(pb.AuthEnableRequest())),
+    _field(request_numbers.AUTH_DISABLE, st.just(pb.AuthDisableRequest())),
+    _field(request_numbers.AUTHENTICATE, made(InternalAuthenticateRequest, name=NAMES, simple_token=NAMES)),
+    _field(request_numbers.AUTH_STATUS, st.just(pb.AuthStatusRequest())),
+    _field(request_numbers.AUTH_USER_ADD, made(pb.AuthUserAddRequest, name=NAMES, hashedPassword=NAMES)),
+    _field(request_numbers.AUTH_USER_DELETE, made(pb.AuthUserDeleteRequest, name=NAMES)),
+    _field(request_numbers.AUTH_USER_GET, made(pb.AuthUserGetRequest, name=NAMES)),
+    _field(request_numbers.AUTH_USER_GRANT_ROLE, made(pb.AuthUserGrantRoleRequest, user=NAMES, role=NAMES)),
+    _field(request_numbers.AUTH_USER_REVOKE_ROLE, made(pb.AuthUserRevokeRoleRequest, name=NAMES, role=NAMES)),
+    _field(request_numbers.AUTH_USER_LIST, st.just(pb.AuthUserListRequest())),
+    _field(request_numbers.AUTH_ROLE_LIST, st.just(pb.AuthRoleListRequest())),
+    _field(request_numbers.AUTH_ROLE_ADD, made(pb.AuthRoleAddRequest, name=NAMES)),
+    _field(request_numbers.AUTH_ROLE_DELETE, made(pb.AuthRoleDeleteRequest, role=NAMES)),
+    _field(request_numbers.AUTH_ROLE_GET, made(pb.AuthRoleGetRequest, role=NAMES)),
+    _field(
+        request_numbers.AUTH_ROLE_GRANT_PERMISSION,
         made(pb.AuthRoleGrantPermissionRequest, name=NAMES, perm=_PERMISSIONS),
     ),
     _field(
-        requests.AUTH_ROLE_REVOKE_PERMISSION,
+        request_numbers.AUTH_ROLE_REVOKE_PERMISSION,
         made(pb.AuthRoleRevokePermissionRequest, role=NAMES, key=KEYS, range_end=ENDS),
     ),
     _field(
-        requests.CLUSTER_VERSION_SET,
+        request_numbers.CLUSTER_VERSION_SET,
         made(ClusterVersionSetRequest, ver=st.sampled_from(["3.5.0", "", "x", "9" * 5000 + ".0.0"])),
     ),
-    _field(requests.CLUSTER_MEMBER_ATTR_SET, _ATTRIBUTES),
-    _field(requests.DOWNGRADE_INFO_SET, made(DowngradeInfoSetRequest, enabled=FLAGS, ver=NAMES)),
+    _field(request_numbers.CLUSTER_MEMBER_ATTR_SET, _ATTRIBUTES),
+    _field(request_numbers.DOWNGRADE_INFO_SET, made(DowngradeInfoSetRequest, enabled=FLAGS, ver=NAMES)),
 )
 
 
@@ -160,7 +163,7 @@ def v2_requests(draw: st.DrawFn) -> tuple[int, bytes]:
     request.prev_exist, request.refresh = draw(st.none() | FLAGS), draw(st.none() | FLAGS)
     request.prev_index = draw(st.integers(0, 3))
     request.expiration = request.time = draw(st.sampled_from([0, 1, -1, 17 * 10**17, (1 << 63) - 1]))
-    return requests.V2, request.encode()
+    return request_numbers.V2, request.encode()
 
 
 @st.composite

@@ -19,6 +19,7 @@ from kvorum.proto.wire import delimited, fields, varint
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import requests
 from kvorum.server.checks.replay import Replica
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import ERR_NOT_APPLIED, Result
 from kvorum.state.apply.decode import decode_txn
 from kvorum.state.apply.operations import KvOp
@@ -75,7 +76,7 @@ def test_any_entries_have_the_same_results_and_keep_the_invariants(log: list[tup
 @given(st.lists(REQUESTS, min_size=4, max_size=12))
 def test_a_request_that_can_be_decoded_is_executed_or_changes_nothing(log: list[tuple[int, bytes]]) -> None:
     """Its error is one of etcd's, and not the result of an exception that the applier has caught."""
-    present = [(requests.PUT, pb.PutRequest(key=key).SerializeToString()) for key in PRESENT_KEYS]
+    present = [(request_numbers.PUT, pb.PutRequest(key=key).SerializeToString()) for key in PRESENT_KEYS]
     with replica() as there:
         for index, (number, body) in enumerate(present + log, 1):
             before = there.digest()
@@ -88,9 +89,9 @@ def test_a_request_that_can_be_decoded_is_executed_or_changes_nothing(log: list[
 
 def may_be_made_up(number: int, body: bytes) -> bool:
     """Return whether a request has an empty operation, or a version, which may be invalid."""
-    if number in (requests.CLUSTER_VERSION_SET, requests.DOWNGRADE_INFO_SET):
+    if number in (request_numbers.CLUSTER_VERSION_SET, request_numbers.DOWNGRADE_INFO_SET):
         return True
-    nested = finish(decode_txn(body)).with_nested() if number == requests.TXN else ()
+    nested = finish(decode_txn(body)).with_nested() if number == request_numbers.TXN else ()
     return any(type(part) is KvOp for one in nested for part in one.success + one.failure)
 
 
@@ -117,9 +118,9 @@ def test_a_range_that_fails_on_one_member_does_not_refuse_the_writes() -> None:
     with replica() as there:
         there._applier.is_awaited = fail_during_the_range
         with pytest.raises(Exception, match="a range of a transaction with writes has failed"):
-            there._applier.apply(requests.TXN, body)
+            there._applier.apply(request_numbers.TXN, body)
         there._applier.is_awaited = lambda: False  # as after the restart
-        assert there._applier.apply(requests.TXN, body).error is None
+        assert there._applier.apply(request_numbers.TXN, body).error is None
         assert there.store.get(b"k") is not None
 
 
@@ -136,9 +137,11 @@ def test_a_put_that_keeps_a_part_of_a_deleted_key_undoes_the_transaction(kept: s
     delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"a", range_end=b"\0"))
     txn = pb.TxnRequest(success=[put(b"b", value=b"2"), delete, put(b"a", **{kept: True})])
     with replica() as there:
-        there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(requests.PUT, b"\x0a\x01a\x12\x011"))])
+        there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(request_numbers.PUT, b"\x0a\x01a\x12\x011"))])
         before = there.digest()
-        result = there.apply([Entry(1, 2, ENTRY_NORMAL, data_of(requests.TXN, txn.SerializeToString()))])
+        result = there.apply(
+            [Entry(1, 2, ENTRY_NORMAL, data_of(request_numbers.TXN, txn.SerializeToString()))]
+        )
         assert result is not None
         assert result.error == errors.ERR_KEY_NOT_FOUND()
         assert there.digest() == before
@@ -152,7 +155,9 @@ def test_a_negative_revision_is_refused_only_after_a_compaction(compacted: int |
     with replica() as there:
         if compacted is not None:
             there.store.compact(compacted)
-        result = there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(requests.TXN, txn.SerializeToString()))])
+        result = there.apply(
+            [Entry(1, 1, ENTRY_NORMAL, data_of(request_numbers.TXN, txn.SerializeToString()))]
+        )
         assert result is not None
         if compacted is None:
             assert pb.TxnResponse.FromString(result.body).responses[1].response_range.kvs[0].value == b"1"
@@ -163,7 +168,7 @@ def test_a_negative_revision_is_refused_only_after_a_compaction(compacted: int |
 @pytest.mark.parametrize("depth", [0, 1, 49, 60, 5000])
 def test_transactions_may_be_nested_to_any_depth(depth: int) -> None:
     with replica() as there:
-        result = there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(requests.TXN, nested(depth)))])
+        result = there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(request_numbers.TXN, nested(depth)))])
         assert result is not None
         assert result.error is None
         assert there.store.get(b"deep") is not None
@@ -182,8 +187,8 @@ def test_transactions_may_be_nested_to_any_depth(depth: int) -> None:
 def test_a_full_database_accepts_no_put_of_a_nested_transaction(depth: int) -> None:
     alarm = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=1, alarm=pb.NOSPACE)
     with replica() as there:
-        there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(requests.ALARM, alarm.SerializeToString()))])
-        result = there.apply([Entry(1, 2, ENTRY_NORMAL, data_of(requests.TXN, nested(depth)))])
+        there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(request_numbers.ALARM, alarm.SerializeToString()))])
+        result = there.apply([Entry(1, 2, ENTRY_NORMAL, data_of(request_numbers.TXN, nested(depth)))])
         assert result is not None
         assert result.error == errors.ERR_NO_SPACE()
         assert there.store.revision == 1
@@ -191,10 +196,10 @@ def test_a_full_database_accepts_no_put_of_a_nested_transaction(depth: int) -> N
 
 def test_names_that_are_not_utf_8_are_stored_unchanged() -> None:
     log = [
-        data_of(requests.AUTH_USER_ADD, b"\x0a\x02\xff\xfe"),
-        data_of(requests.AUTH_ROLE_ADD, b"\x0a\x01\xfd"),
-        data_of(requests.AUTH_USER_GRANT_ROLE, b"\x0a\x02\xff\xfe\x12\x01\xfd"),
-        data_of(requests.AUTH_USER_GET, b"\x0a\x02\xff\xfe"),
+        data_of(request_numbers.AUTH_USER_ADD, b"\x0a\x02\xff\xfe"),
+        data_of(request_numbers.AUTH_ROLE_ADD, b"\x0a\x01\xfd"),
+        data_of(request_numbers.AUTH_USER_GRANT_ROLE, b"\x0a\x02\xff\xfe\x12\x01\xfd"),
+        data_of(request_numbers.AUTH_USER_GET, b"\x0a\x02\xff\xfe"),
     ]
     with replica() as there:
         results = [there.apply([Entry(1, n, ENTRY_NORMAL, data)]) for n, data in enumerate(log, 1)]
@@ -207,9 +212,9 @@ def test_names_that_are_not_utf_8_are_stored_unchanged() -> None:
     "data",
     [
         b"\xff" * 9,
-        data_of(requests.LEASE_GRANT, b"\xff"),
+        data_of(request_numbers.LEASE_GRANT, b"\xff"),
         varint(1303 << 3 | 2) + b"\x00",
-        data_of(requests.TXN, pb.TxnRequest(success=[pb.RequestOp()]).SerializeToString()),
+        data_of(request_numbers.TXN, pb.TxnRequest(success=[pb.RequestOp()]).SerializeToString()),
     ],
 )
 def test_malformed_entries_change_nothing(data: bytes) -> None:
@@ -227,11 +232,11 @@ def test_an_empty_key_is_refused(in_txn: bool) -> None:
     request = pb.PutRequest(value=b"1", lease=5)
     op = pb.RequestOp(request_put=request)
     log = [
-        data_of(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=5, TTL=100).SerializeToString()),
-        data_of(requests.TXN, pb.TxnRequest(success=[put(b"a"), op]).SerializeToString())
+        data_of(request_numbers.LEASE_GRANT, pb.LeaseGrantRequest(ID=5, TTL=100).SerializeToString()),
+        data_of(request_numbers.TXN, pb.TxnRequest(success=[put(b"a"), op]).SerializeToString())
         if in_txn
-        else data_of(requests.PUT, request.SerializeToString()),
-        data_of(requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=5).SerializeToString()),
+        else data_of(request_numbers.PUT, request.SerializeToString()),
+        data_of(request_numbers.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=5).SerializeToString()),
     ]
     with replica() as there:
         results = [there.apply([Entry(1, n, ENTRY_NORMAL, data)]) for n, data in enumerate(log, 1)]
@@ -242,7 +247,7 @@ def test_an_empty_key_is_refused(in_txn: bool) -> None:
 def test_an_alarm_of_a_later_version_is_raised_and_disarmed() -> None:
     with replica() as there:
         for action in (b"\x08\x01", b"", b"\x08\x02"):
-            data = data_of(requests.ALARM, action + b"\x10\x05\x18\x07")
+            data = data_of(request_numbers.ALARM, action + b"\x10\x05\x18\x07")
             result = there.apply([Entry(1, there.store.consistent_index + 1, ENTRY_NORMAL, data)])
             assert result is not None
             (alarm,) = pb.AlarmResponse.FromString(result.body).alarms
@@ -253,9 +258,11 @@ def test_a_transaction_cannot_copy_a_value_again_and_again() -> None:
     """A short entry must not copy a large value many times, because each start applies it again."""
     txn = pb.TxnRequest(success=[put(b"a", ignore_value=True)] * 2)
     with replica() as there:
-        there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(requests.PUT, b"\x0a\x01a\x12\x011"))])
+        there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(request_numbers.PUT, b"\x0a\x01a\x12\x011"))])
         before = there.digest()
-        result = there.apply([Entry(1, 2, ENTRY_NORMAL, data_of(requests.TXN, txn.SerializeToString()))])
+        result = there.apply(
+            [Entry(1, 2, ENTRY_NORMAL, data_of(request_numbers.TXN, txn.SerializeToString()))]
+        )
         assert result is not None
         assert (result.error, there.digest()) == (errors.ERR_DUPLICATE_KEY(), before)
 
@@ -264,9 +271,9 @@ def test_a_logged_range_reads_no_keys() -> None:
     """A hundred such entries, of 13 bytes each, could read the whole database a hundred times."""
     everything = pb.RangeRequest(key=b"\0", range_end=b"\0").SerializeToString()
     with replica() as there:
-        there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(requests.PUT, b"\x0a\x01a\x12\x011"))])
+        there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(request_numbers.PUT, b"\x0a\x01a\x12\x011"))])
         before = there.store.ranges
-        result = there.apply([Entry(1, 2, ENTRY_NORMAL, data_of(requests.RANGE, everything))])
+        result = there.apply([Entry(1, 2, ENTRY_NORMAL, data_of(request_numbers.RANGE, everything))])
         assert result is not None
         assert (result.error, there.store.ranges) == (None, before)
 
@@ -279,7 +286,7 @@ def test_a_put_that_keeps_a_lease_which_is_not_there() -> None:
         grant = pb.LeaseGrantRequest(ID=5, TTL=100).SerializeToString()
         keep = pb.PutRequest(key=b"a", value=b"2", ignore_lease=True).SerializeToString()
         for index, data in enumerate(
-            (data_of(requests.LEASE_GRANT, grant), data_of(requests.PUT, keep)), start=1
+            (data_of(request_numbers.LEASE_GRANT, grant), data_of(request_numbers.PUT, keep)), start=1
         ):
             result = there.apply([Entry(1, index, ENTRY_NORMAL, data)])
             assert result is not None
@@ -300,7 +307,7 @@ with replica() as there:
     before = resource.getrlimit(resource.RLIMIT_AS)
     resource.setrlimit(resource.RLIMIT_AS, (psutil.Process().memory_info().vms + (80 << 20), before[1]))
     with contextlib.suppress(MemoryError):
-        raise SystemExit(f"the entry was answered: {there._applier.apply(requests.PUT, body).error}")
+        raise SystemExit(f"the entry was answered: {there._applier.apply(request_numbers.PUT, body).error}")
     resource.setrlimit(resource.RLIMIT_AS, before)
 """
     subprocess.run([sys.executable, "-c", script], check=True, cwd=Path(__file__).parents[3])
@@ -309,10 +316,12 @@ with replica() as there:
 def test_a_read_error_of_the_database_is_not_an_invalid_entry(tmp_path: Path) -> None:
     store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
     applier = Replica(store, silent_log())._applier
-    applier.apply(requests.PUT, pb.PutRequest(key=b"k").SerializeToString())
+    applier.apply(request_numbers.PUT, pb.PutRequest(key=b"k").SerializeToString())
     store.backend.abandon()
     with pytest.raises(ReadError):
-        applier.apply(requests.TXN, pb.TxnRequest(success=[put(b"k", ignore_value=True)]).SerializeToString())
+        applier.apply(
+            request_numbers.TXN, pb.TxnRequest(success=[put(b"k", ignore_value=True)]).SerializeToString()
+        )
 
 
 def test_a_transaction_that_cannot_be_undone_stops_the_member(tmp_path: Path) -> None:
@@ -356,9 +365,9 @@ def test_compares_that_never_run_read_no_keys() -> None:
         failure=[choice(b"b%d" % number, 1, wrong, wrong) for number in range(100)],
     )
     with replica() as there:
-        there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(requests.PUT, b"\x0a\x01z\x12\x011"))])
+        there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(request_numbers.PUT, b"\x0a\x01z\x12\x011"))])
         before = there.store.ranges
-        there.apply([Entry(1, 2, ENTRY_NORMAL, data_of(requests.TXN, txn.SerializeToString()))])
+        there.apply([Entry(1, 2, ENTRY_NORMAL, data_of(request_numbers.TXN, txn.SerializeToString()))])
         assert there.store.ranges - before == 2
         assert [key for key in (b"first", b"second", b"wrong") if there.store.get(key)] == [
             b"first",

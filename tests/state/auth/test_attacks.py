@@ -18,9 +18,9 @@ from kvorum.base import limits
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission, Role
 from kvorum.proto.v3lock_pb2 import LockRequest
-from kvorum.server import requests
 from kvorum.server.auth import TOKEN_WAIT_SECONDS
 from kvorum.server.propose import Done
+from kvorum.state import request_numbers
 from tests.state.auth.users import AuthClient, Users, http_ask, http_call
 from tests.support.client import Client, op_put, refused_with
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
@@ -107,8 +107,8 @@ def test_a_call_that_ends_while_users_change_leaves_the_queue_of_a_lock(
 ) -> None:
     delete = LocalClient.delete_as_root
     changes = [
-        (requests.AUTH_ROLE_ADD, pb.AuthRoleAddRequest(name="new")),
-        (requests.AUTH_ENABLE, pb.AuthEnableRequest()),
+        (request_numbers.AUTH_ROLE_ADD, pb.AuthRoleAddRequest(name="new")),
+        (request_numbers.AUTH_ENABLE, pb.AuthEnableRequest()),
     ]
 
     def delete_after_a_change(

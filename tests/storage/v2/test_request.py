@@ -9,6 +9,7 @@ from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.rpc_pb2 import PutRequest
 from kvorum.proto.wire import varint
 from kvorum.server import requests
+from kvorum.state import request_numbers
 from kvorum.storage.v2.request import MalformedRequestError, V2Request, is_raw
 
 TEXT = st.text(max_size=20)
@@ -96,14 +97,14 @@ def test_requests_with_invalid_utf8_survive_encoding(request: V2Request) -> None
 def test_a_raw_entry_is_recognized(request: V2Request, request_id: int) -> None:
     data = as_go_writes_it(request, request_id)
     assert is_raw(data)
-    assert requests.decode(data) == (varint(request_id), requests.V2, data, b"")
+    assert requests.decode(data) == (varint(request_id), request_numbers.V2, data, b"")
     assert slots(V2Request.decode(requests.decode(data)[2])) == {**slots(request), "id": request_id}
 
 
 @given(made(ODD_TEXT), st.integers(1, (1 << 64) - 1))
 def test_entries_of_etcd_up_to_3_5_are_raw_requests(request: V2Request, request_id: int) -> None:
     data = b"\x08" + varint(request_id) + request.encode()
-    assert requests.decode(data) == (varint(request_id), requests.V2, data, b"")
+    assert requests.decode(data) == (varint(request_id), request_numbers.V2, data, b"")
     assert slots(V2Request.decode(data)) == {**slots(request), "id": request_id}
 
 
@@ -111,7 +112,7 @@ def test_entries_of_etcd_up_to_3_5_are_raw_requests(request: V2Request, request_
 def test_an_internal_request_is_not_recognized_as_raw(request: V2Request, request_id: int) -> None:
     with_v2 = InternalRaftRequest(ID=request_id, v2=Request.FromString(request.encode()))
     assert not is_raw(with_v2.SerializeToString())
-    assert requests.decode(with_v2.SerializeToString())[:2] == (varint(request_id), requests.V2)
+    assert requests.decode(with_v2.SerializeToString())[:2] == (varint(request_id), request_numbers.V2)
     put = InternalRaftRequest(ID=request_id, put=PutRequest(key=b"POST", value=b"PUT"))
     assert not is_raw(put.SerializeToString())
 

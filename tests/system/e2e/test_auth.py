@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from kvorum import errors
 from kvorum.client import AsyncClient, EtcdError
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.server import requests
+from kvorum.state import request_numbers
 from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.store import AuthStore
 from tests.state.auth.test_tokens import pems
@@ -239,7 +239,9 @@ def test_permissions_are_checked_again_when_an_entry_is_applied(
     body = pb.PutRequest(key=b"a/late", value=b"v").SerializeToString()
 
     def propose(revision: int) -> None:
-        node.proposer.propose(requests.PUT, body, answers.append, None, Identity("alice", revision).encode())
+        node.proposer.propose(
+            request_numbers.PUT, body, answers.append, None, Identity("alice", revision).encode()
+        )
 
     revision = inside.call(lambda: node.auth.store.revision)
     inside.call(lambda: propose(revision - 1))
@@ -247,7 +249,7 @@ def test_permissions_are_checked_again_when_an_entry_is_applied(
     wait_until(lambda: len(answers) == 2, "both answers")
     assert answers[0].error == errors.ERR_AUTH_OLD_REVISION()
     assert answers[1].error is None
-    inside.call(lambda: node.proposer.propose(requests.PUT, body, answers.append))
+    inside.call(lambda: node.proposer.propose(request_numbers.PUT, body, answers.append))
     wait_until(lambda: len(answers) == 3, "the third answer")
     assert answers[2].error == errors.ERR_USER_EMPTY()
 

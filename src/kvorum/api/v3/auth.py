@@ -27,11 +27,11 @@ from kvorum.net.grpc.connection import UnaryHandler
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.raft_internal_pb2 import InternalAuthenticateRequest
-from kvorum.server import requests
 from kvorum.server.auth import Auth
 from kvorum.server.passwords import MAX_PASSWORD_BYTES, PasswordHasher
 from kvorum.server.reads.reader import Reader
 from kvorum.server.versions.cluster_version import MIN_CLUSTER_VERSION, Version, parse_version
+from kvorum.state import request_numbers
 from kvorum.state.apply.auth import WANTS_TOKEN
 from kvorum.state.auth.coverage import is_valid_permission_range
 from kvorum.state.auth.store import ERR_NO_PASSWORD_USER, check_name
@@ -45,17 +45,17 @@ bound)."""
 _WithPassword = TypeVar("_WithPassword", pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest)
 
 _FORWARDED: Final[dict[str, tuple[int, type[Message]]]] = {
-    "AuthEnable": (requests.AUTH_ENABLE, pb.AuthEnableRequest),
-    "AuthDisable": (requests.AUTH_DISABLE, pb.AuthDisableRequest),
-    "UserGet": (requests.AUTH_USER_GET, pb.AuthUserGetRequest),
-    "UserList": (requests.AUTH_USER_LIST, pb.AuthUserListRequest),
-    "UserDelete": (requests.AUTH_USER_DELETE, pb.AuthUserDeleteRequest),
-    "UserGrantRole": (requests.AUTH_USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest),
-    "UserRevokeRole": (requests.AUTH_USER_REVOKE_ROLE, pb.AuthUserRevokeRoleRequest),
-    "RoleGet": (requests.AUTH_ROLE_GET, pb.AuthRoleGetRequest),
-    "RoleList": (requests.AUTH_ROLE_LIST, pb.AuthRoleListRequest),
-    "RoleDelete": (requests.AUTH_ROLE_DELETE, pb.AuthRoleDeleteRequest),
-    "RoleRevokePermission": (requests.AUTH_ROLE_REVOKE_PERMISSION, pb.AuthRoleRevokePermissionRequest),
+    "AuthEnable": (request_numbers.AUTH_ENABLE, pb.AuthEnableRequest),
+    "AuthDisable": (request_numbers.AUTH_DISABLE, pb.AuthDisableRequest),
+    "UserGet": (request_numbers.AUTH_USER_GET, pb.AuthUserGetRequest),
+    "UserList": (request_numbers.AUTH_USER_LIST, pb.AuthUserListRequest),
+    "UserDelete": (request_numbers.AUTH_USER_DELETE, pb.AuthUserDeleteRequest),
+    "UserGrantRole": (request_numbers.AUTH_USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest),
+    "UserRevokeRole": (request_numbers.AUTH_USER_REVOKE_ROLE, pb.AuthUserRevokeRoleRequest),
+    "RoleGet": (request_numbers.AUTH_ROLE_GET, pb.AuthRoleGetRequest),
+    "RoleList": (request_numbers.AUTH_ROLE_LIST, pb.AuthRoleListRequest),
+    "RoleDelete": (request_numbers.AUTH_ROLE_DELETE, pb.AuthRoleDeleteRequest),
+    "RoleRevokePermission": (request_numbers.AUTH_ROLE_REVOKE_PERMISSION, pb.AuthRoleRevokePermissionRequest),
 }
 """Methods whose requests enter the log unchanged: their field in the log entry, and the message type."""
 
@@ -112,7 +112,7 @@ class AuthService:
         """Add a role. Too long a name must not enter the log."""
         request = parse(pb.AuthRoleAddRequest, body)
         check_name(request.name)
-        self.writes.propose(call, requests.AUTH_ROLE_ADD, request)
+        self.writes.propose(call, request_numbers.AUTH_ROLE_ADD, request)
 
     def grant_permission(self, call: UnaryCall, body: bytes) -> None:
         """Add a permission to a role. A permission that covers no key is refused, as in etcd 3.6.
@@ -127,7 +127,7 @@ class AuthService:
             raise errors.ERR_INVALID_AUTH_MGMT
         if self.gate.users.role_bytes(request.name) + request.perm.ByteSize() > _MAX_ROLE_BYTES:
             raise errors.ERR_REQUEST_TOO_LARGE
-        self.writes.propose(call, requests.AUTH_ROLE_GRANT_PERMISSION, request)
+        self.writes.propose(call, request_numbers.AUTH_ROLE_GRANT_PERMISSION, request)
 
     # --- passwords ----------------------------------------------------------------------------------------
 
@@ -136,9 +136,9 @@ class AuthService:
         request, password = _take_password(parse(pb.AuthUserAddRequest, body))
         check_name(request.name)
         if request.options.no_password or not request.name:
-            self.writes.propose(call, requests.AUTH_USER_ADD, request)
+            self.writes.propose(call, request_numbers.AUTH_USER_ADD, request)
             return
-        self._start(call, self._hash_and_propose(call, requests.AUTH_USER_ADD, request, password))
+        self._start(call, self._hash_and_propose(call, request_numbers.AUTH_USER_ADD, request, password))
 
     def user_change_password(self, call: UnaryCall, body: bytes) -> None:
         """Change a user's password."""
@@ -148,9 +148,11 @@ class AuthService:
         if not password:
             if request.hashedPassword and not self._all_members_read_hashes():
                 raise errors.ERR_NOT_CAPABLE
-            self.writes.propose(call, requests.AUTH_USER_CHANGE_PASSWORD, request)
+            self.writes.propose(call, request_numbers.AUTH_USER_CHANGE_PASSWORD, request)
             return
-        self._start(call, self._hash_and_propose(call, requests.AUTH_USER_CHANGE_PASSWORD, request, password))
+        self._start(
+            call, self._hash_and_propose(call, request_numbers.AUTH_USER_CHANGE_PASSWORD, request, password)
+        )
 
     async def _hash_and_propose(
         self,
@@ -202,7 +204,9 @@ class AuthService:
                 self.log.info("invalid password", user_name=name)
                 raise errors.ERR_AUTH_FAILED
             entry = InternalAuthenticateRequest(name=name, simple_token=self.auth.new_token_prefix())
-            answer = await self._apply(requests.AUTHENTICATE, entry.SerializeToString(), b"", WANTS_TOKEN)
+            answer = await self._apply(
+                request_numbers.AUTHENTICATE, entry.SerializeToString(), b"", WANTS_TOKEN
+            )
             if revision == self.gate.users.revision:
                 return answer
             self.log.info("revision when password checked became stale; retrying")

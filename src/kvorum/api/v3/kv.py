@@ -22,10 +22,10 @@ from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import CompactionRequest
-from kvorum.server import requests
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.reads.reader import Reader
 from kvorum.server.timed_out import TimedOutProposals
+from kvorum.state import request_numbers
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply import txn
 from kvorum.state.apply.applier import Result
@@ -90,13 +90,17 @@ class KvService:
         if not self._writes.quota.has_room_for(request.cost_bytes):
             raise errors.ERR_NO_SPACE
         through = partial(self._kept_values.propose, 1) if request.ignore_value else None
-        self._writes.propose_body(call, requests.PUT, body, Reply(self._responder, call), request, through)
+        self._writes.propose_body(
+            call, request_numbers.PUT, body, Reply(self._responder, call), request, through
+        )
 
     def delete_range(self, call: UnaryCall, body: bytes) -> None:
         """Delete the keys of a range."""
         request, body = self._requests.delete(call, body)
         kv_checks.check_delete(request)
-        self._writes.propose_body(call, requests.DELETE_RANGE, body, Reply(self._responder, call), request)
+        self._writes.propose_body(
+            call, request_numbers.DELETE_RANGE, body, Reply(self._responder, call), request
+        )
 
     def txn(self, call: UnaryCall, body: bytes) -> None:
         """Run a transaction. One that only reads needs no log entry."""
@@ -115,7 +119,9 @@ class KvService:
         if self._cluster.version in LENIENT_VERSIONS:
             body = for_lenient_members(body, request)
         through = partial(self._kept_values.propose, kept_values) if kept_values else None
-        self._writes.propose_body(call, requests.TXN, body, Reply(self._responder, call), parsed, through)
+        self._writes.propose_body(
+            call, request_numbers.TXN, body, Reply(self._responder, call), parsed, through
+        )
 
     def _read(self, call: UnaryCall, request: RangeOp | TxnOp, size: int) -> None:
         """Answer a read of ``size`` bytes, after a majority has confirmed it unless it is serializable."""
@@ -158,7 +164,7 @@ class KvService:
         """Compact the history of keys. With ``physical``, answer after the revisions are deleted."""
         request = parse(CompactionRequest, body)
         done = partial(self._compacted, call) if request.physical else Reply(self._responder, call)
-        self._writes.propose(call, requests.COMPACTION, request, done)
+        self._writes.propose(call, request_numbers.COMPACTION, request, done)
 
     def _compacted(self, call: UnaryCall, result: Result) -> None:
         if result.error is not None:

@@ -29,9 +29,9 @@ from kvorum.proto.rpc_pb2 import (
     LeaseTimeToLiveResponse,
 )
 from kvorum.proto.wire import delimited, varint
-from kvorum.server import requests
 from kvorum.server.leases.keeper import Leases
 from kvorum.server.reads.reader import Reader
+from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import LEASE_COST_BYTES
 from kvorum.state.apply.range import STEP_KEYS, Sorter
 
@@ -73,11 +73,11 @@ class LeaseService:
             return
         if not request.ID:
             request.ID = self.leases.choose_id()
-        self.writes.propose(call, requests.LEASE_GRANT, request)
+        self.writes.propose(call, request_numbers.LEASE_GRANT, request)
 
     def revoke(self, call: UnaryCall, body: bytes) -> None:
         """Revoke a lease and delete its keys."""
-        self.writes.propose(call, requests.LEASE_REVOKE, parse(LeaseRevokeRequest, body))
+        self.writes.propose(call, request_numbers.LEASE_REVOKE, parse(LeaseRevokeRequest, body))
 
     # --- keepalives ---------------------------------------------------------------------------------------
 

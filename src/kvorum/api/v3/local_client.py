@@ -32,12 +32,12 @@ from kvorum.proto.rpc_pb2 import (
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.memory import Pool, long_bytes
 from kvorum.runtime.scheduler import scheduler_of
-from kvorum.server import requests
 from kvorum.server.key_observers import KeyObservers
 from kvorum.server.leases.keeper import Leases
 from kvorum.server.propose import Done
 from kvorum.server.proposer import Proposer, Quota
 from kvorum.server.reads.reader import Reader
+from kvorum.state import request_numbers
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.alarms import LEASE_COST_BYTES
 from kvorum.state.apply.applier import Result
@@ -116,7 +116,7 @@ class LocalClient:
 
         body = request.SerializeToString()
         with self.long_requests.reserve(long_bytes(_COPIES * len(body))):
-            result = await self._apply(call, requests.TXN, body, opened, applied)
+            result = await self._apply(call, request_numbers.TXN, body, opened, applied)
         response = TxnResponse.FromString(joined((result.body, *result.rest)))
         return result.revision or self.reader.revision, response
 
@@ -135,7 +135,7 @@ class LocalClient:
         lease = self.leases.choose_id()
         grant = LeaseGrantRequest(ID=lease, TTL=SESSION_TTL_SECONDS)
         with self.long_requests.reserve(long_bytes(request_bytes)):
-            await self._apply(call, requests.LEASE_GRANT, grant.SerializeToString())
+            await self._apply(call, request_numbers.LEASE_GRANT, grant.SerializeToString())
         return lease
 
     async def _apply(
@@ -185,7 +185,7 @@ class LocalClient:
 
         try:
             self.proposer.propose(
-                requests.TXN, request.SerializeToString(), applied, None, self.proposer.root()
+                request_numbers.TXN, request.SerializeToString(), applied, None, self.proposer.root()
             )
         except errors.EtcdError as error:
             refusal = Result(0, b"", error.with_traceback(None))

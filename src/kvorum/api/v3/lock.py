@@ -24,7 +24,7 @@ from kvorum.errors import EtcdError, known_error
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, TxnRequest
 from kvorum.proto.v3lock_pb2 import LockRequest, LockResponse, UnlockRequest
-from kvorum.server import requests
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 
 ERR_SESSION_EXPIRED: Final = known_error(errors.UNKNOWN, "mutex: session is expired")
@@ -69,7 +69,7 @@ class LockService:
             raise without_code(errors.ERR_EMPTY_KEY())
         request = DeleteRangeRequest(key=key)
         try:
-            self.writes.propose(call, requests.DELETE_RANGE, request, partial(self._unlocked, call))
+            self.writes.propose(call, request_numbers.DELETE_RANGE, request, partial(self._unlocked, call))
         except EtcdError as refused:
             raise without_code(refused) from None
 

@@ -38,11 +38,11 @@ from kvorum.proto.rpc_pb2 import (
     StatusRequest,
     StatusResponse,
 )
-from kvorum.server import requests
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.position import MemberPosition
 from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
 from kvorum.server.versions.downgrade import Downgrade
+from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import NONE, name_of
 from kvorum.telemetry.logging import Logger
 
@@ -101,7 +101,7 @@ class StatusService:
             raise errors.ERR_NOT_CAPABLE
         if is_new and request.alarm == AlarmType.NONE:  # only members of etcd 3.4 would store it
             request.action = AlarmRequest.AlarmAction.DEACTIVATE
-        self.writes.propose(call, requests.ALARM, request)
+        self.writes.propose(call, request_numbers.ALARM, request)
 
     def status(self, call: UnaryCall, body: bytes) -> None:
         """Return version, leader, Raft's indexes, sizes and errors, as this member knows them."""

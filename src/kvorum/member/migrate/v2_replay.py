@@ -38,6 +38,7 @@ from kvorum.raft.types import (
     Snapshot,
 )
 from kvorum.server import requests
+from kvorum.state import request_numbers
 from kvorum.state.apply.v2 import UnknownMethodError, V2Applier
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.import_members import MEMBERS, REMOVED, adopt_members
@@ -200,13 +201,13 @@ class _Replay:
 
     def _request(self, data: bytes) -> None:
         _, number, body, _ = requests.decode(data)
-        if number == requests.V2:
+        if number == request_numbers.V2:
             self._applier.apply(body)
         elif not self._tree_has_members:
             return
-        elif number == requests.CLUSTER_VERSION_SET:
+        elif number == request_numbers.CLUSTER_VERSION_SET:
             self._cluster.set_version(ClusterVersionSetRequest.FromString(body).ver)
-        elif number == requests.CLUSTER_MEMBER_ATTR_SET:
+        elif number == request_numbers.CLUSTER_MEMBER_ATTR_SET:
             request = ClusterMemberAttrSetRequest.FromString(body)
             attributes = request.member_attributes
             self._cluster.set_attributes(request.member_ID, attributes.name, list(attributes.client_urls))

@@ -13,8 +13,8 @@ from typing import final
 from kvorum.base import limits
 from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
 from kvorum.runtime.callbacks import settle
-from kvorum.server import requests
 from kvorum.server.care.chore import Chore
+from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import NOSPACE
 from kvorum.state.apply.applier import Result
 from kvorum.storage.snapshot.room import room_for_copy
@@ -106,7 +106,7 @@ class DisarmNoSpace(Chore):
             alarm=AlarmType.NOSPACE,
         )
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        node.proposer.propose(requests.ALARM, request.SerializeToString(), partial(settle, applied))
+        node.proposer.propose(request_numbers.ALARM, request.SerializeToString(), partial(settle, applied))
         if (error := (await applied).error) is not None:
             self._failed(error.message)
             return

@@ -20,8 +20,8 @@ from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import requests
 from kvorum.server.position import MemberPosition
-from kvorum.server.requests import LEASE_CHECKPOINT, LEASE_GRANT, LEASE_REVOKE
 from kvorum.state.lease.lessor import Lessor
+from kvorum.state.request_numbers import LEASE_CHECKPOINT, LEASE_GRANT, LEASE_REVOKE
 
 _TAGS: Final = tuple(bytes([number << 3 | 2]) for number in (LEASE_GRANT, LEASE_REVOKE, LEASE_CHECKPOINT))
 """Kvorum and etcd begin the entries of these requests so. An expiry does not decode the other entries."""

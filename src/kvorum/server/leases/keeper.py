@@ -35,11 +35,11 @@ from kvorum.runtime import failpoint
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.tasks import checkpoint, lanes
 from kvorum.runtime.timers import Timers, pause
-from kvorum.server import requests
 from kvorum.server.fair_lock import FairLock
 from kvorum.server.leases.renewal_budget import RenewalBudget
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Done, Propose, ProposeAsLeader
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.state.lease.lessor import Lessor
 from kvorum.state.lease.types import LeaseExpiringError, choose_id
@@ -209,7 +209,7 @@ class Leases:
         self._revoking.update(expired)
         batch: list[tuple[int, bytes, Done]] = [
             (
-                requests.LEASE_REVOKE,
+                request_numbers.LEASE_REVOKE,
                 LeaseRevokeRequest(ID=lease_id).SerializeToString(),
                 self.observe_expiry(lease_id, partial(self._revoked, lease_id)),
             )
@@ -217,7 +217,7 @@ class Leases:
         ]
         due = self.lessor.due_checkpoints(now, self._may_get_new_deadline)
         if due:
-            batch.append((requests.LEASE_CHECKPOINT, _checkpoints(due), _ignore))
+            batch.append((request_numbers.LEASE_CHECKPOINT, _checkpoints(due), _ignore))
         if batch:
             self._propose_as_leader(batch)
 
@@ -227,13 +227,13 @@ class Leases:
         The lessor returns the lease again after some seconds, unless it is gone. Each lease waits only
         once, because a client without permissions can add refused revocations and grants all the time.
         """
-        index = self._postponed.get(lease_id) or self._lease_logged_at(requests.LEASE_GRANT, lease_id)
+        index = self._postponed.get(lease_id) or self._lease_logged_at(request_numbers.LEASE_GRANT, lease_id)
         if index:
             self._postponed[lease_id] = index
         return index > self._position.applied_index
 
     def _may_get_new_deadline(self, lease_id: int) -> bool:
-        numbers = requests.LEASE_GRANT, requests.LEASE_CHECKPOINT
+        numbers = request_numbers.LEASE_GRANT, request_numbers.LEASE_CHECKPOINT
         return any(self._lease_logged_at(number, lease_id) for number in numbers)
 
     def _revoked(self, lease_id: int, result: Result) -> None:
@@ -442,7 +442,9 @@ class Leases:
 
     async def _reset_checkpoint(self, lease_id: int) -> None:
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        self._propose(requests.LEASE_CHECKPOINT, _checkpoints([(lease_id, 0)]), partial(settle, applied))
+        self._propose(
+            request_numbers.LEASE_CHECKPOINT, _checkpoints([(lease_id, 0)]), partial(settle, applied)
+        )
         error = (await applied).error
         if error is not None:
             raise error

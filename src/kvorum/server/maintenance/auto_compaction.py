@@ -18,9 +18,9 @@ from kvorum import errors
 from kvorum.base.duration import HOUR, Duration
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.runtime.timers import Timers
-from kvorum.server import requests
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import ProposeAsLeader
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problems import Problems
@@ -141,7 +141,7 @@ class AutoCompaction:
         self._is_compacting = True
         body = CompactionRequest(revision=revision).SerializeToString()
         done = partial(self._finish, revision, now, fields)
-        self._propose_as_leader([(requests.COMPACTION, body, done)])
+        self._propose_as_leader([(request_numbers.COMPACTION, body, done)])
 
     def _finish(self, revision: int, began: float, fields: Mapping[str, object], result: Result) -> None:
         self._is_compacting = False

@@ -22,7 +22,6 @@ from kvorum.cluster.forward import PeerHttpClient
 from kvorum.errors import EtcdError
 from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
 from kvorum.runtime.timers import pause
-from kvorum.server import requests
 from kvorum.server.maintenance.peer_hashes import (
     COMPACTED,
     FUTURE_REVISION,
@@ -34,6 +33,7 @@ from kvorum.server.maintenance.peer_hashes import (
 )
 from kvorum.server.node import Node
 from kvorum.server.versions.cluster_version import Version, ask_versions, parse_version
+from kvorum.state import request_numbers
 from kvorum.storage.mvcc.hash import HashKvResult
 from kvorum.telemetry.logging import Logger, hex_id
 from kvorum.telemetry.problems import Problems
@@ -155,7 +155,7 @@ class CorruptionChecks:
         alarm = AlarmRequest(
             action=AlarmRequest.AlarmAction.ACTIVATE, memberID=member_id, alarm=AlarmType.CORRUPT
         )
-        self._propose(requests.ALARM, alarm.SerializeToString(), lambda _result: None)
+        self._propose(request_numbers.ALARM, alarm.SerializeToString(), lambda _result: None)
 
     # --- before the start -----------------------------------------------------------------------------------
 

@@ -10,9 +10,9 @@ from typing import Final, final
 
 from kvorum.base.duration import SECOND, Duration
 from kvorum.errors import ERR_COMPACTED, EtcdError
-from kvorum.server import requests
 from kvorum.server.observe.request_text import EntryText, type_of
 from kvorum.server.options import NodeOptions
+from kvorum.state import request_numbers
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Histogram, Labels, histogram
 
@@ -84,7 +84,7 @@ class ApplyTimes:
         """Observe the entries of the group."""
         if self.applied:
             average = (time.perf_counter() - self._began) / self.applied
-            version, operation = "v2" if self.number == requests.V2 else "v3", type_of(self.number)
+            version, operation = "v2" if self.number == request_numbers.V2 else "v3", type_of(self.number)
             for success, count in (("true", self.applied - self.failed), ("false", self.failed)):
                 if count:
                     self.durations.observe((operation, success, version), average, count)

@@ -32,10 +32,10 @@ from kvorum.errors import EtcdError
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.runtime.timers import Timers, pause
-from kvorum.server import requests
 from kvorum.server.maintenance.peer_hashes import OTHER_CLUSTER, PeerRequests
 from kvorum.server.propose import Propose
 from kvorum.server.v2.store import V2Server
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import LocalWork, Result
 from kvorum.storage.v2.dump import unpack_records
 from kvorum.storage.v2.store import V2Store
@@ -279,7 +279,7 @@ class TreeRecovery:
                 applied.set_result(None)
 
         try:
-            self._propose(requests.RANGE, b"", done, LocalWork(begin))
+            self._propose(request_numbers.RANGE, b"", done, LocalWork(begin))
         except EtcdError:
             return False
         await applied

@@ -24,10 +24,10 @@ from kvorum.cluster.v2 import V2Members, is_rebuilt
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, UNAVAILABLE, EtcdError
 from kvorum.runtime import garbage
 from kvorum.runtime.memory import Pool
-from kvorum.server import requests
 from kvorum.server.proposer import Proposer
 from kvorum.server.reads.reader import Reader
 from kvorum.server.timed_out import TimedOutProposals, is_timeout
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.state.apply.v2 import V2Applier, is_taken_for_attributes
 from kvorum.storage.v2.errors import INVALID_FIELD, RAFT_INTERNAL, V2Error
@@ -163,7 +163,7 @@ class V2Server:
             return
         self._proposed_bytes += growth
         try:
-            self._proposer.propose(requests.V2, request.encode(), applied, request)
+            self._proposer.propose(request_numbers.V2, request.encode(), applied, request)
         except EtcdError as error:
             self._proposed_bytes -= growth
             done(error)
@@ -332,7 +332,7 @@ class V2Server:
         request.time = cutoff
         self._syncing = True
         try:
-            self._proposer.propose(requests.V2, request.encode(), self._synced, request)
+            self._proposer.propose(request_numbers.V2, request.encode(), self._synced, request)
         except EtcdError:
             self._syncing = False
 

@@ -24,9 +24,9 @@ from kvorum.errors import EtcdError
 from kvorum.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoSetRequest
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.timers import Timers
-from kvorum.server import requests
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Propose
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger, hex_id
 
@@ -284,7 +284,7 @@ class VersionMonitor:
         elif target is not None and smallest is not None and have_release(versions, parse_version(target)):
             self._log.info("the cluster has been downgraded", cluster_version=target)
             await self._propose_and_wait(
-                requests.DOWNGRADE_INFO_SET, DowngradeInfoSetRequest().SerializeToString()
+                request_numbers.DOWNGRADE_INFO_SET, DowngradeInfoSetRequest().SerializeToString()
             )
 
     async def _update(self, version: Version) -> None:
@@ -295,7 +295,8 @@ class VersionMonitor:
             agreed = self._cluster.version.rpartition(".")[0]
             self._log.info("updating cluster version", {"from": agreed, "to": short})
         error = await self._propose_and_wait(
-            requests.CLUSTER_VERSION_SET, ClusterVersionSetRequest(ver=str(version)).SerializeToString()
+            request_numbers.CLUSTER_VERSION_SET,
+            ClusterVersionSetRequest(ver=str(version)).SerializeToString(),
         )
         if error is None:
             self._log.info("cluster version is updated", cluster_version=short)

@@ -15,9 +15,9 @@ from kvorum import errors
 from kvorum.cluster.membership import Cluster
 from kvorum.proto.membership_pb2 import DowngradeInfoSetRequest
 from kvorum.runtime.callbacks import settle
-from kvorum.server import requests
 from kvorum.server.propose import Propose
 from kvorum.server.versions.cluster_version import OLDEST_TARGET, Version, parse_version
+from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 
 
@@ -67,7 +67,9 @@ class Downgrade:
 
     async def _set(self, request: DowngradeInfoSetRequest) -> str:
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        self._propose(requests.DOWNGRADE_INFO_SET, request.SerializeToString(), partial(settle, applied))
+        self._propose(
+            request_numbers.DOWNGRADE_INFO_SET, request.SerializeToString(), partial(settle, applied)
+        )
         error = (await applied).error
         if error is not None:
             raise error

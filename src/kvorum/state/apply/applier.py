@@ -42,6 +42,7 @@ from kvorum.proto.rpc_pb2 import (
 )
 from kvorum.runtime import failpoint
 from kvorum.runtime.out_of_memory import raise_if_out_of_memory
+from kvorum.state import request_numbers
 from kvorum.state.apply import access, decode, kv, txn
 from kvorum.state.apply.alarms import Alarms
 from kvorum.state.apply.auth import AuthApplier
@@ -58,22 +59,6 @@ from kvorum.storage.v2.event import V2Event
 from kvorum.telemetry.logging import Logger
 
 T = TypeVar("T")
-
-# Field numbers of etcdserverpb.InternalRaftRequest.
-_V2: Final = 2
-_RANGE: Final = 3
-_PUT: Final = 4
-_DELETE_RANGE: Final = 5
-_TXN: Final = 6
-_COMPACTION: Final = 7
-_LEASE_GRANT: Final = 8
-_LEASE_REVOKE: Final = 9
-_ALARM: Final = 10
-_LEASE_CHECKPOINT: Final = 11
-_CLUSTER_VERSION_SET: Final = 1300
-_CLUSTER_MEMBER_ATTR_SET: Final = 1301
-_DOWNGRADE_INFO_SET: Final = 1302
-
 
 STEPS_AT_ONCE: Final = 4
 """Steps of a request that run without a pause: about 2,000 keys, or 16 MB of large values."""
@@ -252,15 +237,15 @@ class Applier:
         self._auth: Final = auth
         self._users: Final = auth.store
         self._operations: Final[dict[int, Callable[[bytes, object], Answer | LongAnswer]]] = {
-            _RANGE: self._range,
-            _COMPACTION: self._compaction,
-            _LEASE_GRANT: self._lease_grant,
-            _LEASE_REVOKE: self._lease_revoke,
-            _LEASE_CHECKPOINT: self._lease_checkpoint,
-            _ALARM: self._alarm,
-            _CLUSTER_VERSION_SET: self._cluster_version_set,
-            _CLUSTER_MEMBER_ATTR_SET: self._cluster_member_attr_set,
-            _DOWNGRADE_INFO_SET: self._downgrade_info_set,
+            request_numbers.RANGE: self._range,
+            request_numbers.COMPACTION: self._compaction,
+            request_numbers.LEASE_GRANT: self._lease_grant,
+            request_numbers.LEASE_REVOKE: self._lease_revoke,
+            request_numbers.LEASE_CHECKPOINT: self._lease_checkpoint,
+            request_numbers.ALARM: self._alarm,
+            request_numbers.CLUSTER_VERSION_SET: self._cluster_version_set,
+            request_numbers.CLUSTER_MEMBER_ATTR_SET: self._cluster_member_attr_set,
+            request_numbers.DOWNGRADE_INFO_SET: self._downgrade_info_set,
             **auth.operations,
         }
 
@@ -286,7 +271,7 @@ class Applier:
         try:
             if isinstance(parsed, LocalWork):
                 return self._start(number, parsed.begin(), _without_response)
-            if number == _V2 and self._v2 is not None:
+            if number == request_numbers.V2 and self._v2 is not None:
                 outcome = self._v2.begin(body, parsed)
                 if isinstance(outcome, V2Event) or not isinstance(outcome, Generator):  # the first is faster
                     return _of_v2(outcome)
@@ -301,11 +286,11 @@ class Applier:
         return self._start(number, answer, _in_pieces)
 
     def _dispatch(self, number: int, body: bytes, parsed: object, identity: bytes) -> Answer | LongAnswer:
-        if number == _PUT:
+        if number == request_numbers.PUT:
             return self._put(body, parsed, identity)
-        if number == _TXN:
+        if number == request_numbers.TXN:
             return self._txn(body, parsed, identity)
-        if number == _DELETE_RANGE:
+        if number == request_numbers.DELETE_RANGE:
             return self._delete_range(body, parsed, identity)
         operation = self._operations.get(number)
         if operation is None:

@@ -42,6 +42,7 @@ from kvorum.proto.rpc_pb2 import (
     LeaseRevokeRequest,
     RangeRequest,
 )
+from kvorum.state import request_numbers as numbers
 from kvorum.state.apply import decode
 from kvorum.state.apply.access import LeaseKeys, refusal, refuses_lease
 from kvorum.state.apply.operations import TxnOp
@@ -56,41 +57,27 @@ _Answer: TypeAlias = tuple[int, bytes]
 _LongAnswer: TypeAlias = Steps[tuple[int, list[Piece]]]
 """As ``applier.LongAnswer``."""
 
-# Field numbers of etcdserverpb.InternalRaftRequest.
-_RANGE: Final = 3
-_PUT: Final = 4
-_DELETE_RANGE: Final = 5
-_TXN: Final = 6
-_LEASE_REVOKE: Final = 9
-AUTH_ENABLE: Final = 1000
-AUTH_DISABLE: Final = 1011
-AUTHENTICATE: Final = 1012
-AUTH_STATUS: Final = 1013
-AUTH_USER_ADD: Final = 1100
-AUTH_USER_DELETE: Final = 1101
-AUTH_USER_GET: Final = 1102
-AUTH_USER_CHANGE_PASSWORD: Final = 1103
-AUTH_USER_GRANT_ROLE: Final = 1104
-AUTH_USER_REVOKE_ROLE: Final = 1105
-AUTH_USER_LIST: Final = 1106
-AUTH_ROLE_LIST: Final = 1107
-AUTH_ROLE_ADD: Final = 1200
-AUTH_ROLE_DELETE: Final = 1201
-AUTH_ROLE_GET: Final = 1202
-AUTH_ROLE_GRANT_PERMISSION: Final = 1203
-AUTH_ROLE_REVOKE_PERMISSION: Final = 1204
-
 _BASE64: Final = re.compile(rb"[A-Za-z0-9+/]*+={0,2}")
 """What Go accepts, if the length is a multiple of four. Python's own check differs between its releases."""
 _ALL_KEYS: Final = (Permission(permType=Permission.Type.READWRITE, range_end=b"\0"),)
 """What the role root has, as etcd describes it since 3.6."""
 _NEED_ADMIN: Final = frozenset(
     {
-        AUTH_ENABLE, AUTH_DISABLE, AUTH_USER_ADD, AUTH_USER_DELETE, AUTH_USER_CHANGE_PASSWORD,
-        AUTH_USER_GRANT_ROLE, AUTH_USER_REVOKE_ROLE, AUTH_USER_LIST, AUTH_ROLE_LIST, AUTH_ROLE_ADD,
-        AUTH_ROLE_DELETE, AUTH_ROLE_GRANT_PERMISSION, AUTH_ROLE_REVOKE_PERMISSION,
+        numbers.AUTH_ENABLE,
+        numbers.AUTH_DISABLE,
+        numbers.AUTH_USER_ADD,
+        numbers.AUTH_USER_DELETE,
+        numbers.AUTH_USER_CHANGE_PASSWORD,
+        numbers.AUTH_USER_GRANT_ROLE,
+        numbers.AUTH_USER_REVOKE_ROLE,
+        numbers.AUTH_USER_LIST,
+        numbers.AUTH_ROLE_LIST,
+        numbers.AUTH_ROLE_ADD,
+        numbers.AUTH_ROLE_DELETE,
+        numbers.AUTH_ROLE_GRANT_PERMISSION,
+        numbers.AUTH_ROLE_REVOKE_PERMISSION,
     }
-)  # fmt: skip
+)
 """Requests that need the root role (etcd ``needAdminPermission``; AuthStatus no longer does since 3.7)."""
 
 
@@ -132,32 +119,32 @@ class AuthApplier:
         self._hash_password: Final = hash_password
         self._log: Final = log
         self._refusals: Final[dict[int, Callable[[Identity, bytes, Any], EtcdError | None]]] = {
-            _RANGE: self._range,
-            _PUT: self._put,
-            _DELETE_RANGE: self._delete_range,
-            _TXN: self._txn,
-            _LEASE_REVOKE: self._lease_revoke,
-            AUTH_USER_GET: self._user_get_refused,
-            AUTH_ROLE_GET: self._role_get_refused,
+            numbers.RANGE: self._range,
+            numbers.PUT: self._put,
+            numbers.DELETE_RANGE: self._delete_range,
+            numbers.TXN: self._txn,
+            numbers.LEASE_REVOKE: self._lease_revoke,
+            numbers.AUTH_USER_GET: self._user_get_refused,
+            numbers.AUTH_ROLE_GET: self._role_get_refused,
         }
         self.operations: Final[dict[int, Callable[[bytes, object], _Answer | _LongAnswer]]] = {
-            AUTH_ENABLE: self._enable,
-            AUTH_DISABLE: self._disable,
-            AUTHENTICATE: self._authenticate,
-            AUTH_STATUS: self._status,
-            AUTH_USER_ADD: self._user_add,
-            AUTH_USER_DELETE: self._user_delete,
-            AUTH_USER_GET: self._user_get,
-            AUTH_USER_CHANGE_PASSWORD: self._user_change_password,
-            AUTH_USER_GRANT_ROLE: self._user_grant_role,
-            AUTH_USER_REVOKE_ROLE: self._user_revoke_role,
-            AUTH_USER_LIST: self._user_list,
-            AUTH_ROLE_LIST: self._role_list,
-            AUTH_ROLE_ADD: self._role_add,
-            AUTH_ROLE_DELETE: self._role_delete,
-            AUTH_ROLE_GET: self._role_get,
-            AUTH_ROLE_GRANT_PERMISSION: self._role_grant_permission,
-            AUTH_ROLE_REVOKE_PERMISSION: self._role_revoke_permission,
+            numbers.AUTH_ENABLE: self._enable,
+            numbers.AUTH_DISABLE: self._disable,
+            numbers.AUTHENTICATE: self._authenticate,
+            numbers.AUTH_STATUS: self._status,
+            numbers.AUTH_USER_ADD: self._user_add,
+            numbers.AUTH_USER_DELETE: self._user_delete,
+            numbers.AUTH_USER_GET: self._user_get,
+            numbers.AUTH_USER_CHANGE_PASSWORD: self._user_change_password,
+            numbers.AUTH_USER_GRANT_ROLE: self._user_grant_role,
+            numbers.AUTH_USER_REVOKE_ROLE: self._user_revoke_role,
+            numbers.AUTH_USER_LIST: self._user_list,
+            numbers.AUTH_ROLE_LIST: self._role_list,
+            numbers.AUTH_ROLE_ADD: self._role_add,
+            numbers.AUTH_ROLE_DELETE: self._role_delete,
+            numbers.AUTH_ROLE_GET: self._role_get,
+            numbers.AUTH_ROLE_GRANT_PERMISSION: self._role_grant_permission,
+            numbers.AUTH_ROLE_REVOKE_PERMISSION: self._role_revoke_permission,
         }
         """The operations by field number."""
 
