@@ -77,8 +77,7 @@ class AuditLog(Interceptor):
 
     def _expired(self, subject: str, done: Done, result: Result) -> None:
         if result.error is None:
-            revision = lines.revision_field(result.revision)
-            self.file.add(f',"call":"Lease/Expire"{subject}{lines.SUCCESS}{revision}')
+            self.file.add(f',"call":"Lease/Expire"{subject}{lines.success(result.revision)}')
         done(result)
 
     def keys_of_lease(self, lease_id: int) -> str:
@@ -133,7 +132,7 @@ class _Change(_Read):
         if call.subject is None:
             super().end(call)
         elif call.code == OK or call.response:
-            self._write_change(call, True, lines.SUCCESS + lines.revision_field(revision_of(call)))
+            self._write_change(call, True, lines.success(revision_of(call)))
         elif isinstance(call, UnaryCall) and call.cancelled:
             self._write_change(call, False, lines.ABANDONED)
         else:
@@ -141,7 +140,7 @@ class _Change(_Read):
 
     def end_late(self, call: Call) -> None:
         if call.subject is not None and call.code == OK:
-            result = lines.SUCCESS + lines.revision_field(revision_of(call)) + lines.LATE
+            result = lines.success(revision_of(call)) + lines.LATE
             self._write_change(call, True, result)
         call.subject = None
 

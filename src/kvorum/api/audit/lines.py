@@ -19,6 +19,8 @@ LATE: Final = ',"late":true'
 
 PLAIN: Final = re.compile(rb"[ !#-\[\]-~]{0,%d}" % AUDIT_KEY_BYTES)
 """Bytes that are the same in a JSON string."""
+_QUOTE: Final = 0x22
+_BACKSLASH: Final = 0x5C
 
 
 def text_field(name: str, text: str) -> str:
@@ -43,15 +45,27 @@ def lease_field(lease_id: int) -> str:
     return f',"lease":"{lease_id:016x}"' if lease_id else ""
 
 
-def revision_field(revision: int) -> str:
-    """Return the field for a revision, or nothing for 0."""
-    return f',"revision":{revision}' if revision else ""
+def success(revision: int) -> str:
+    """Return the result of a call that has succeeded, with its revision unless that is 0."""
+    return f'{SUCCESS},"revision":{revision}' if revision else SUCCESS
+
+
+def _plain_text(key: bytes) -> str | None:
+    """Return a key as text if all of it is ``PLAIN``. Compiled, the loop is faster than the pattern."""
+    if len(key) > AUDIT_KEY_BYTES:
+        return None
+    for at in range(len(key)):
+        byte = key[at]
+        if not 0x20 <= byte <= 0x7E or byte in (_QUOTE, _BACKSLASH):
+            return None
+    return key.decode()
 
 
 def key_field(name: str, key: bytes) -> str:
     """Return a key as text if it is printable, or else in base64. A long key is cut, and has its length."""
-    if PLAIN.fullmatch(key) is not None:
-        return f',"{name}":"{key.decode()}"'
+    plain = _plain_text(key)
+    if plain is not None:
+        return f',"{name}":"{plain}"'
     start = key[:AUDIT_KEY_BYTES]
     length = f',"{name}_bytes":{len(key)}' if len(key) > len(start) else ""
     text = start.decode("utf-8", "surrogateescape")
@@ -81,4 +95,7 @@ def keys_field(objects: Iterable[str], count: int) -> str:
 
 def one_key(operation: str, key: bytes, end: bytes = b"", deleted: int = -1) -> str:
     """Return the field ``keys`` with one key or range."""
+    plain = None if end or deleted >= 0 else _plain_text(key)
+    if plain is not None:  # most lines are of this kind, so it is made in one step
+        return f',"keys":[{{"op":"{operation}","key":"{plain}"}}]'
     return f',"keys":[{key_object(operation, key, end, deleted)}]'
