@@ -8,7 +8,7 @@ from typing import Final, final
 
 from kvorum.api.gate import Gate
 from kvorum.api.http.access_control import AccessController, TransportInfo
-from kvorum.net.calls import Call, Caller
+from kvorum.net.calls import Caller, CallRecord
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.net.tls.identity import CERTIFICATE_NAME
@@ -28,7 +28,7 @@ class Callers:
         self._users: Final = gate.users
         self._access: Final = access
 
-    def of(self, call: Call) -> Caller:
+    def of(self, call: CallRecord) -> Caller:
         """Return the caller, and record it in the call. It gets the user that a later check has found."""
         caller = call.caller
         if caller is not None:

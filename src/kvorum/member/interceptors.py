@@ -7,7 +7,7 @@ from kvorum.api.audit.file import AuditFile
 from kvorum.api.caller import Callers
 from kvorum.api.gate import Gate
 from kvorum.api.load.budgets import Budgets
-from kvorum.api.load.interceptor import Load
+from kvorum.api.load.interceptor import LoadCounter
 from kvorum.api.v3.call_reports import HandlingTimes, SlowLog
 from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.api.v3.read_times import ReadTimes
@@ -44,7 +44,7 @@ class MemberInterceptors:
         requests = KvRequests(config.max_txn_ops)
         audit = None if audit_file is None else AuditLog(audit_file, callers, requests, node.lessor)
         self.meter: Final = Meter()
-        self.load: Final = Load(
+        self.load: Final = LoadCounter(
             callers, requests, Budgets(clock), None if audit is None else audit.rate_limited
         )
         self.slow_calls: Final = SlowCalls(

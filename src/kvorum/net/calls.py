@@ -1,7 +1,7 @@
 """The record of a call, and the interceptors that read it. ``member/interceptors.py`` lists a member's.
 
-A gRPC call, a call of the JSON gateway and an HTTP request each derive from :class:`Call`, so the record
-costs no object of its own.
+A gRPC call, a call of the JSON gateway and an HTTP request each derive from :class:`CallRecord`, so the
+record costs no object of its own.
 
 Most calls are *ordinary*: small, fast, successful, and not in the sample for the load (``metering.py``).
 Such a call passes only the interceptors that must see every call. Any other call passes all of them.
@@ -39,7 +39,7 @@ class Caller:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class Call:
+class CallRecord:
     """What is known of one call. The subclasses add the method and the request.
 
     Attributes:
@@ -125,7 +125,7 @@ class Interceptor:
         """Return the same for an HTTP route."""
         return None
 
-    def begin(self, call: Call, message: bytes) -> bool:
+    def begin(self, call: CallRecord, message: bytes) -> bool:
         """See a call before its handler. ``message`` is the request of a unary call, or else empty.
 
         Returns False if this interceptor has answered the call, or will run the handler later. Then the
@@ -136,10 +136,10 @@ class Interceptor:
         """
         return True
 
-    def received(self, call: Call, message: bytes, weight: int) -> None:
+    def received(self, call: CallRecord, message: bytes, weight: int) -> None:
         """See a sampled request on a stream."""
 
-    def authorized(self, call: Call, key: bytes, range_end: bytes, refusal: EtcdError | None) -> bool:
+    def authorized(self, call: CallRecord, key: bytes, range_end: bytes, refusal: EtcdError | None) -> bool:
         """See a handler's decision about keys that the status of the call does not show.
 
         That is each new watch, an observer of an election that is refused, and a v2 request whose user is
@@ -147,13 +147,13 @@ class Interceptor:
         """
         return True
 
-    def sent(self, call: Call, size: int, weight: int) -> None:
+    def sent(self, call: CallRecord, size: int, weight: int) -> None:
         """See sampled responses on a stream, or the events of a long poll."""
 
-    def end(self, call: Call) -> None:
+    def end(self, call: CallRecord) -> None:
         """See a call that is answered or cancelled. This happens once, also after a refusal."""
 
-    def end_late(self, call: Call) -> None:
+    def end_late(self, call: CallRecord) -> None:
         """See the handler's answer to a call that was cancelled before. The client does not get it."""
 
 
@@ -169,7 +169,7 @@ class Chain:
         self.at_begin: Final = tuple([one for one in self.all if one.sees_every_begin])
         self.at_end: Final = tuple([one for one in self.all if one.sees_every_end])
 
-    def authorized(self, call: Call, key: bytes, range_end: bytes, refusal: EtcdError | None) -> bool:
+    def authorized(self, call: CallRecord, key: bytes, range_end: bytes, refusal: EtcdError | None) -> bool:
         """Ask each interceptor, as ``Interceptor.authorized`` says."""
         return all(one.authorized(call, key, range_end, refusal) for one in self.all)
 

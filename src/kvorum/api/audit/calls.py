@@ -19,7 +19,7 @@ from kvorum.api.v3.kv_requests import PATHS, KvRequests
 from kvorum.api.v3.service import parse
 from kvorum.base import limits
 from kvorum.errors import CODE_NAMES, ERR_REQUEST_TOO_MANY_REQUESTS, OK, RESOURCE_EXHAUSTED, EtcdError
-from kvorum.net.calls import Call, Caller, Interceptor
+from kvorum.net.calls import Caller, CallRecord, Interceptor
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.server.propose import Done
@@ -94,13 +94,13 @@ class _Read(Interceptor):
         self._log: Final = log
         self._name: Final = name
 
-    def authorized(self, call: Call, key: bytes, range_end: bytes, refusal: EtcdError | None) -> bool:
+    def authorized(self, call: CallRecord, key: bytes, range_end: bytes, refusal: EtcdError | None) -> bool:
         if refusal is not None and refusal.message in _REFUSALS:
             keys = lines.one_key(lines.READ, key, range_end) if self._name == "Watch/Watch" else ""
             self._write(call, keys, _failure(refusal.code, refusal.message))
         return True
 
-    def end(self, call: Call) -> None:
+    def end(self, call: CallRecord) -> None:
         if call.code != OK and call.error in _REFUSALS:
             subject = ""
             if isinstance(call, UnaryCall) and isinstance(keys := self._log.requests.of(call), RangeOp):
@@ -109,10 +109,10 @@ class _Read(Interceptor):
                 subject = _subject_of(subjects.READS.get(self._name), call.message)
             self._write(call, subject, _failure(call.code, call.error))
 
-    def end_late(self, call: Call) -> None:
+    def end_late(self, call: CallRecord) -> None:
         self.end(call)
 
-    def _write(self, call: Call, subject: str, result: str) -> None:
+    def _write(self, call: CallRecord, subject: str, result: str) -> None:
         caller = lines.caller_fields(self._log.callers.of(call))
         self._log.file.add(f'{caller},"call":"{self._name}"{subject}{result}')
 
@@ -123,12 +123,12 @@ class _Change(_Read):
     sees_every_begin: ClassVar[bool] = True
     sees_every_end: ClassVar[bool] = True
 
-    def begin(self, call: Call, message: bytes) -> bool:
+    def begin(self, call: CallRecord, message: bytes) -> bool:
         self._log.callers.of(call)
         call.subject = self._subject_at_begin(call, message)
         return True
 
-    def end(self, call: Call) -> None:
+    def end(self, call: CallRecord) -> None:
         if call.subject is None:
             super().end(call)
         elif call.code == OK or call.response:
@@ -138,19 +138,19 @@ class _Change(_Read):
         else:
             self._write_change(call, False, _failure(call.code, call.error))
 
-    def end_late(self, call: Call) -> None:
+    def end_late(self, call: CallRecord) -> None:
         if call.subject is not None and call.code == OK:
             result = lines.success(revision_of(call)) + lines.LATE
             self._write_change(call, True, result)
         call.subject = None
 
-    def _write_change(self, call: Call, is_done: bool, result: str) -> None:
+    def _write_change(self, call: CallRecord, is_done: bool, result: str) -> None:
         assert call.subject is not None
         subject = self._subject_at_end(call, call.subject, is_done)
         if subject is not None:
             self._write(call, subject, result)
 
-    def _subject_at_begin(self, call: Call, message: bytes) -> str | None:
+    def _subject_at_begin(self, call: CallRecord, message: bytes) -> str | None:
         subject = _subject_of(subjects.RECORDED.get(self._name), message)
         if self._name == "Maintenance/Alarm" and subject.startswith(',"action":"GET"'):
             return None
@@ -158,7 +158,7 @@ class _Change(_Read):
             subject += self._log.keys_of_lease(parse(pb.LeaseRevokeRequest, message).ID)
         return subject
 
-    def _subject_at_end(self, call: Call, subject: str, is_done: bool) -> str | None:
+    def _subject_at_end(self, call: CallRecord, subject: str, is_done: bool) -> str | None:
         """Return the subject with what only the response tells. None means that the call needs no line."""
         if is_done and self._name == "Lease/LeaseGrant":
             return lines.lease_field(pb.LeaseGrantResponse.FromString(call.response[0]).ID) + subject
@@ -169,12 +169,12 @@ class _Change(_Read):
 class _KvChange(_Change):
     """Describes the typed request at the end, because a transaction's keys depend on its response."""
 
-    def _subject_at_begin(self, call: Call, message: bytes) -> str | None:
+    def _subject_at_begin(self, call: CallRecord, message: bytes) -> str | None:
         assert isinstance(call, UnaryCall)
         self._log.requests.before_handler(call, message)  # a refused call would not have it otherwise
         return ""
 
-    def _subject_at_end(self, call: Call, subject: str, is_done: bool) -> str | None:
+    def _subject_at_end(self, call: CallRecord, subject: str, is_done: bool) -> str | None:
         assert isinstance(call, UnaryCall)
         request = self._log.requests.of(call)
         if isinstance(request, PutOp):
@@ -185,7 +185,7 @@ class _KvChange(_Change):
         return _keys_of_txn(call, request, is_done) if isinstance(request, TxnOp) else ""
 
 
-def _keys_of_txn(call: Call, request: TxnOp, is_done: bool) -> str | None:
+def _keys_of_txn(call: CallRecord, request: TxnOp, is_done: bool) -> str | None:
     """Return the keys that a transaction has written or may write, or all keys if it is refused."""
     is_refused = not is_done and call.error in _REFUSALS
     if not request.writes and not is_refused:
@@ -240,7 +240,7 @@ def _subject_of(subject: subjects.Subject | None, body: bytes) -> str:
         return ""
 
 
-def _txn_response(call: Call) -> pb.TxnResponse | None:
+def _txn_response(call: CallRecord) -> pb.TxnResponse | None:
     """Return the response of a transaction, unless it is long, or not wholly in memory."""
     if call.response_bytes > _PARSED_ANSWER_BYTES or sum(map(len, call.response)) != call.response_bytes:
         return None

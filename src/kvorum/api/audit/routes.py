@@ -9,7 +9,7 @@ from kvorum.api.caller import Callers
 from kvorum.api.http.v3_users import basic_auth
 from kvorum.api.v2.key_request import STORE_PREFIX, store_path
 from kvorum.errors import EtcdError
-from kvorum.net.calls import Call, Interceptor
+from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.http1.types import HttpRequest
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.event import V2Event
@@ -44,19 +44,19 @@ class AuditedRoute(Interceptor):
         self._callers: Final = callers
         self._route: Final = route
 
-    def begin(self, call: Call, message: bytes) -> bool:
+    def begin(self, call: CallRecord, message: bytes) -> bool:
         """Record the caller and the login, because the handler frees the headers."""
         assert isinstance(call, HttpRequest)
         self._callers.of(call)
         call.subject = (basic_auth(call.header("authorization") or "") or ("", ""))[0]
         return True
 
-    def end(self, call: Call) -> None:
+    def end(self, call: CallRecord) -> None:
         """Write the line for a response, or with the status 0 for a client that has left."""
         if isinstance(call, HttpRequest) and call.subject is not None:
             self._write(call, call.subject, is_late=False)
 
-    def end_late(self, call: Call) -> None:
+    def end_late(self, call: CallRecord) -> None:
         """Write a second line if the request has taken effect after all."""
         if isinstance(call, HttpRequest) and call.subject is not None:
             self._write(call, call.subject, is_late=True)

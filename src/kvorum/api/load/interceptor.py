@@ -16,7 +16,7 @@ from kvorum.api.v3.call_contents import first_keys
 from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.base.limits import LOAD_SECONDS
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, RESOURCE_EXHAUSTED, EtcdError
-from kvorum.net.calls import Call, Caller, Interceptor
+from kvorum.net.calls import Caller, CallRecord, Interceptor
 from kvorum.net.grpc.connection import GrpcCall
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.net.http1.types import HttpRequest
@@ -53,7 +53,7 @@ _REPORTS_PER_SECOND: Final = 1000
 
 
 @final
-class Load(Interceptor):
+class LoadCounter(Interceptor):
     """The load of one member. ``tables`` has one table for each recent second, the newest last.
 
     ``on_refused`` is called for the first refusal of each client and method in a second.
@@ -78,7 +78,7 @@ class Load(Interceptor):
         self.tables.append(LoadTable())
         self._reported.clear()
 
-    def key_of(self, call: Call, prefix: bytes) -> tuple[RowKey, str]:
+    def key_of(self, call: CallRecord, prefix: bytes) -> tuple[RowKey, str]:
         """Return the key of a call's row, and the caller's address. Their sizes have a bound."""
         caller, most = self._callers.of(call), _NAME_CHARACTERS
         if isinstance(call, GrpcCall):
@@ -95,7 +95,7 @@ class Load(Interceptor):
         """Count the routes of the v2 API."""
         return self if path.startswith(V2) else None
 
-    def begin(self, call: Call, message: bytes) -> bool:
+    def begin(self, call: CallRecord, message: bytes) -> bool:
         """Count a call, and refuse it if a budget is used up."""
         if isinstance(call, HttpRequest):
             return self._begin_v2(call)
@@ -124,7 +124,7 @@ class Load(Interceptor):
             return False
         return True
 
-    def received(self, call: Call, message: bytes, weight: int) -> None:
+    def received(self, call: CallRecord, message: bytes, weight: int) -> None:
         """Count a request on a stream."""
         assert isinstance(call, StreamCall)
         prefix = prefix_of_request(call.method, message)
@@ -132,7 +132,7 @@ class Load(Interceptor):
         if not call.has_watches:
             call.prefix = prefix
 
-    def authorized(self, call: Call, key: bytes, range_end: bytes, refusal: EtcdError | None) -> bool:
+    def authorized(self, call: CallRecord, key: bytes, range_end: bytes, refusal: EtcdError | None) -> bool:
         """Apply the limit for the user of a v2 request, or all limits for a new watch.
 
         Events count under the prefix that the watches of a stream share.
@@ -153,7 +153,7 @@ class Load(Interceptor):
             call.prefix = shared_by(call.prefix, key)
         return True
 
-    def sent(self, call: Call, size: int, weight: int) -> None:
+    def sent(self, call: CallRecord, size: int, weight: int) -> None:
         """Count responses, and take them from the budgets."""
         if call.is_charged:
             for budget in self._budgets_of(call):
@@ -161,7 +161,7 @@ class Load(Interceptor):
         if weight:
             self._row(call, call.prefix, weight).sent += weight * size
 
-    def end(self, call: Call) -> None:
+    def end(self, call: CallRecord) -> None:
         """Count the response. A v2 request is counted with it, because its user is known only now."""
         size = call.response_bytes
         weight = 1 if size >= LARGE_BYTES else call.weight
@@ -178,7 +178,7 @@ class Load(Interceptor):
         if size:
             self.sent(call, size, weight)
 
-    def _row(self, call: Call, prefix: bytes, weight: int) -> Counts:
+    def _row(self, call: CallRecord, prefix: bytes, weight: int) -> Counts:
         key, address = self.key_of(call, prefix)
         row = self.tables[-1].row(key)
         row.address = address
@@ -186,18 +186,18 @@ class Load(Interceptor):
             row.is_estimate = True
         return row
 
-    def _count(self, call: Call, prefix: bytes, size: int, weight: int, is_admitted: bool) -> None:
+    def _count(self, call: CallRecord, prefix: bytes, size: int, weight: int, is_admitted: bool) -> None:
         row = self._row(call, prefix, weight)
         row.requests += weight
         row.received += weight * size
         if not is_admitted:
             row.refused += weight
 
-    def _budgets_of(self, call: Call) -> tuple[Budget, ...]:
+    def _budgets_of(self, call: CallRecord) -> tuple[Budget, ...]:
         caller = self._callers.of(call)
         return self.budgets.of(caller.user, caller.certificate, caller.host)
 
-    def _admit(self, call: Call, budgets: tuple[Budget, ...], size: int) -> bool:
+    def _admit(self, call: CallRecord, budgets: tuple[Budget, ...], size: int) -> bool:
         if not budgets or self.budgets.admit(budgets, size):
             return True
         user, certificate, host, method, _, _ = self.key_of(call, b"")[0]

@@ -9,13 +9,13 @@ from typing import Final, final
 
 from kvorum.api.gate import LOAD
 from kvorum.api.load.budgets import follow_file
-from kvorum.api.load.interceptor import V2, Load, v2_prefix
+from kvorum.api.load.interceptor import V2, LoadCounter, v2_prefix
 from kvorum.api.load.limit_file import Rules
 from kvorum.api.load.prefixes import prefix_of
 from kvorum.api.load.table import Counts, LoadTable, RowKey
 from kvorum.api.v3.service import Methods
 from kvorum.base.limits import LOAD_ROWS, LOAD_SECONDS
-from kvorum.net.calls import Call
+from kvorum.net.calls import CallRecord
 from kvorum.net.grpc.server import GrpcServer, StreamCall
 from kvorum.net.http1.connection import HttpConnection
 from kvorum.net.http1.server import HttpServer
@@ -41,7 +41,7 @@ class LoadService:
         self,
         grpc: GrpcServer,
         http: HttpServer,
-        load: Load,
+        load: LoadCounter,
         meter: Meter,
         hub: WatchHub,
         *,
@@ -143,7 +143,9 @@ class LoadService:
             self._watching(call, prefix, share, count > _WATCHES_SEEN) for prefix, share in shares.items()
         ]
 
-    def _watching(self, call: Call, prefix: bytes, watches: int, is_estimate: bool) -> tuple[RowKey, Counts]:
+    def _watching(
+        self, call: CallRecord, prefix: bytes, watches: int, is_estimate: bool
+    ) -> tuple[RowKey, Counts]:
         row = Counts()
         key, row.address = self._load.key_of(call, prefix)
         row.watches, row.is_estimate = watches, is_estimate

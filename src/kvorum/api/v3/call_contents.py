@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from kvorum.net.calls import Call
+from kvorum.net.calls import CallRecord
 from kvorum.proto.rpc_pb2 import ResponseHeader
 from kvorum.proto.wire import read_varint
 from kvorum.state.apply.operations import DeleteOp, KvOp, PutOp, RangeOp, TxnOp
@@ -26,7 +26,7 @@ def first_keys(request: KvOp | None) -> tuple[bytes, bytes]:
     return request.key if isinstance(request, PutOp) else b"", b""
 
 
-def revision_of(call: Call) -> int:
+def revision_of(call: CallRecord) -> int:
     """Return the revision of a response, or 0. Only the frequent writes have it in their record."""
     if call.revision or not call.response or not call.response[0].startswith(_HEADER_TAG):
         return call.revision

@@ -16,7 +16,7 @@ from kvorum.api.v3.call_contents import number_after_header
 from kvorum.base import limits
 from kvorum.base.duration import SECOND, Duration
 from kvorum.errors import CODE_NAMES, OK
-from kvorum.net.calls import Call, Interceptor
+from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, TxnRequest
@@ -66,7 +66,7 @@ class HandlingTimes(Interceptor):
         self.durations.observe(labels, 0.0, 0)
         return HandlingTimes(self._counters, self.durations, labels)
 
-    def end(self, call: Call) -> None:
+    def end(self, call: CallRecord) -> None:
         """Observe the duration."""
         self.durations.observe(self._labels, self._counters.clock() - call.started)
 
@@ -90,7 +90,7 @@ class SlowLog(Interceptor):
         """Leave out the streams, which may stay open for any time."""
         return None if is_stream else self
 
-    def end(self, call: Call) -> None:
+    def end(self, call: CallRecord) -> None:
         """Log a call if it was slow."""
         assert isinstance(call, UnaryCall)
         now = self._clock()

@@ -5,7 +5,7 @@ from typing import ClassVar, Final, final
 
 from kvorum.api.v3.kv_requests import RANGE, TXN
 from kvorum.errors import OK, OUT_OF_RANGE, PERMISSION_DENIED
-from kvorum.net.calls import Call, Interceptor
+from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.server.observe.durations import RangeTimes
 from kvorum.state.apply.operations import RangeOp, TxnOp
@@ -25,7 +25,7 @@ class ReadTimes(Interceptor):
         """Choose the methods that read keys."""
         return self if path in (RANGE, TXN) else None
 
-    def end(self, call: Call) -> None:
+    def end(self, call: CallRecord) -> None:
         """Count a read. A range fails if the store or the permissions for its keys refuse it."""
         assert isinstance(call, UnaryCall)
         request, times = call.parsed, self._times

@@ -27,7 +27,7 @@ from kvorum.api.v3.kv_requests import RANGE, KvRequests
 from kvorum.api.v3.long_lived_streams import requires_leader
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import ERR_NO_LEADER, ERR_NOT_SUPPORTED_FOR_LEARNER, EtcdError
-from kvorum.net.calls import Call, Interceptor
+from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.server.position import MemberPosition
 
@@ -58,7 +58,7 @@ class RequestChecks(Interceptor):
             return None
         return RequestChecks(self._member, self._cluster, self._gate, rule)
 
-    def begin(self, call: Call, message: bytes) -> bool:
+    def begin(self, call: CallRecord, message: bytes) -> bool:
         """Check a unary call now, and a stream in its task."""
         if isinstance(call, StreamCall):
             call.start(self._run_stream)

@@ -20,7 +20,7 @@ from kvorum.base.duration import SECOND, Duration
 from kvorum.base.golang import quote
 from kvorum.base.utc import time_text
 from kvorum.errors import CODE_NAMES, OK
-from kvorum.net.calls import Call, Interceptor
+from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.net.metering import Meter
@@ -138,7 +138,7 @@ class SlowCalls(Interceptor):
                 if self._admits(now - call.started, now):
                     self._keep(described)
 
-    def end(self, call: Call) -> None:
+    def end(self, call: CallRecord) -> None:
         """Keep a call if it was slow, or follow its response. A long poll waits on purpose."""
         now = self._timers.time()
         if isinstance(call, HttpRequest):
@@ -184,7 +184,9 @@ class SlowCalls(Interceptor):
         self._slowest_in_second = max(self._slowest_in_second, seconds)
         return True
 
-    def _describe(self, call: Call, now: float, method: str, result: str, periods: steps.Periods) -> SlowCall:
+    def _describe(
+        self, call: CallRecord, now: float, method: str, result: str, periods: steps.Periods
+    ) -> SlowCall:
         caller = self._callers.of(call)
         return SlowCall(
             time_ms=round(1000 * (time.time() - (now - call.started))),

@@ -28,7 +28,7 @@ from kvorum.errors import (
     UNIMPLEMENTED,
     UNKNOWN,
 )
-from kvorum.net.calls import Call, Interceptor
+from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.connection import GrpcCall
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
@@ -130,7 +130,7 @@ class Traces(Interceptor):
         self._tracer: Final[Tracer] = provider.get_tracer("kvorum")
         self._parent_of: Final = TraceContextTextMapPropagator().extract
 
-    def end(self, call: Call) -> None:
+    def end(self, call: CallRecord) -> None:
         """Create the spans of a call, unless it is not traced."""
         from opentelemetry.trace import SpanKind, StatusCode, set_span_in_context
 

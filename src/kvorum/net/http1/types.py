@@ -12,7 +12,7 @@ from typing import Any, Final, Protocol, TypeAlias, final
 
 from kvorum.base import limits
 from kvorum.base.urls import format_remote_address
-from kvorum.net.calls import NO_RESPONSE, Call, Chain
+from kvorum.net.calls import NO_RESPONSE, CallRecord, Chain
 from kvorum.net.http1.forms import Values, parse_query
 from kvorum.net.metering import LARGE_BYTES, Tally
 
@@ -99,7 +99,7 @@ def json_response(value: object, status: int = 200) -> HttpResponse:
 
 
 @final
-class HttpRequest(Call):
+class HttpRequest(CallRecord):
     """A complete request (if its route streams bodies, only the headers).
 
     ``path`` is decoded and begins with ``/``. ``query_string`` is the text after the question mark, as sent.

@@ -8,7 +8,7 @@ from collections import deque
 from typing import Final, Protocol, final
 
 from kvorum.base.subclasses import mypyc_attr
-from kvorum.net.calls import Call
+from kvorum.net.calls import CallRecord
 from kvorum.net.http2 import frames
 from kvorum.net.http2.frames import DEFAULT_WINDOW
 from kvorum.net.http2.requests import Request
@@ -53,7 +53,7 @@ class SendQueue:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class Stream(Call):
+class Stream(CallRecord):
     """A stream of the engine, and the base class of calls, which override the methods.
 
     ``send_window`` may be negative (RFC 9113 6.9.2). ``state`` is OPEN, HALF_CLOSED or CLOSED. A stream is

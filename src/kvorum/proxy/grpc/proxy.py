@@ -14,7 +14,7 @@ from kvorum.base.urls import Url, parse_url
 from kvorum.client.channel import MemberPool
 from kvorum.config.flags import Value
 from kvorum.errors import CODE_NAMES, EtcdError
-from kvorum.net.calls import Call, Interceptor, Interceptors
+from kvorum.net.calls import CallRecord, Interceptor, Interceptors
 from kvorum.net.grpc.connection import GrpcCall
 from kvorum.net.grpc.server import GrpcOptions, GrpcServer
 from kvorum.net.http1.client import HttpClient
@@ -87,7 +87,7 @@ class _CallLog(Interceptor):
     def __init__(self, log: Logger) -> None:
         self._log: Final = log
 
-    def end(self, call: Call) -> None:
+    def end(self, call: CallRecord) -> None:
         assert isinstance(call, GrpcCall)
         fields = {"grpc.method": call.method, "grpc.code": CODE_NAMES[call.code], "peer": call.peer}
         self._log.info("finished call", fields)
