@@ -55,6 +55,11 @@ def without_leases_of_bare_keys(message: Message) -> None:
                     kv.ClearField("lease")
 
 
+def is_transaction_without_keys(request: Message) -> bool:
+    """Return whether a request is a transaction that has at most other such transactions in it."""
+    return all(isinstance(part, pb.TxnRequest | pb.RequestOp) for part in walk(request))
+
+
 def of_faulty_transaction(answer: object) -> object:
     """Return one error for all faults of a branch: etcd 3.7 names the first one, and Kvorum that of a put."""
     faults = ("is a future revision", "has been compacted", "key not found", "requested lease not found")

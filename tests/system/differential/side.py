@@ -66,6 +66,8 @@ class Side:
 
     def call(self, method: str, request: Message) -> object:
         """Make a unary call. Returns the comparable response."""
+        if self.sessions is not None and normalize.is_transaction_without_keys(request):
+            return "left out: etcd answers it even without a user"
         answer = self.comparable(self.outcome(method, self.placed(request)))
         if self.sessions is not None and isinstance(request, pb.TxnRequest):  # beside etcd 3.7
             answer = normalize.of_faulty_transaction(answer)
