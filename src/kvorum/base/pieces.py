@@ -46,7 +46,7 @@ def in_memory(pieces: Iterable[Piece]) -> list[bytes]:
     return [piece for piece in pieces if isinstance(piece, bytes)]
 
 
-def joined(pieces: Iterable[Piece]) -> bytes:
+def joined(pieces: list[Piece]) -> bytes:
     """Read all pieces into one message. Raises as ``DeferredPiece.read``."""
     parts: list[bytes] = []
     for piece in pieces:

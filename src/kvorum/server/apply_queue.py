@@ -103,6 +103,7 @@ class ApplyQueue:
     def discard(self) -> None:
         """Drop all entries not yet applied: a snapshot that contains them replaces the store."""
         if self._long is not None:
+            self._long[1].close()  # a compiled generator is not closed when it is dropped
             self._store.abandon_write()
             self._leases.clock.resume()
         self.stop()

@@ -65,7 +65,7 @@ class _Answers(ConnectionControl):
             self.respond_in_pieces(stream, [message], len(message))
 
     def respond_in_pieces(self, stream: Stream, pieces: Sequence[Piece], length: int) -> None:
-        answer = joined(pieces) if length <= STEP_BYTES else PieceReader(pieces, self.shared)
+        answer = joined(list(pieces)) if length <= STEP_BYTES else PieceReader(pieces, self.shared)
         _connection_of(stream).ended(OK, "", answer)
 
     def send_trailers(self, stream: Stream, block: bytes) -> None:

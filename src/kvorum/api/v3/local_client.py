@@ -70,7 +70,7 @@ def _ignore(_result: Result) -> None:
 
 def _without_other_value(result: Result, own: bytes) -> Result:
     """Shorten a found value that differs from ``own``. No pool counts it while its call waits for a turn."""
-    response = TxnResponse.FromString(joined((result.body, *result.rest)))
+    response = TxnResponse.FromString(joined([result.body, *result.rest]))
     for found in response.responses[0].response_range.kvs:
         if found.value != own:
             found.value = b"" if own else b"other"
@@ -117,7 +117,7 @@ class LocalClient:
         body = request.SerializeToString()
         with self.long_requests.reserve(long_bytes(_COPIES * len(body))):
             result = await self._apply(call, request_numbers.TXN, body, opened, applied)
-        response = TxnResponse.FromString(joined((result.body, *result.rest)))
+        response = TxnResponse.FromString(joined([result.body, *result.rest]))
         return result.revision or self.reader.revision, response
 
     async def session(self, call: UnaryCall, lease: int, request_bytes: int = 0) -> int:

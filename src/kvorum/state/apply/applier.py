@@ -16,8 +16,7 @@ failpoints. After a restart, the entry can be applied.
 """
 
 from collections.abc import Callable, Generator, Sequence
-from functools import partial
-from typing import Any, Final, Protocol, TypeVar, final
+from typing import Final, Protocol, TypeVar, final
 
 from kvorum import errors
 from kvorum.base.pieces import Piece, joined
@@ -147,7 +146,9 @@ LongAnswer = Steps[tuple[int, list[Piece]]]
 def _in_pieces(answer: tuple[int, list[Piece]]) -> Result:
     """Return the Result for a response in pieces. The pieces of a short response are joined."""
     revision, pieces = answer
-    if len(pieces) == 1 or sum(map(len, pieces)) <= _JOINED_BYTES:
+    if len(pieces) == 1 and isinstance(pieces[0], bytes):
+        return Result(revision, pieces[0])
+    if sum(map(len, pieces)) <= _JOINED_BYTES:
         return Result(revision, joined(pieces))
     return Result(revision, joined(pieces[:1]), rest=pieces[1:])
 
@@ -183,11 +184,15 @@ class LocalWork:
 class LongRequest:
     """A request that is applied in many steps. The loop may run between them, but no other entry."""
 
-    __slots__ = ("_advance", "steps")
+    __slots__ = ("_applier", "_number", "_results", "_steps")
 
-    def __init__(self, steps: Steps[Any], advance: Callable[[Steps[Any]], Result | None]) -> None:
-        self.steps: Final = steps
-        self._advance: Final = advance
+    def __init__(
+        self, applier: "Applier", number: int, steps: Steps[T], result_of: Callable[[T], Result]
+    ) -> None:
+        self._applier: Final = applier
+        self._number: Final = number
+        self._results: Final[list[Result]] = []
+        self._steps: Final = _keep_result(steps, result_of, self._results)
 
     def step(self) -> Result | None:
         """Run one step. Returns the result after the last one, else None.
@@ -195,7 +200,23 @@ class LongRequest:
         Raises:
             BackendError: the disk failed.
         """
-        return self._advance(self.steps)
+        try:
+            for _ in self._steps:
+                return None
+        except _FATAL:
+            raise
+        except Exception as error:
+            return self._applier.failed(self._number, error)
+        return self._results[0]
+
+    def close(self) -> None:
+        """Give up the remaining steps, and release the revisions that they read."""
+        self._steps.close()
+
+
+def _keep_result(steps: Steps[T], result_of: Callable[[T], Result], results: list[Result]) -> Steps[None]:
+    """Run the steps. To catch their StopIteration instead would cost each transaction a traceback."""
+    results.append(result_of((yield from steps)))
 
 
 @final
@@ -280,7 +301,7 @@ class Applier:
         except _FATAL:
             raise
         except Exception as error:
-            return self._failed(number, error)
+            return self.failed(number, error)
         if isinstance(answer, tuple):
             return Result(answer[0], answer[1])
         return self._start(number, answer, _in_pieces)
@@ -309,25 +330,15 @@ class Applier:
 
     def _start(self, number: int, steps: Steps[T], result_of: Callable[[T], Result]) -> Result | LongRequest:
         """Run the first steps. Returns the result if there are no more."""
+        request = LongRequest(self, number, steps, result_of)
         for _ in range(STEPS_AT_ONCE):
-            result = self._advance(number, result_of, steps)
+            result = request.step()
             if result is not None:
                 return result
-        return LongRequest(steps, partial(self._advance, number, result_of))
+        return request
 
-    def _advance(self, number: int, result_of: Callable[[T], Result], steps: Steps[T]) -> Result | None:
-        """Run one step. Returns the result after the last one, else None."""
-        try:
-            next(steps)
-        except StopIteration as end:
-            return result_of(end.value)
-        except _FATAL:
-            raise
-        except Exception as error:
-            return self._failed(number, error)
-        return None
-
-    def _failed(self, number: int, error: Exception) -> Result:
+    def failed(self, number: int, error: Exception) -> Result:
+        """Return the result of a request that has raised an error and changed nothing."""
         if isinstance(error, errors.EtcdError):
             # Tracebacks would keep the callers' entries in memory until a garbage collection.
             error.__context__ = None
