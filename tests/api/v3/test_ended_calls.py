@@ -26,6 +26,7 @@ from google.protobuf.message import Message
 from kvorum.net.grpc.connection import CallPlan
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2 import frames
+from kvorum.net.http2.header_blocks import Field
 from kvorum.net.http2.requests import Request
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as election
@@ -66,7 +67,7 @@ V2: Final = (
 )  # fmt: skip
 WORK: Final = (asyncio.Task, BaseException, CoroutineType, GeneratorType, AsyncGeneratorType, partial)
 """What may refer to a call, besides the objects of Kvorum's own classes."""
-KEPT: Final = (Entry, CallPlan, Request, Histogram)
+KEPT: Final = (Entry, CallPlan, Request, Field, Histogram)
 """The log, a connection's cache of headers, and the metrics of each method."""
 RESET: Final = struct.pack("ii", 1, 0)
 """The value of SO_LINGER that makes ``close`` reset the connection."""
