@@ -378,3 +378,13 @@ def test_a_listing_of_keys_begins_again_after_a_snapshot() -> None:
     member.lessor.restore(Lessor(MemoryTable(), minimum_ttl=2))
     with pytest.raises(StoreReplacedError):
         next(steps)
+
+
+def test_an_interrupted_listing_of_keys_is_forgotten() -> None:
+    """Otherwise every later put with a lease would update it. Only the compiled lessor can show this."""
+    member = Member()
+    member.lessor.attach(b"key", 1)
+    steps = member.leases.keys_in_steps(1)
+    next(steps)
+    steps.close()
+    assert not member.lessor._listings

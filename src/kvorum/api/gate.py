@@ -6,8 +6,8 @@ checks cost one look at ``users.enabled``.
 
 As in etcd, the v2 and the v3 API have separate users. This module checks those of v3. A call identifies its
 user by a token or by the certificate of its connection. Rules that need no key are checked before the handler
-runs. Permissions for keys are checked by the handler, and again when a log entry is applied
-(``state/apply/auth.py``). The v2 API keeps its users in its own tree; its handlers check them
+runs. Permissions for keys are checked when a read runs or a log entry is applied
+(``state/apply/access.py``). The v2 API keeps its users in its own tree; its handlers check them
 (``api/v2/credentials.py``).
 
 The rules are those of etcd 3.7.1. etcd 3.5.1 answered MemberList, Status, Alarm and the lease calls without a

@@ -299,7 +299,7 @@ def test_a_lack_of_memory_in_the_parser_is_not_an_invalid_entry() -> None:
     script = """
 import contextlib, resource, psutil
 from kvorum.proto.rpc_pb2 import PutRequest
-from kvorum.server import requests
+from kvorum.state import request_numbers
 from tests.state.apply.test_total import replica
 
 body = PutRequest(key=b"k", value=bytes(100 << 20)).SerializeToString()

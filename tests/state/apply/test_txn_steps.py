@@ -125,3 +125,12 @@ def test_a_response_may_be_twice_as_large_as_the_database(
     assert read_all(2) > 40 * len(MEGABYTE)
     with pytest.raises(txn.ERR_RESPONSE_TOO_LARGE):
         read_all(3)
+
+
+@pytest.mark.parametrize("keys", [1, 2, 20])
+@pytest.mark.parametrize("order", ["NONE", "DESCEND"])
+def test_the_first_attempt_at_a_read_holds_back_no_compaction(store: Store, keys: int, order: str) -> None:
+    """Whether it ends in that step or not, and whether its response stays in memory or not."""
+    read = RangeRequest(key=b"large00", range_end=b"large%02d" % keys, sort_order=order)
+    txn.read_if_small(store.read(), txn_of(TxnRequest(success=[RequestOp(request_range=read)])))
+    assert not store.pinned_revisions

@@ -15,7 +15,7 @@ an election timeout. Source: etcd ``server/etcdserver/v3_server.go`` (LeaseRenew
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import partial
 from typing import Any, Final, TypeVar, final
 
@@ -501,12 +501,13 @@ class Leases:
         """
         generation = self.lessor.generation
         pieces: list[bytes] = []
-        for page in self.lessor.key_pages(lease_id, STEP_KEYS):
-            if page:
-                pieces.append(b"".join([delimited(_KEYS_TAG, key) for key in page]))
-            yield
-            if self.lessor.generation != generation:
-                raise StoreReplacedError
+        with closing(self.lessor.key_pages(lease_id, STEP_KEYS)) as pages:
+            for page in pages:
+                if page:
+                    pieces.append(b"".join([delimited(_KEYS_TAG, key) for key in page]))
+                yield
+                if self.lessor.generation != generation:
+                    raise StoreReplacedError
         return pieces
 
     async def time_to_live(self, lease_id: int, keys: bool, client: object = None) -> LeaseTimeToLiveResponse:

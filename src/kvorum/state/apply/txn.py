@@ -362,10 +362,10 @@ def read_if_small(view: ReadView, request: TxnOp) -> bytes | None:
         EtcdError: ERR_COMPACTED, ERR_FUTURE_REV.
     """
     execution = TxnRun(view, request, ())
-    if execution.decide() and execution.run(view):
-        return joined(execution.response())
-    execution.close()
-    return None
+    try:
+        return joined(execution.response()) if execution.decide() and execution.run(view) else None
+    finally:
+        execution.close()
 
 
 def read_in_steps(

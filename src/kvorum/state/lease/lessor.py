@@ -23,7 +23,7 @@ deadlines, and then one for each lease that does not wait for its step; expired 
 callbacks exist.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
 from typing import Final, final
 
 from kvorum import errors
@@ -314,10 +314,11 @@ class Lessor:
         """Return the keys attached to a lease, in order."""
         return self.attached(lease_id).page(b"", None)
 
-    def key_pages(self, lease_id: int, limit: int) -> Iterator[list[bytes]]:
+    def key_pages(self, lease_id: int, limit: int) -> Generator[list[bytes], None, None]:
         """Yield the same keys in pages, as they were before the first page. Changes may follow each page.
 
-        The caller must not continue after ``restore``, because another thread frees the old keys.
+        The caller must not continue after ``restore``, because another thread frees the old keys. If it
+        stops early, it must close the generator.
         """
         listing = KeyListing(self.attached(lease_id))
         self._listings.append(listing)
