@@ -148,9 +148,13 @@ def kubernetes_with_deadlines(bench: Bench) -> Sample:
     return own_cost(bench, "kubernetes-deadlines", bench.sizes.many // 5)
 
 
-def node_leases(bench: Bench) -> Sample:
-    """Measure the CPU time for an update, under the load of ``go/nodes.go``."""
-    return own_cost(bench, "nodes", bench.sizes.nodes, f"--nodes={bench.sizes.nodes}")
+def node_leases(bench: Bench) -> dict[str, Sample]:
+    """Measure the CPU time for an update under the load of ``go/nodes.go``, and the rate that was reached."""
+    took = _own_load(bench, "nodes", bench.sizes.nodes, f"--nodes={bench.sizes.nodes}")
+    return {
+        "node-leases": Sample(took["cpu"], took["p50"], took["p99"]),
+        "node-leases-rate": Sample(took["count"] / took["seconds"]),
+    }
 
 
 def watch_delay(bench: Bench) -> Sample:

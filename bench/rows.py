@@ -74,7 +74,22 @@ _TLS: Final = (
     ),
 )
 _NODES: Final = (
-    _cpu("node-leases", "a Lease update of 100,000 Kubernetes nodes", 0.25, go_load.node_leases, _OWN_LOAD),
+    _cpu(
+        "node-leases",
+        "a Lease update of 100,000 Kubernetes nodes",
+        0.25,
+        one_of(go_load.node_leases, "node-leases"),
+        _OWN_LOAD,
+    ),
+    Row(
+        "node-leases-rate",
+        "Lease updates, of 10,000 offered a second, with the final compaction",
+        RATE,
+        "/s",
+        None,
+        one_of(go_load.node_leases, "node-leases-rate"),
+        _OWN_LOAD,
+    ),
 )
 _CLUSTER: Final = (
     _cpu("cluster-put", "a put to three members, 1,000 clients", 0.3, go_load.put_cost),
