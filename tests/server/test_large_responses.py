@@ -106,6 +106,23 @@ def test_a_slow_client_gets_its_revision_in_spite_of_writes_compaction_and_defra
     wait_until(lambda: not is_compacting(inside), "the compaction")
 
 
+def test_a_compaction_that_waits_for_long_is_a_problem(inside, client, monkeypatch):
+    monkeypatch.setattr("kvorum.member.job_checks.HELD_COMPACTION_SECONDS", 0.5)
+
+    def is_reported():
+        return inside.call(
+            lambda: any(one.kind == "compaction-held" for one in inside.node.problems.current())
+        )
+
+    values = fill(client)
+    raw, stream = begun(inside)
+    with raw:
+        client.compact(client.put(b"other", b"").header.revision)
+        wait_until(is_reported, "the problem")
+        assert values_of(raw, stream) == values
+    wait_until(lambda: not is_reported(), "the end of the problem")
+
+
 @pytest.mark.parametrize("is_removed", [False, True])
 def test_a_client_that_stops_reading_does_not_hold_back_compactions(
     inside: Inside, client: Client, is_removed: bool

@@ -383,6 +383,7 @@ def test_a_listing_of_keys_begins_again_after_a_snapshot() -> None:
 def test_an_interrupted_listing_of_keys_is_forgotten() -> None:
     """Otherwise every later put with a lease would update it. Only the compiled lessor can show this."""
     member = Member()
+    member.lessor.grant(1, 60, 0.0)
     member.lessor.attach(b"key", 1)
     steps = member.leases.keys_in_steps(1)
     next(steps)

@@ -146,6 +146,8 @@ with RESOURCE_EXHAUSTED. One response alone may be larger."""
 STALLED_RESPONSE_SECONDS: Final = 60.0
 """How long compactions wait for a client that has stopped reading a large response, whose rest is still in
 the store. (etcd: the whole response is in memory.)"""
+HELD_COMPACTION_SECONDS: Final = 120.0
+"""A member reports a problem when readers have kept a compaction waiting for this long."""
 RESET_CREDIT: Final = 4096
 """Streams that a client may reset (CVE-2023-44487), or cause the server to reset (CVE-2025-8671), before
 their responses, all at once."""
