@@ -310,13 +310,13 @@ def test_waiting_logins_keep_no_long_passwords(tmp_path: Path) -> None:
         anonymous.auth("UserAdd", name="root", password="root")
         anonymous.auth("UserGrantRole", user="root", role="root")
         anonymous.auth("AuthEnable")
-        queue = inside.member._passwords._queue
+        queue = inside.member._passwords._turns.waiting.queues
         body = pb.AuthenticateRequest(name="root", password="p" * 500_000).SerializeToString()
         login = client.channel.unary_unary("/etcdserverpb.Auth/Authenticate")
         tracemalloc.start()
         try:
             calls = [login.future(body, timeout=4 * WAIT_SECONDS) for _ in range(30)]
-            wait_until(lambda: inside.call(lambda: len(queue)) >= 20)
+            wait_until(lambda: inside.call(lambda: sum(map(len, queue.values()))) >= 20)
             assert tracemalloc.get_traced_memory()[0] < 5_000_000
         finally:
             tracemalloc.stop()
@@ -327,7 +327,7 @@ def test_waiting_logins_keep_no_long_passwords(tmp_path: Path) -> None:
 
 def test_waiting_new_users_keep_no_long_passwords(tmp_path: Path) -> None:
     with running_inside(tmp_path, ["--bcrypt-cost=13"]) as inside, Client(inside.endpoint) as client:
-        queue = inside.member._passwords._queue
+        queue = inside.member._passwords._turns.waiting.queues
         add = client.channel.unary_unary("/etcdserverpb.Auth/UserAdd")
         bodies = [
             pb.AuthUserAddRequest(name=f"u{number}", password="p" * 500_000).SerializeToString()
@@ -336,7 +336,7 @@ def test_waiting_new_users_keep_no_long_passwords(tmp_path: Path) -> None:
         tracemalloc.start()
         try:
             calls = [add.future(body, timeout=4 * WAIT_SECONDS) for body in bodies]
-            wait_until(lambda: inside.call(lambda: len(queue)) >= 20)
+            wait_until(lambda: inside.call(lambda: sum(map(len, queue.values()))) >= 20)
             assert tracemalloc.get_traced_memory()[0] < 5_000_000
         finally:
             tracemalloc.stop()

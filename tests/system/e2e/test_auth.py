@@ -31,6 +31,7 @@ from tests.support import process
 from tests.support.client import Client, op_delete, op_put, op_range, refused_with
 from tests.support.etcdctl import Etcdctl
 from tests.support.inside import Inside, running_inside
+from tests.support.peers import needs_interpreted_modules
 from tests.support.process import Member, clean_environment, distro_binary
 from tests.support.streams import WatchCall
 from tests.support.waiting import wait_until
@@ -316,6 +317,7 @@ def test_an_election_only_delays_a_login(
     inside: Inside, users: Users, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """etcd's client logs in before it reopens a watch, and gives up the watch if that fails."""
+    needs_interpreted_modules()
     elections = [errors.ERR_LEADER_CHANGED(), errors.ERR_LEADER_CHANGED()]
     read = inside.node.reader.linearizable_read
 

@@ -114,18 +114,17 @@ class WatchService:
 
     def _close(self, stream: WatchStream) -> None:
         """Close a stream. Its watches end in steps, and its queue is no longer read meanwhile."""
-
-        def end_some() -> bool:
-            self._lanes.events.spend(min(len(stream.watchers), _ENDS_AT_ONCE) * _SECONDS_PER_END)
-            if stream.end_some(_ENDS_AT_ONCE):
-                return True
-            stream.close()
-            return False
-
         if len(stream.watchers) <= 1:
             stream.close()
         else:
-            self._lanes.events.later(self._hub, end_some)
+            self._lanes.events.later(self._hub, partial(self._end_some, stream))
+
+    def _end_some(self, stream: WatchStream) -> bool:
+        self._lanes.events.spend(min(len(stream.watchers), _ENDS_AT_ONCE) * _SECONDS_PER_END)
+        if stream.end_some(_ENDS_AT_ONCE):
+            return True
+        stream.close()
+        return False
 
     # --- requests -----------------------------------------------------------------------------------------
 
