@@ -17,7 +17,7 @@ from typing import Final, Protocol, final
 
 from kvorum import errors
 from kvorum.base.limits import MAX_SIMPLE_TOKENS
-from kvorum.state.auth.identity import Identity, identity_of
+from kvorum.state.auth.identity import Identity
 
 PREFIX_LETTERS: Final = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 PREFIX_LENGTH: Final = 16
@@ -58,6 +58,17 @@ class TokenProvider(Protocol):
 
 
 @final
+class _SimpleToken:
+    """A token's user, at the revision of the auth store at its last use, and the time at which it expires."""
+
+    __slots__ = ("expires_at", "user")
+
+    def __init__(self, user: Identity, expires_at: float) -> None:
+        self.user = user
+        self.expires_at = expires_at
+
+
+@final
 class SimpleTokens:
     """Simple tokens by their letters.
 
@@ -82,28 +93,33 @@ class SimpleTokens:
         self._ttl_seconds: Final = ttl_seconds
         self._max_tokens: Final = max_tokens
         self._has_old_peers: Final = has_old_peers
-        self._tokens: Final[dict[str, tuple[str, float]]] = {}
+        self._tokens: Final[dict[str, _SimpleToken]] = {}
 
     def __len__(self) -> int:
         return len(self._tokens)
 
     def identify(self, token: str, revision: int) -> Identity | None:
         """Return the token's user and restart the token's lifetime; None if it is invalid."""
-        letters = token.partition(".")[0]
-        found = self._tokens.pop(letters, None)
+        dot = token.find(".")
+        letters = token if dot < 0 else token[:dot]
+        found = self._tokens.get(letters)
         if found is None:
             return None
-        username, expires_at = found
         now = self._clock()
-        if expires_at < now:
-            return None
-        self._tokens[letters] = (username, now + self._ttl_seconds)
-        return identity_of(username, revision)
+        if found.expires_at != now + self._ttl_seconds:  # the loop's clock has moved since the last use
+            del self._tokens[letters]
+            if found.expires_at < now:
+                return None
+            found.expires_at = now + self._ttl_seconds
+            self._tokens[letters] = found
+        if found.user.revision != revision:
+            found.user = Identity(found.user.username, revision)
+        return found.user
 
     def owner_of(self, token: str) -> str:
         """Return the name of the token's user, or "" if it is invalid."""
         found = self._tokens.get(token.partition(".")[0])
-        return "" if found is None or found[1] < self._clock() else found[0]
+        return "" if found is None or found.expires_at < self._clock() else found.user.username
 
     def index_of(self, token: str) -> int:
         """Return the index of a token's entry, 0 if it does not have the form of a simple token."""
@@ -129,12 +145,12 @@ class SimpleTokens:
         self._sweep()
         if len(self._tokens) >= self._max_tokens:
             del self._tokens[next(iter(self._tokens))]
-        self._tokens[prefix] = (username, self._clock() + self._ttl_seconds)
+        self._tokens[prefix] = _SimpleToken(Identity(username, revision), self._clock() + self._ttl_seconds)
         return token
 
     def invalidate_user(self, username: str) -> None:
         """Remove all tokens of a user."""
-        for letters in [letters for letters, (owner, _) in self._tokens.items() if owner == username]:
+        for letters in [letters for letters, one in self._tokens.items() if one.user.username == username]:
             del self._tokens[letters]
 
     def invalidate_all(self) -> None:
@@ -144,8 +160,8 @@ class SimpleTokens:
     def _sweep(self) -> None:
         """Remove some expired tokens: more than are assigned, but not all at once."""
         now = self._clock()
-        for letters, (_, expires_at) in [*islice(self._tokens.items(), _SWEPT_AT_ONCE)]:
-            if expires_at >= now:
+        for letters, token in [*islice(self._tokens.items(), _SWEPT_AT_ONCE)]:
+            if token.expires_at >= now:
                 break
             del self._tokens[letters]
 
