@@ -102,16 +102,14 @@ class SimpleTokens:
         """Return the token's user and restart the token's lifetime; None if it is invalid."""
         dot = token.find(".")
         letters = token if dot < 0 else token[:dot]
-        found = self._tokens.get(letters)
+        found = self._tokens.pop(letters, None)
         if found is None:
             return None
         now = self._clock()
-        if found.expires_at != now + self._ttl_seconds:  # the loop's clock has moved since the last use
-            del self._tokens[letters]
-            if found.expires_at < now:
-                return None
-            found.expires_at = now + self._ttl_seconds
-            self._tokens[letters] = found
+        if found.expires_at < now:
+            return None
+        found.expires_at = now + self._ttl_seconds
+        self._tokens[letters] = found
         if found.user.revision != revision:
             found.user = Identity(found.user.username, revision)
         return found.user
