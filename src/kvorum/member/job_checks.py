@@ -77,8 +77,8 @@ _TEXTS: Final = {
     ),
     "compaction-held": (
         "A compaction waits for a reader, so the database grows",
-        "End the client that reads a large response slowly: `kvorumctl slow` lists it as Unread."
-        " Defragmentation waits as well.",
+        "Wait for a running hash, or end the client that reads a large response slowly. `kvorumctl slow`"
+        " lists it as Unread, unless it uses JSON or a stream. Defragmentation waits as well.",
         False,
     ),
     "v2-tree": (

@@ -16,7 +16,7 @@ failpoints. After a restart, the entry can be applied.
 """
 
 from collections.abc import Callable, Generator, Sequence
-from typing import Final, Protocol, TypeVar, final
+from typing import Any, Final, Protocol, TypeVar, final
 
 from kvorum import errors
 from kvorum.base.pieces import Piece, joined
@@ -184,15 +184,16 @@ class LocalWork:
 class LongRequest:
     """A request that is applied in many steps. The loop may run between them, but no other entry."""
 
-    __slots__ = ("_applier", "_number", "_results", "_steps")
+    __slots__ = ("_applier", "_number", "_result_of", "_returned", "_steps")
 
     def __init__(
         self, applier: "Applier", number: int, steps: Steps[T], result_of: Callable[[T], Result]
     ) -> None:
         self._applier: Final = applier
         self._number: Final = number
-        self._results: Final[list[Result]] = []
-        self._steps: Final = _keep_result(steps, result_of, self._results)
+        self._result_of: Final[Callable[[Any], Result]] = result_of
+        self._returned: Final[list[Any]] = []
+        self._steps: Final = _keep_returned(steps, self._returned)
 
     def step(self) -> Result | None:
         """Run one step. Returns the result after the last one, else None.
@@ -207,16 +208,16 @@ class LongRequest:
             raise
         except Exception as error:
             return self._applier.failed(self._number, error)
-        return self._results[0]
+        return self._result_of(self._returned[0])
 
     def close(self) -> None:
         """Give up the remaining steps, and release the revisions that they read."""
         self._steps.close()
 
 
-def _keep_result(steps: Steps[T], result_of: Callable[[T], Result], results: list[Result]) -> Steps[None]:
+def _keep_returned(steps: Steps[T], returned: list[T]) -> Steps[None]:
     """Run the steps. To catch their StopIteration instead would cost each transaction a traceback."""
-    results.append(result_of((yield from steps)))
+    returned.append((yield from steps))
 
 
 @final
