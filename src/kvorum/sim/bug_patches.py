@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any, TypeAlias
 
+from kvorum.api.gate import token_of
 from kvorum.cluster.forward import UnknownOutcomeError
 from kvorum.cluster.reconfigure import _Waiter
 from kvorum.cluster.request_ids import RequestIdGenerator
@@ -656,7 +657,7 @@ def allow_calls_from_before_authentication(original: Function) -> Function:
     """Skip the check after a read has waited, if the call has no token."""
 
     def check_request(gate: Any, call: Any, request: Any) -> None:
-        if call.request.fields:
+        if token_of(call.request.fields) is not None:
             original(gate, call, request)
 
     return check_request
