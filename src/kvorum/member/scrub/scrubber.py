@@ -179,6 +179,11 @@ class Scrubber:
         self._are_files_checked = False
         return await asyncio.shield(self._begin())
 
+    async def verify_files(self) -> str:
+        """Read all files now. Returns why they may not be a good copy, or an empty text."""
+        *_, failure = await self._check_files()
+        return self._node.damage.cause or failure
+
     # --- the schedule -------------------------------------------------------------------------------------
 
     async def _follow_schedule(self) -> None:
