@@ -54,3 +54,20 @@ def test_an_addition_counts_unless_it_is_refused(
     cluster.remove(OTHER)
     check.finish()
     assert not list(config.member_path.iterdir())
+
+
+def test_the_expected_members_outlast_a_flipped_bit_and_a_change_of_release(tmp_path):
+    config = read(f"--data-dir={tmp_path}")
+    config.member_path.mkdir()
+    expect_members(config, [member(OTHER)])
+    (path,) = config.member_path.iterdir()
+    whole, old_form = path.read_bytes(), b"%x\n" % OTHER
+    assert old_form in whole.splitlines(keepends=True)
+    cluster = Cluster(CLUSTER_ID, LOCAL, MemoryTables())
+    cluster.add(member(LOCAL))
+    raft = RawNode(RaftConfig(id=LOCAL, random=lambda bound: 0), conf_state=ConfState((LOCAL,)))
+    flipped = (whole[:at] + bytes([byte ^ 1]) + whole[at + 1 :] for at, byte in enumerate(whole))
+    for content in (old_form, *flipped):
+        path.write_bytes(content)
+        with pytest.raises(JoinCheckError, match=f"the member {OTHER:x},"):
+            JoinCheck(config, cluster, raft).finish()

@@ -5,7 +5,9 @@ import time
 
 import pytest
 
+from kvorum.member.scrub.record import Record, save
 from kvorum.storage.layout import SCRUB_FILE
+from kvorum.storage.wal.disk import OsDisk
 from tests.support.inside import running_inside
 from tests.support.waiting import wait_until
 
@@ -22,8 +24,9 @@ def record(directory):
 def shift(directory, seconds):
     """Make the record look as it does after the wall clock has advanced."""
     fields = record(directory)
+    del fields["checksum"]
     fields |= {name: fields[name] - seconds for name in ("due", "unchecked_since")}
-    (directory / "member" / SCRUB_FILE).write_text(json.dumps(fields))
+    save(OsDisk(), directory / "member" / SCRUB_FILE, Record(**fields))
 
 
 def problems(inside):

@@ -1,11 +1,14 @@
 """What the archiver needs from its process, and what the simulator replaces."""
 
+import os
 import secrets
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import NamedTuple, Protocol, TypeVar
 
 from kvorum.runtime.system.own_thread import in_own_thread
+from kvorum.storage import small_files
+from kvorum.storage.wal.disk import OsDisk
 
 T = TypeVar("T")
 
@@ -23,10 +26,11 @@ async def beside_loop(call: Callable[[], T]) -> T:
 
 
 def replace_text(path: Path, text: str) -> None:
-    """Write a small file of the member, so that a kill leaves the old or the new text. It blocks."""
-    unfinished = path.with_suffix(".tmp")
-    unfinished.write_text(text)
-    unfinished.replace(path)
+    """Write a small file of the member, so that a kill leaves the old or the new text. It blocks.
+
+    The text stays plain, so that an earlier release continues the same timeline after a rollback.
+    """
+    small_files.replace(OsDisk(), path, lambda _unfinished: os.fsencode(text), is_durable=False)
 
 
 class Surroundings(NamedTuple):

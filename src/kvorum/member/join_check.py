@@ -8,6 +8,9 @@ instead of such entries (``Snapshots.drop_log``), but a leader of etcd does not.
 A new member therefore writes the IDs of the members to a file, before it creates its log. It does not
 campaign while it lacks one of them, and ends if it lacks one after it has caught up. The file stays
 until then, so a restart does not skip the check.
+
+The file has the IDs twice: in a line with a checksum, and then one in each line. Release 7c70e279 knows only
+the second form, which also serves if the first is damaged.
 """
 
 import re
@@ -22,7 +25,8 @@ from kvorum.config.settings import Config
 from kvorum.raft.codec import CodecError, conf_change_of
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_CONF_CHANGE
-from kvorum.runtime.system.file_sync import sync_file, sync_path
+from kvorum.storage import small_files
+from kvorum.storage.wal.disk import OsDisk
 from kvorum.telemetry.logging import hex_id
 
 _MEMBER_ID: Final = re.compile(rb"^([0-9a-f]{1,16})\n", re.MULTILINE)
@@ -37,12 +41,9 @@ def expect_members(config: Config, members: Sequence[MemberInfo]) -> None:
     if not members:
         _path(config).unlink(missing_ok=True)
         return
-    with open(_path(config), "w", encoding="ascii") as file:
-        file.writelines(f"{hex_id(member.id)}\n" for member in members)
-        file.flush()
-        if not config.unsafe_no_fsync:
-            sync_file(file.fileno())
-            sync_path(config.member_path)
+    ids = [hex_id(member.id) for member in members]
+    content = small_files.encode(ids) + "\n".join(("", *ids, "")).encode()
+    small_files.replace(OsDisk(synced=not config.unsafe_no_fsync), _path(config), lambda _unfinished: content)
 
 
 def is_joining(config: Config) -> bool:
@@ -59,9 +60,11 @@ class JoinCheck:
         self._path: Final = _path(config)
         self._cluster: Final = cluster
         self._expected: Final[set[int]] = set()
-        if self._path.exists() and not config.force_new_cluster:
-            self._expected.add(cluster.local_id)
-            self._expected.update(int(line, 16) for line in _MEMBER_ID.findall(self._path.read_bytes()))
+        content = None if config.force_new_cluster else small_files.read_bytes(OsDisk(), self._path)
+        if content is not None:
+            first, end, _ = content.partition(b"\n")
+            ids = small_files.decode(first + end) or _MEMBER_ID.findall(content)
+            self._expected.update([cluster.local_id], (int(one, 16) for one in ids))
 
     def has_all_members(self) -> bool:
         """Return whether each recorded member is applied or removed, or will be by an entry in the log.

@@ -28,9 +28,9 @@ class MemberPosition:
         """How often the member has got a leader, also the same one again. Losing one does not count."""
         self.applied_index = applied_index
         self.has_wrong_data = False
-        """Whether the scrubber has found that a majority has other data. Only the scrubber changes it."""
+        """Whether a majority has other data, or the verdict on that is unreadable. The scrubber sets it."""
         self.has_wrong_users = False
-        """Whether that difference includes the users and roles."""
+        """Whether that difference may include the users and roles."""
         self.begun_term = 0
         """The last term whose first entry this member has applied as its leader."""
         self.when_term_begins: Final[list[Callable[[], None]]] = []

@@ -19,9 +19,10 @@ _MAX_BYTES: Final = 1 << 20
 
 def read_bytes(disk: Disk, path: Path) -> bytes | None:
     """Return the content of a file, or None if it does not exist. Raises OSError."""
-    if not disk.exists(str(path)):
+    try:
+        handle = disk.open(str(path))
+    except (FileNotFoundError, NotADirectoryError):  # ``exists`` would also hide an I/O error
         return None
-    handle = disk.open(str(path))
     try:
         return disk.pread(handle, _MAX_BYTES, 0)
     finally:
@@ -30,7 +31,12 @@ def read_bytes(disk: Disk, path: Path) -> bytes | None:
 
 def read(disk: Disk, path: Path) -> Any:
     """Return the value in a file, or None if the file is missing or damaged. Raises OSError."""
-    checksum, _, line = (read_bytes(disk, path) or b"").partition(b" ")
+    return decode(read_bytes(disk, path) or b"")
+
+
+def decode(content: bytes) -> Any:
+    """Return the value that ``encode`` was given, or None if the content is damaged."""
+    checksum, _, line = content.partition(b" ")
     return json.loads(line) if line and checksum == b"%08x" % zlib.crc32(line) else None
 
 

@@ -29,6 +29,7 @@ from tests.support.streams import WatchCall, metric
 from tests.support.waiting import wait_until
 from tests.support.workload import everything
 from tests.system.cluster.test_corruption import alarms
+from tests.system.repair.support import FAST, REPAIR, read, started, wait_voters
 from tests.tools.ctl.conftest import kvorumctl as kvorumctl
 
 pytestmark = pytest.mark.long
@@ -205,6 +206,54 @@ def test_a_member_with_a_lost_write_refuses_clients_until_it_is_equal(form, scru
     assert [one["result"] for one in scrub(other, "--cluster")] == ["intact"] * 3
     assert client.get(b"account") == b"amount=1000"
     assert http(member, "/readyz")[0] == 200
+
+
+def damage_verdict(member):
+    (member.data_dir / "member" / "scrub").write_text('{"member": "')
+
+
+def test_a_damaged_verdict_does_not_let_wrong_data_be_served(form):
+    cluster = form(3, [*FAST, "--scrub-interval=0"])
+    member, other = cluster.followers()
+    client = cluster.client(member)
+    with lost(cluster, member, lambda client: client.put(b"account", b"amount=1000")):
+        member.stop()
+        other.stop()  # now no majority confirms or contradicts the member
+        damage_verdict(member)
+        member.start()
+        assert "member/scrub" in member.wait_log('"problem":"scrub-verdict"', 10)
+        assert not scrubbed(client).damage
+        member.restart()  # that scrub has not replaced the file by a clean one
+        with refused_with(REFUSAL):
+            client.get(b"account", serializable=True)
+        with refused_with(REFUSAL):
+            client.call("etcdserverpb.Auth/Authenticate", pb.AuthenticateRequest(), pb.AuthenticateResponse)
+        member.wait_log('"problem":"members-differ"')
+        other.start()
+        wait_until(lambda: metric(member.url, "kvorum_damage_findings_total") > 0, "a new verdict")
+        with refused_with(REFUSAL):
+            client.get(b"account", serializable=True)
+
+
+def test_members_with_damaged_verdicts_clear_each_other_and_are_not_repaired(form):
+    cluster, ids = started(form, 3, [*REPAIR, "--scrub-interval=0"])
+    cluster.kill_all()
+    for member in cluster.members:
+        damage_verdict(member)
+    cluster.restart_all()
+    for member in cluster.members:
+        assert read(cluster, member, b"account") == b"amount=1000"
+        assert 'kvorum_problem{kind="scrub-verdict"} 0' in http(member, "/metrics")[1]
+        assert metric(member.url, "kvorum_damage_findings_total") == 0
+        path = member.data_dir / "member" / "scrub"
+        wait_until(lambda path=path: "checksum" in path.read_text(), "a new file")
+    assert wait_voters(cluster, member, 3) == ids
+
+
+def test_a_lone_member_with_an_unreadable_verdict_serves_at_once(kvorum, connect):
+    kvorum.stop()
+    (kvorum.data_dir / "member" / "scrub").mkdir()
+    connect(kvorum.start()).put(b"key", b"value")
 
 
 def test_without_a_majority_no_member_is_blamed(form, scrub, doctor):

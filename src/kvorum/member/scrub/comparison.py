@@ -49,11 +49,8 @@ class Agreement(NamedTuple):
     """How other members differ, if they are not such a majority."""
     failure: str = ""
     """Why too few members could be compared."""
-
-
-def concerns_users(outvoted: str) -> bool:
-    """Return whether ``Agreement.outvoted`` names the users. Only that text is kept over a restart."""
-    return USERS in outvoted.rpartition(", in the ")[2]
+    parts: tuple[str, ...] = ()
+    """The parts in which an outvoted member differs. USERS is among them if its users are wrong."""
 
 
 @final
@@ -192,13 +189,14 @@ class PeerComparison:
         equal = groups.pop(())
         texts = []
         for difference, members in groups.items():
-            parts = " and ".join(part for part, _ in difference)
+            parts, names = tuple(part for part, _ in difference), self._names(members)
             if len(voters.intersection(members)) > max(len(voters) // 2, 1):
                 if USERS not in parts and other_users.intersection(members):
-                    parts += f" and {USERS}"
-                wrong = f"its data differs from that of {self._names(members)}, which agree, in the {parts}"
-                return Agreement(len(equal) - 1, outvoted=wrong)
-            texts.append(f"the data of {self._names(members)} differs from this member's in the {parts}")
+                    parts += (USERS,)
+                # After a rollback, release 7c70e279 looks for the parts after ", in the ".
+                wrong = f"its data differs from that of {names}, which agree, in the {' and '.join(parts)}"
+                return Agreement(len(equal) - 1, outvoted=wrong, parts=parts)
+            texts.append(f"the data of {names} differs from this member's in the {' and '.join(parts)}")
         is_confirmed = len(voters.intersection(equal)) > len(voters) // 2
         failure = "" if is_confirmed or not missing else f"cannot compare with {'; '.join(missing)}"
         return Agreement(len(equal) - 1, is_confirmed, difference="; ".join(texts), failure=failure)

@@ -1,11 +1,20 @@
-"""The file ``member/scrub``: what the scrubber must know after a restart. The member works without it."""
+"""The file ``member/scrub``: the schedule, and the verdict of the last comparison.
+
+Unlike in other small files, the checksum is a field of the JSON object. Release 7c70e279 ignores a file that
+is not plain JSON, so an outvoted member would otherwise serve its data after a rollback.
+"""
 
 import json
 import math
-import os
-from typing import NamedTuple
+from pathlib import Path
+from typing import Any, Final, NamedTuple
 
+from kvorum.archive.state_hash import USERS
+from kvorum.storage import small_files
 from kvorum.storage.wal.disk import Disk
+
+_OLD_FIELDS: Final = frozenset(("member", "due", "unchecked_since", "has_succeeded", "outvoted"))
+"""Only a file with exactly these fields, which release 7c70e279 writes, needs no checksum."""
 
 
 class Record(NamedTuple):
@@ -18,39 +27,47 @@ class Record(NamedTuple):
     """The end of the last complete scrub, or else the first start with a scrubber."""
     has_succeeded: bool
     outvoted: str
-    """How the member's data differs from that of a majority, or ""."""
+    """How the member's data differs from that of a majority, as a sentence for the operator, or ""."""
+    parts: tuple[str, ...]
+    """The parts of the data that differ. They decide what the member refuses."""
 
 
-def load(disk: Disk, path: str, member: str) -> Record | None:
+def load(disk: Disk, path: Path, member: str) -> Record | None:
     """Return a member's record, or None if there is no file, or only that of another member.
 
     Raises:
-        OSError, ValueError: the file cannot be read.
+        OSError, ValueError: the file cannot be read, so the verdict is unknown.
     """
-    if not disk.exists(path):
+    content = small_files.read_bytes(disk, path)
+    if content is None:
         return None
-    handle = disk.open(path)
     try:
-        fields = json.loads(disk.pread(handle, disk.size(handle), 0))
-        due, since = float(fields["due"]), float(fields["unchecked_since"])
-        record = Record(fields["member"], due, since, bool(fields["has_succeeded"]), str(fields["outvoted"]))
-    except (KeyError, TypeError, OverflowError, RecursionError) as error:
-        raise ValueError(f"not a record of the scrubber: {error!r}") from error
-    finally:
-        disk.close(handle)
-    if not math.isfinite(due + since):
-        raise ValueError("not a record of the scrubber: a time is not finite")
+        record = _parse(json.loads(content), member)
+    except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
+        raise ValueError(f"it is damaged: {error}") from error
     return record if record.member == member else None
 
 
-def save(disk: Disk, path: str, record: Record) -> None:
+def save(disk: Disk, path: Path, record: Record) -> None:
     """Replace the file durably. Raises OSError."""
-    handle = disk.open(path + ".tmp", write=True, create=True)
-    try:
-        disk.truncate(handle, 0)
-        disk.pwrite(handle, json.dumps(record._asdict()).encode() + b"\n", 0)
-        disk.fdatasync(handle)
-    finally:
-        disk.close(handle)
-    disk.rename(path + ".tmp", path)
-    disk.sync_dir(os.path.dirname(path))
+    fields = record._asdict()
+    line = json.dumps(fields | {"checksum": _checksum(fields)}).encode() + b"\n"
+    small_files.replace(disk, path, lambda _unfinished: line)
+
+
+def _parse(fields: dict[str, Any], member: str) -> Record:
+    if fields.keys() == _OLD_FIELDS:
+        if fields["outvoted"] and fields["member"] != member:
+            raise ValueError("it has no checksum, and a verdict on another member")
+        fields["parts"] = [USERS] if fields["outvoted"] else []  # the worst case, until the next comparison
+    elif fields.pop("checksum", None) != _checksum(fields):
+        raise ValueError("the checksum does not match")
+    due, since = float(fields["due"]), float(fields["unchecked_since"])
+    if not math.isfinite(due + since):
+        raise ValueError("a time is not finite")
+    verdict = str(fields["outvoted"]), tuple(fields["parts"])
+    return Record(fields["member"], due, since, bool(fields["has_succeeded"]), *verdict)
+
+
+def _checksum(fields: dict[str, Any]) -> str:
+    return small_files.encode(fields).partition(b" ")[0].decode()

@@ -7,6 +7,9 @@ phase, also after a long stop and after ``kvorumctl scrub``.
 A member whose data differs from that of a majority would give wrong answers. It sets
 ``MemberPosition.has_wrong_data``, which closes its API for keys, and it leads no longer. Its log is intact,
 so it still votes and acknowledges entries, and the cluster's writes continue.
+
+A member that cannot read its stored verdict is in doubt. It refuses the same calls, and all logins, until a
+comparison gives a new verdict. Doubt is not reported as damage, so it starts no repair.
 """
 
 import asyncio
@@ -15,13 +18,14 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, final
 
+from kvorum.archive.state_hash import USERS
 from kvorum.base import limits
 from kvorum.cluster.peer.peer_context import Tasks
 from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
 from kvorum.member.bootstrap import MemberParts
 from kvorum.member.scrub import record
-from kvorum.member.scrub.comparison import Agreement, PeerComparison, concerns_users
+from kvorum.member.scrub.comparison import Agreement, PeerComparison
 from kvorum.member.scrub.digests import PATH, Digests
 from kvorum.member.scrub.files import FileCheck
 from kvorum.member.scrub.pace import Pace
@@ -40,6 +44,8 @@ from kvorum.telemetry.metrics import Metrics
 _CHECK_SECONDS: Final = 60.0
 _GRACE_SECONDS: Final = 600.0
 """The wait after a start for a scrub that is due, for each member before this one. Also the first retry."""
+_DOUBT_SECONDS: Final = 30.0
+"""The longest wait between two comparisons of a member in doubt. The first is an election timeout."""
 _OVERDUE_INTERVALS: Final = 2
 _OVERDUE_RESERVE_SECONDS: Final = 3600.0
 """Keeps a short interval from making each scrub overdue that takes a while."""
@@ -61,6 +67,12 @@ _TEXTS: Final = {
         "The scrubber cannot save its schedule and findings",
         "Free or repair the disk. Until then, a restart makes the member forget them.",
         False,
+    ),
+    "scrub-verdict": (
+        "The member refuses its clients, because it cannot read whether its data was found wrong",
+        "Check that the other members run: it serves again once a majority has the same data. Also check the"
+        " disk. If no majority can return and you trust this member's data, delete the file and restart it.",
+        True,
     ),
     "members-differ": (
         "The members have different data",
@@ -113,7 +125,7 @@ class Scrubber:
         self._wall_clock: Final = wall_clock
         self._now: Final = node.timers.time
         self._interval: Final = float(config.scrub_interval.seconds)
-        self._path: Final = str(config.member_path / SCRUB_FILE)
+        self._path: Final = config.member_path / SCRUB_FILE
         pace = Pace(node)
         self._digests: Final = Digests(node, pace, time.perf_counter if disk is None else self._now)
         self._files: Final = FileCheck(node, parts, pace, str(config.wal_path), disk)
@@ -129,6 +141,9 @@ class Scrubber:
         self._is_on = False
         """Whether the schedule runs."""
         self._outvoted = ""
+        self._wrong_parts: tuple[str, ...] = ()
+        self._doubt = ""
+        """Why the stored verdict is unknown, until a comparison has given a new one."""
         self._seconds = 0.0
         self._suspected_at = -math.inf
         self._digests.when_suspected = self._suspected
@@ -160,7 +175,11 @@ class Scrubber:
         if not self._is_scheduled:
             self._due += self._interval * share
         self._not_before = self._now() + min(_GRACE_SECONDS * place, self._interval * share)
-        if self._outvoted:
+        if self._doubt:
+            if not self._node.cluster.others():  # before the first client calls
+                self._set_verdict()
+            self._tasks.spawn(self._resolve_doubt())
+        if self._wrong_parts:
             self._tasks.spawn(self._avoid_leading())
             self._begin()
         self._is_on = self._interval > 0
@@ -182,7 +201,7 @@ class Scrubber:
     async def verify_files(self) -> str:
         """Read all files now. Returns why they may not be a good copy, or an empty text."""
         *_, failure = await self._check_files()
-        return self._node.damage.cause or failure
+        return self._node.damage.cause or self._doubt or failure
 
     # --- the schedule -------------------------------------------------------------------------------------
 
@@ -217,10 +236,8 @@ class Scrubber:
         try:
             stored = record.load(self._disk, self._path, hex_id(self._node.position.member_id))
         except (OSError, ValueError) as error:
-            self._log.warn(
-                "ignored the file of the scrubber, so a scrub is due", path=self._path, error=error
-            )
-            self._is_scheduled = True
+            self._set_verdict(doubt=f"cannot read {self._path}: {error}")
+            self._is_scheduled = True  # so a scrub is due
             return
         if stored is not None:
             wall, self._is_scheduled = self._wall_clock(), True
@@ -228,13 +245,17 @@ class Scrubber:
                 self._due += stored.due - wall
             self._unchecked_since -= max(wall - stored.unchecked_since, 0)
             self._has_succeeded = stored.has_succeeded
-            self._set_outvoted(stored.outvoted)
+            self._set_verdict(stored.parts, stored.outvoted)
 
     async def _save(self) -> None:
+        if self._doubt:  # the unreadable file carries the doubt over a restart
+            return
         async with self._saving:
             due, since = map(self._on_wall_clock, (self._due, self._unchecked_since))
             member = hex_id(self._node.position.member_id)
-            content = record.Record(member, due, since, self._has_succeeded, self._outvoted)
+            content = record.Record(
+                member, due, since, self._has_succeeded, self._outvoted, self._wrong_parts
+            )
             try:
                 await asyncio.to_thread(record.save, self._disk, self._path, content)
             except (OSError, RuntimeError) as error:  # the second if no thread can start
@@ -298,12 +319,12 @@ class Scrubber:
             return Agreement()
         except Exception as error:  # as above
             return Agreement(failure=f"cannot compare with the other members: {_text_of(error)}")
-        if agreement.outvoted:
-            if not self._outvoted:
+        if agreement.parts:
+            if not self._wrong_parts:
                 self._tasks.spawn(self._avoid_leading())
-            self._set_outvoted(agreement.outvoted)
+            self._set_verdict(agreement.parts, agreement.outvoted)
         elif agreement.is_confirmed:
-            self._set_outvoted("")
+            self._set_verdict()
         if agreement.difference or not agreement.failure:
             self._report("members-differ", agreement.difference)
         return agreement
@@ -311,7 +332,7 @@ class Scrubber:
     def _suspected(self) -> None:
         """Compare now, because only a member's own finding ends its wrong answers."""
         is_due = self._now() - self._suspected_at >= _GRACE_SECONDS
-        if is_due and self._is_on and not self._outvoted:
+        if is_due and self._is_on and not self._wrong_parts:
             self._suspected_at = math.inf  # two members that differ must not wake each other without end
             self._tasks.spawn(self._compare_on_suspicion())
 
@@ -323,12 +344,33 @@ class Scrubber:
             self._retry_at = self._now() + _GRACE_SECONDS
         await self._save()
 
-    def _set_outvoted(self, how: str) -> None:
-        node, self._outvoted = self._node, how
-        node.position.has_wrong_data = bool(how)
-        node.position.has_wrong_users = concerns_users(how)
-        self._snapshots.refusal = WRONG_DATA if how else ""
-        if how:
+    async def _resolve_doubt(self) -> None:
+        """Compare until there is a verdict, also without a schedule.
+
+        The member hands over its leadership only between comparisons. They need a leader, and all members
+        may be in doubt.
+        """
+        node, seconds = self._node, self._node.options.election_seconds
+        while self._doubt:
+            if node.position.is_leader:
+                await self._hand_over()
+            agreement = await self._compare()
+            if self._doubt:
+                obstacle = agreement.failure or agreement.difference or node.damage.cause
+                self._report("scrub-verdict", f"{self._doubt}; {obstacle}")
+                await pause(node.timers, seconds)
+                seconds = min(2 * seconds, _DOUBT_SECONDS)
+        await self._save()
+
+    def _set_verdict(self, parts: tuple[str, ...] = (), how: str = "", *, doubt: str = "") -> None:
+        """Refuse what may be wrong. Without arguments, the member's data is right."""
+        node = self._node
+        self._wrong_parts, self._outvoted, self._doubt = parts, how, doubt
+        node.position.has_wrong_data = bool(parts or doubt)
+        node.position.has_wrong_users = USERS in parts or bool(doubt)
+        self._snapshots.refusal = WRONG_DATA if parts or doubt else ""
+        self._report("scrub-verdict", doubt)
+        if parts:
             cause = f"the database {node.store.backend.path} is wrong: {how}; the member refuses its clients"
             node.damage.found(cause, source=_COMPARISON)
             self.when_outvoted()
@@ -338,7 +380,7 @@ class Scrubber:
     async def _avoid_leading(self) -> None:
         """Hand over each leadership, because a leader sends its data to others and expires the leases."""
         node = self._node
-        while self._outvoted:
+        while self._wrong_parts:
             if node.position.is_leader:
                 await self._hand_over()
             await pause(node.timers, node.options.election_seconds)
