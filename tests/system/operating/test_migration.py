@@ -15,7 +15,7 @@ from tests.support.client import Client
 from tests.support.cluster import LOOSE, forming
 from tests.system.e2e.test_volumes import fill
 from tests.system.e2e.test_volumes import mount as mount
-from tests.system.operating.old_releases import LAST_RELEASE, member_in, read, release, unpack, write
+from tests.system.operating.old_releases import LAST_OF_FORMAT_4, member_in, read, release, unpack, write
 from tests.system.operating.support import names, refusal, slow, starts
 
 pytestmark = pytest.mark.long
@@ -25,7 +25,7 @@ FLAGS = ("--enable-v2", "--snapshot-count=10", *LOOSE)
 
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
-    return release(LAST_RELEASE, tmp_path_factory.mktemp("src"))
+    return release(LAST_OF_FORMAT_4, tmp_path_factory.mktemp("src"))
 
 
 def database_of(member):
@@ -58,7 +58,7 @@ def check_whole(member, value=b"last"):
     ],
 )
 def test_after_an_interrupted_migration_the_last_release_has_all_data_or_refuses(old, failpoint, tmp_path):
-    with closing(unpack(LAST_RELEASE, "own", tmp_path)) as member:
+    with closing(unpack(LAST_OF_FORMAT_4, "own", tmp_path)) as member:
         assert not starts(member, failpoint)
         member.program = old
         if "after_rename" in failpoint:
@@ -93,7 +93,7 @@ def is_ahead(member, tmp_path):
 
 
 def test_the_tools_leave_an_older_format_as_it_is(tmp_path):
-    member = unpack(LAST_RELEASE, "own", tmp_path)
+    member = unpack(LAST_OF_FORMAT_4, "own", tmp_path)
     data = str(member.data_dir)
     assert main(["status", data]) == 0  # it undoes unsynced commits
     before = database_of(member).read_bytes()
@@ -162,7 +162,7 @@ def test_too_little_space_is_named_beforehand(old, tmp_path, mount):
 
 
 def test_a_malformed_record_gets_no_checksum(tmp_path):
-    with closing(unpack(LAST_RELEASE, "own", tmp_path)) as member:
+    with closing(unpack(LAST_OF_FORMAT_4, "own", tmp_path)) as member:
         database = database_of(member)
         assert main(["status", str(member.data_dir)]) == 0  # it undoes unsynced commits
         database.write_bytes(database.read_bytes().replace(b"\x0a\x04key1", b"\x0a\x44key1"))

@@ -17,6 +17,7 @@ from tests.system.operating.old_releases import (
     FORMAT_2,
     FORMAT_3,
     FORMAT_4,
+    LAST_OF_FORMAT_4,
     LAST_RELEASE,
     LAYOUTS,
     read,
@@ -50,7 +51,9 @@ def contents(*folders):
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-@pytest.mark.parametrize("commit", [FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, LAST_RELEASE])
+@pytest.mark.parametrize(
+    "commit", [FORMAT_1, FORMAT_2, FORMAT_3, slow(FORMAT_4), LAST_OF_FORMAT_4, LAST_RELEASE]
+)
 def test_the_files_of_a_release_open_whole(commit, layout, tmp_path):
     member = unpack(commit, layout, tmp_path)
     verify = ["verify", str(member.data_dir), *(flag for flag in member.flags if "wal-dir" in flag)]
@@ -162,7 +165,7 @@ def test_a_newer_format_is_refused(kvorum, tmp_path, capsys):
 def test_a_killed_member_goes_back_to_format_2_and_is_upgraded_again(tmp_path):
     """That release ignores the record of the last synced commit, which must not undo its writes."""
     with closing(unpack(FORMAT_3, "own", tmp_path / "member")) as member:
-        member.program = release(LAST_RELEASE, tmp_path / "last")
+        member.program = release(LAST_OF_FORMAT_4, tmp_path / "last")
         member.start().kill()
         (member.data_dir / "member/snap/db").rename(member.data_dir / "member/snap/kvorum.lmdb")
         member.program = release(FORMAT_2, tmp_path / "src")
@@ -184,7 +187,7 @@ def test_format_2_does_not_serve_a_renamed_file_of_format_5(tmp_path):
         check_upgraded(member.start())
 
 
-@pytest.mark.parametrize("commit", [FORMAT_2, slow(FORMAT_4), LAST_RELEASE])
+@pytest.mark.parametrize("commit", [slow(FORMAT_2), slow(FORMAT_4), LAST_OF_FORMAT_4])
 def test_a_rolling_upgrade_under_load_and_the_way_back(commit, tmp_path):
     old = release(commit, tmp_path / "src")
     with forming(tmp_path, [old] * 3, (*LOOSE, "--snapshot-count=50")) as cluster:
