@@ -36,13 +36,11 @@ READS: Final = 0.85
 class Worker:
     """One client. ``operations`` is its record."""
 
-    def __init__(
-        self, name: str, seed: int, members: Callable[[], Sequence[Member]], keys: Sequence[bytes]
-    ) -> None:
+    def __init__(self, name: str, seed: int, cluster: Cluster, keys: Sequence[bytes]) -> None:
         self.name: Final = name
         self.operations: Final[list[Operation]] = []
         self._choose: Final = random.Random(seed)
-        self._members: Final = members
+        self._cluster: Final = cluster
         self._keys: Final = keys
         self._known: Final = dict.fromkeys(self._keys, 0)  # the mod_revision last seen
         self._written = 0
@@ -64,9 +62,10 @@ class Worker:
 
     def _connected(self) -> tuple[Client, Member]:
         if self._client is None:
-            others = [member for member in self._members() if member is not self._member]
-            self._member = self._choose.choice(others or self._members())
-            self._client = Client(self._member.endpoint, CALL_SECONDS, wait_for_ready=False)
+            members = tuple(self._cluster.members)
+            others = [member for member in members if member is not self._member]
+            self._member = self._choose.choice(others or members)
+            self._client = self._cluster.fresh_client(self._member, CALL_SECONDS)
         assert self._member is not None
         return self._client, self._member
 
@@ -148,7 +147,7 @@ class Load:
             Worker(
                 f"w{number}",
                 seed + number,
-                lambda: tuple(cluster.members),
+                cluster,
                 [self.prefix + b"%d" % key for key in range(keys)],
             )
             for number in range(workers)

@@ -3,13 +3,16 @@
 import argparse
 import math
 import random
+import shlex
 import sys
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
 from tests.support import process
+from tests.system.soak.accidents import EVENTS
 from tests.system.soak.episodes import EPISODE_SECONDS, Plan, soak
+from tests.system.soak.repairs import shuffled, soak_repairs
 
 PROGRAMS = {"kvorum": process.kvorum, "etcd": process.killable_etcd, "etcd-3.4": process.etcd34}
 
@@ -21,9 +24,18 @@ def main(arguments: Sequence[str] | None = None) -> int:
     programs = [PROGRAMS[kind]() for kind in kinds]
     directory = Path(tempfile.mkdtemp(prefix="kvorum-soak-"))
     again = f"--minutes {options.minutes:g} --members {options.members} --seed {options.seed}"
+    again += f" --only {options.only}" if options.only else ""
+    again += f" --events {shlex.join(options.events)}" if options.events else ""
+    seconds = options.minutes * (60 if options.only else 30)
     _say(f"{len(programs)} members; again: python -m tests.system.soak {again}")
     try:
-        soak(Plan(programs, options.seed, math.ceil(options.minutes * 60 / EPISODE_SECONDS)), directory, _say)
+        if options.only != "repair":
+            soak(Plan(programs, options.seed, math.ceil(seconds / EPISODE_SECONDS)), directory, _say)
+        if options.only != "faults":
+            choose = random.Random(options.seed)
+            events = shuffled(options.events or list(EVENTS), choose, seconds)
+            (directory / "repair").mkdir()
+            soak_repairs(events, choose, directory / "repair", _say, members=len(programs))
     except AssertionError as error:
         _say(f"{error}\nseed {options.seed}; the data of all members is in {directory}")
         return 1
@@ -43,7 +55,25 @@ def _options(arguments: Sequence[str] | None) -> argparse.Namespace:
         default="kvorum,kvorum,kvorum",
         help=f"of {', '.join(PROGRAMS)} (kvorum,kvorum,kvorum)",
     )
-    return parser.parse_args(arguments)
+    parser.add_argument(
+        "--only",
+        choices=("faults", "repair"),
+        help="only kills and pauses, or only the rounds with --auto-repair (half of the time for each)",
+    )
+    parser.add_argument(
+        "--events",
+        nargs="+",
+        choices=EVENTS,
+        metavar="EVENT",
+        help=f"what a round with --auto-repair begins with, of: {', '.join(EVENTS)} (all)",
+    )
+    options = parser.parse_args(arguments)
+    kinds = options.members.split(",")
+    if len(kinds) < 3 or set(kinds) != {"kvorum"}:
+        if options.only == "repair":
+            parser.error("--only repair needs three or more members, all of Kvorum")
+        options.only = "faults"
+    return options
 
 
 def _remove(directory: Path) -> None:
