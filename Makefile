@@ -183,7 +183,7 @@ differential: $(VENV)/.run $(VENV)/.dev ## send the same random requests to etcd
 	$(BIN)/python -m tests.system.differential_v2 --seeds 0..199
 
 soak: $(VENV)/.run $(VENV)/.dev ## ten minutes of real clusters under load, killed and paused at random
-	$(BIN)/python -m tests.system.soak --minutes 10
+	$(BIN)/python -m tests.system.soak --minutes 10 $(ARGS)
 
 power-cuts: $(VENV)/.run $(VENV)/.dev ## a quarter of an hour of power cuts on real file systems (needs root, FUSE and loop devices)
 	$(BIN)/python -m tests.system.power $(ARGS)

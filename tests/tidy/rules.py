@@ -40,6 +40,14 @@ CORES: Final = (
         "the protocol is a sans-IO core",
     ),
     Core(("archive/planner", "archive/retention"), IO | TIME_AND_CHANCE, "the decisions are a pure function"),
+    Core(
+        tuple(
+            f"member/self_repair/{name}.py"
+            for name in ("history", "status", "evidence", "advice", "states", "planner", "admission_planner")
+        ),
+        IO | TIME_AND_CHANCE,
+        "the decisions are a pure function",
+    ),
     Core(("state/apply/",), IO | TIME_AND_CHANCE, "apply is the same on every member"),
     Core(
         ("storage/mvcc/",),

@@ -135,7 +135,8 @@ class Cluster:
         self.removed.clear()
         self.removed.update(int(key, 16) for key, _ in self._removed_table.iterate())
         rows = json.loads(self._cluster_table.get(RETURNING_KEY) or b"[]")
-        self.returning = {member_id: tuple(fork) for member_id, *fork in rows}
+        # A restore by etcd's tool keeps the rows, and may give their IDs to the new members.
+        self.returning = {member_id: tuple(fork) for member_id, *fork in rows if member_id in self.removed}
         version = self._cluster_table.get(_VERSION_KEY)
         self.version = version.decode() if version is not None else None
         downgrade = self._cluster_table.get(_DOWNGRADE_KEY)

@@ -290,7 +290,9 @@ class Reconfigure:
         check()
         if change.member is None:
             self._strict.before_remove(change.member_id)
-        else:
+        elif (
+            not change.member.is_learner
+        ):  # etcd counts a learner like a voter, and refuses it if one is down
             self._strict.before_add(change.member)
 
     def _check_promotion(self, member_id: int) -> None:

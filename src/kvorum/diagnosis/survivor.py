@@ -1,14 +1,13 @@
 """Names the member from which a cluster should continue if it has lost its majority for good.
 
-The choice follows Raft's rule for elections: the highest last term of the log, and then the highest last
-index. The commit index would not do, because a follower learns it after the client has got its response.
-From outside, lost members look like members behind a broken network. So the advice always has a condition
-that only the operator can check, and never a command to paste.
+``base/survivors.py`` has the rule and the words, which the members use too. The advice never has a command to
+paste, because it has a condition that only the operator can check.
 """
 
 from collections.abc import Sequence
 from typing import Final
 
+from kvorum.base.survivors import Survivor, last_resort, ranked
 from kvorum.diagnosis.facts import Facts
 from kvorum.diagnosis.findings import Trouble, printable
 from kvorum.diagnosis.repair_status import BLANK, RETIRED, has_flags
@@ -26,10 +25,28 @@ def best_survivor(facts: Facts) -> Trouble | None:
     seen += [one.status for one in facts.sightings]
     if len({one.cluster_id for one in seen} - {0}) > 1:
         return None
-    with_log = [one for one in seen if one.last_index]
-    best = max(with_log, key=lambda one: (_is_intact(one), *_log_end(one), _votes(one)), default=None)
-    if best is None or not _is_intact(best):
-        return _only_damaged(seen, best)
+    advising = [one for one in seen if one.advice]
+    if advising and not any(one.survivor for one in advising):  # they know better, as of two histories
+        return _without_logs(seen)
+    logs = {
+        Survivor(printable(one.name), one.last_term, one.last_index, one.is_damaged, _votes(one)): one
+        for one in seen
+        if one.last_index
+    }
+    order = ranked(logs)
+    passed_over = {one.name for one in order[1:]}
+    # Members may reach each other where doctor does not, so their choice stands unless doctor sees more data.
+    told = next(
+        (one for one in advising if one.survivor and printable(one.survivor) not in passed_over), None
+    )
+    if told is not None and all(one.name != told.survivor for one in seen):
+        name, evidence = printable(told.survivor), f"{printable(told.name)} has compared the members' logs."
+        return Trouble(
+            "action", "survivor", name, f"{name} is the best survivor", evidence, printable(told.advice), []
+        )
+    if not order:
+        return _without_logs(seen)
+    best = logs[order[0]]
     voters = {one.id for one in best.members if not one.is_learner}
     able = {one.member.id for one in facts.members if one.status}
     able |= {one.member_id for one in seen if one.state not in (BLANK, RETIRED)}
@@ -37,8 +54,6 @@ def best_survivor(facts: Facts) -> Trouble | None:
         return None
     name = printable(best.name)
     evidence = " ".join(f"{printable(one.name)} {_data_of(one)}." for one in seen)
-    if longer := [one for one in with_log if _log_end(one) > _log_end(best)]:
-        evidence += f" The damaged {_names(longer)} may have writes that {name} lacks, so keep a copy."
     ids, names = {one.member_id for one in seen}, {one.name for one in seen}
     unseen = [
         one.name or f"{one.id:x}" for one in best.members if one.id not in ids and one.name not in names
@@ -50,18 +65,16 @@ def best_survivor(facts: Facts) -> Trouble | None:
             f" Not compared: {', '.join(sorted(unseen))}. A member that still has its data may have newer"
             " writes, so start it if you can, and add it to --endpoints."
         )
-    return Trouble("action", "survivor", name, summary, evidence, _procedure(best, seen), [])
-
-
-def _procedure(best: RepairStatus, seen: Sequence[RepairStatus]) -> str:
-    name = printable(best.name)
-    if not best.auto_join:
-        return f"{_CONDITION} Then follow the guide 'Disaster recovery' with the data of {name}."
     steps = (
-        f"{_CONDITION} Then stop {name}, keep a copy of its data directory, and start it once with"
-        " --force-new-cluster. Give that flag to no other member. The others join it by themselves, also with"
-        " empty data directories."
+        printable(told.advice) if told else f"First bring back all members that you can. {last_resort(order)}"
     )
+    return Trouble("action", "survivor", name, summary, evidence, _procedure(steps, best, seen), [])
+
+
+def _procedure(steps: str, best: RepairStatus, seen: Sequence[RepairStatus]) -> str:
+    name = printable(best.name)
+    if not (best.auto_join or best.is_damaged):
+        return f"{_CONDITION} Then follow the guide 'Disaster recovery' with the data of {name}."
     if best.force_new_cluster:
         steps += (
             " It has that flag now, which a second start in a row ignores: start it once without it first."
@@ -73,24 +86,15 @@ def _procedure(best: RepairStatus, seen: Sequence[RepairStatus]) -> str:
     return steps
 
 
-def _only_damaged(seen: Sequence[RepairStatus], best: RepairStatus | None) -> Trouble | None:
-    if not any(one.is_damaged and has_flags(one) for one in seen) or any(one.leader_id for one in seen):
+def _without_logs(seen: Sequence[RepairStatus]) -> Trouble | None:
+    if not any(one.is_damaged and has_flags(one) for one in seen) or any(one.last_index for one in seen):
         return None
     evidence = " ".join(f"{printable(one.name)} {_data_of(one)}." for one in seen)
-    chosen = "a damaged member" if best is None else printable(best.name)
     advice = (
         "Add the endpoints of all other members, and start those that are down. If none has intact data, keep"
-        f" all data directories, and run `kvorumutl repair` on that of {chosen}, or restore a backup."
+        " all data directories, and run `kvorumutl repair` on that of a damaged member, or restore a backup."
     )
     return Trouble("action", "survivor", "", "No member that responds has intact data", evidence, advice, [])
-
-
-def _is_intact(status: RepairStatus) -> bool:
-    return not status.is_damaged
-
-
-def _log_end(status: RepairStatus) -> tuple[int, int]:
-    return status.last_term, status.last_index
 
 
 def _votes(status: RepairStatus) -> bool:

@@ -19,6 +19,7 @@ from google.protobuf.message import DecodeError
 from kvorum.base.limits import WAL_SEGMENT_BYTES
 from kvorum.cluster import request_ids
 from kvorum.cluster.membership import Cluster, MemberInfo
+from kvorum.cluster.peer.gate import PeerGate
 from kvorum.config.settings import Config
 from kvorum.member.file_system import warn_if_on_nfs
 from kvorum.member.files import make_private
@@ -130,6 +131,7 @@ class MemberParts:
     lock: DirectoryLock
     snapshot_index: int
     disk_metrics: DiskMetrics
+    peer_gate: PeerGate = field(default_factory=PeerGate)
 
     def close(self) -> None:
         """Close the files. The WAL's writer thread must have ended."""

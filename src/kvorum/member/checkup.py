@@ -11,8 +11,8 @@ from kvorum.archive.archiver import Archiver
 from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.base.urls import Url, is_loopback
 from kvorum.config.settings import Config
-from kvorum.member.rejoin.report import RepairReporter, encodable, problem_messages
 from kvorum.member.security import Security
+from kvorum.member.self_repair.report import RepairReporter, encodable, problem_messages
 from kvorum.net.grpc.server import StreamCall
 from kvorum.net.tls.contexts import ServerContext
 from kvorum.net.tls.expiry import CertificateExpiry, expiries_in

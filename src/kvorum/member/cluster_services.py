@@ -14,6 +14,7 @@ from kvorum.base import limits
 from kvorum.cluster.commit_notices import CommitNotices
 from kvorum.cluster.forward import LeaderClient
 from kvorum.cluster.leader_transfer import LeaderTransfer
+from kvorum.cluster.peer.gate import PeerGate
 from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.interfaces import SnapshotToSend
 from kvorum.cluster.peer.peer_context import Tasks
@@ -51,7 +52,7 @@ class PeerCallbacks:
     notices: CommitNotices
 
     def __init__(
-        self, source: SnapshotSource, sink: SnapshotSink, is_restoring: Callable[[int], bool]
+        self, source: SnapshotSource, sink: SnapshotSink, is_restoring: Callable[[int], bool], gate: PeerGate
     ) -> None:
         """``is_restoring`` returns whether Raft waits for the installation of the snapshot at an index."""
         self.source: Final = source
@@ -59,6 +60,7 @@ class PeerCallbacks:
         self.applies_v2: Callable[[int], bool | None] = lambda _member_id: True
         """Returns whether a member has the v2 store, or None if it has not connected yet."""
         self._is_restoring: Final = is_restoring
+        self._gate: Final = gate
 
     def receive(self, message: Message) -> None:
         """Process a message.
@@ -66,6 +68,8 @@ class PeerCallbacks:
         A MsgSnap whose database is missing is ignored. Otherwise the log would start after entries that the
         member doesn't have, and the member couldn't restart.
         """
+        if message.from_ in self._gate.ignored:
+            return
         if message.type == MSG_SNAP and not self.sink.has(message.snapshot.metadata.index):
             return
         if failpoint.enabled and failpoint.hit("raftDropHeartbeat"):
@@ -93,7 +97,10 @@ class PeerCallbacks:
 
     def removed_from_cluster(self) -> None:
         """Handle another member's report that this one was removed from the cluster."""
-        self.driver.stop_after_removal()
+        if self._gate.run:
+            self._gate.removal_reports += 1
+        else:
+            self.driver.stop_after_removal()
 
     async def open_snapshot(self, member_id: int, direct: bool) -> SnapshotToSend:
         """Open this member's current state to send it to another one. Raises OSError.
@@ -155,9 +162,12 @@ class MemberTransport:
                 minimum_ttl=minimum_ttl(config.election_ticks, config.heartbeat_interval_ms),
             ),
             is_restoring=lambda index: raft.first_index == index + 1,
+            gate=parts.peer_gate,
         )
         self.connections: Final = PeerTransport(
-            MemberIdentity(parts.member_id, parts.cluster.id, config.advertise_peer_urls),
+            MemberIdentity(
+                parts.member_id, parts.cluster.id, config.advertise_peer_urls, parts.peer_gate.run
+            ),
             self.callbacks,
             log,
             tls=tls,
@@ -166,6 +176,7 @@ class MemberTransport:
             wall_clock=wall_clock,
             local_host=local_host,
             connect=connect,
+            gate=parts.peer_gate,
         )
         self.notices: Final = CommitNotices(self.connections, loop)
         """The transport of the Ready loop."""

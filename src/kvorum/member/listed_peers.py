@@ -11,8 +11,8 @@ from typing import Final, final
 from kvorum.cluster.peer.peer_context import Tasks
 from kvorum.config.settings import Config, ConfigError
 from kvorum.errors import EtcdError
-from kvorum.member.rejoin.presence import Presence
-from kvorum.member.rejoin.standing import BLANK, RUNNING
+from kvorum.member.self_repair.exchange import StatusExchange
+from kvorum.member.self_repair.status import BLANK, RUNNING
 from kvorum.raft.quorum import majority
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger
@@ -37,7 +37,7 @@ _JOIN_ADVICE: Final = (
 class ListedPeers:
     """Call ``begin`` before the member publishes itself, ``settle`` afterwards, and at last ``stop``."""
 
-    def __init__(self, config: Config, node: Node, presence: Presence, log: Logger) -> None:
+    def __init__(self, config: Config, node: Node, exchange: StatusExchange, log: Logger) -> None:
         self._name: Final = config.name
         self._own: Final = sorted(map(str, config.advertise_peer_urls))
         self._listed: Final = {
@@ -48,7 +48,7 @@ class ListedPeers:
         """The other members, as the program lists them."""
         self._is_forced: Final = config.force_new_cluster
         self._node: Final = node
-        self._presence: Final = presence
+        self._exchange: Final = exchange
         self._log: Final = log
         self._tasks: Final = Tasks(log)
         self._is_settled = False
@@ -131,7 +131,7 @@ class ListedPeers:
         cluster = self._node.cluster
         known = {url for one in cluster.others() for url in one.peer_urls}
         unknown = [urls for urls in self._listed.values() if known.isdisjoint(urls)]
-        for one in (await self._presence.exchange(unknown)).standings:
+        for one in (await self._exchange.ask_all(unknown)).statuses:
             is_copy = (one.cluster_id, one.member_id) == (cluster.id, cluster.local_id)
             if one.state == RUNNING and one.leader and (is_copy or one.cluster_id != cluster.id):
                 fault = "are copies of one member" if is_copy else "belong to different clusters"
@@ -167,10 +167,10 @@ class ListedPeers:
     async def _missing_members(self) -> str:
         """Return which members do not answer, or have no data."""
         others = self._node.cluster.others()
-        standings, silent = await self._presence.exchange(one.peer_urls for one in others)
+        statuses, silent = await self._exchange.ask_all(one.peer_urls for one in others)
         causes = [
             f"{one.name} has lost its data ({one.waits_for or 'it can join only a cluster with a quorum'})"
-            for one in standings
+            for one in statuses
             if one.state == BLANK
         ]
         for one in others:

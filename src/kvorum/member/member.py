@@ -53,9 +53,10 @@ from kvorum.member.memory import lock_memory
 from kvorum.member.metrics import NodeHealth, bind_metrics, take_sample
 from kvorum.member.opening import Opening
 from kvorum.member.ports import Ports
-from kvorum.member.rejoin.self_repair import SelfRepair
+from kvorum.member.scrub.scrubber import Scrubber
 from kvorum.member.scrub.service import add_scrubber
 from kvorum.member.security import Security
+from kvorum.member.self_repair.shell import SelfRepair
 from kvorum.member.services import Services
 from kvorum.member.tokens import Tokens
 from kvorum.member.v2_api import V2Api, discovery_service
@@ -136,6 +137,7 @@ class Member:
         self._cluster_services: ClusterServices
         self._revision_clock: RevisionClock
         self._syncs: SlowSyncs
+        self._scrubber: Scrubber
         self.node: Node
         self.driver: Driver
 
@@ -168,7 +170,9 @@ class Member:
         self._log_startup_config()
         self._local_host = choose_local_address(config, self.log)
         self._tokens = Tokens(config.auth_token, self.log)
-        opening = self._opening = Opening(config, self.log, security, self._local_host, archiving, self.fail)
+        opening = self._opening = Opening(
+            config, self.log, security, self._local_host, archiving, self.fail, self._stay_out
+        )
         self._services.add("questions to other members", stop=opening.close)
         parts = await opening.open(self._ports)
         try:
@@ -196,10 +200,10 @@ class Member:
         add, node, ports, cluster = self._services.add, self.node, self._ports, self._cluster_services
         clock, follows_peers = self._revision_clock, self.config.follows_peers
         add("token keys", start=self._tokens.start, stop=self._tokens.stop)
-        listed = ListedPeers(self.config, node, opening.repair.presence, self.log) if follows_peers else None
+        listed = ListedPeers(self.config, node, opening.repair.exchange, self.log) if follows_peers else None
         if listed is not None:
             add("listed peers", start=listed.begin, stop=listed.stop)
-        add("cluster", start=partial(self._join_cluster, parts, join_check, opening.repair))
+        add("cluster", start=partial(self._join_cluster, join_check, opening.repair))
         if listed is not None:
             add("peer address", start=partial(listed.settle, self.failed))
         add("times of revisions", start=clock.start, stop=partial(self._unless_failed, clock.stop))
@@ -219,10 +223,10 @@ class Member:
         add("automatic maintenance", stop=cluster.maintenance.stop)
         add("health", stop=self._health.shutdown)
 
-    async def _join_cluster(self, parts: MemberParts, join_check: JoinCheck, repair: SelfRepair) -> None:
+    async def _join_cluster(self, join_check: JoinCheck, repair: SelfRepair) -> None:
         """Serve the other members, and wait until this one is part of the cluster."""
         self._cluster_services.begin(self._ports.peer_http)
-        repair.begin(self._ports.peer_http, self.driver, parts.raft, self._cluster_services)
+        repair.begin(self._ports.peer_http, self.driver, self._cluster_services, self._scrubber.verify_files)
         self._ports.serve_peers()
         self._ports.serve_metrics()
         node = self.node
@@ -553,7 +557,7 @@ class Member:
     def _add_scrubber(self, v3: V3Api, metrics: Metrics) -> None:
         assert self._parts is not None, "opened before"
         member = self.config, self.node, self._parts, self._transport, self._cluster_services
-        add_scrubber(
+        self._scrubber = add_scrubber(
             *member, ports=self._ports, v3=v3, metrics=metrics, services=self._services, log=self.log
         )
 
@@ -612,7 +616,7 @@ class Member:
 
     def _removed(self) -> None:
         assert self._opening is not None, "opened before"
-        self._opening.repair.removed(self._stay_out)
+        self._opening.repair.removed()
 
     def _stay_out(self) -> None:
         """Report that this member was removed from its cluster. As in etcd, it stops and cannot return."""

@@ -1,4 +1,4 @@
-"""Opens a member's files: by its flags and discovery as in etcd, or as self-repair decides (``rejoin/``)."""
+"""Opens a member's files: by its flags and discovery as in etcd, or as ``self_repair/`` decides."""
 
 import asyncio
 import secrets
@@ -13,11 +13,11 @@ from kvorum.member.files import make_private
 from kvorum.member.joining import find_cluster
 from kvorum.member.migrate import import_etcd_member
 from kvorum.member.ports import Ports
-from kvorum.member.rejoin.records import FileSystem
-from kvorum.member.rejoin.report import RepairReporter
-from kvorum.member.rejoin.self_repair import RepairHost, SelfRepair
-from kvorum.member.rejoin.waiting import Waiting
 from kvorum.member.security import Security
+from kvorum.member.self_repair.records import FileSystem
+from kvorum.member.self_repair.report import RepairReporter
+from kvorum.member.self_repair.shell import RepairHost, SelfRepair
+from kvorum.member.self_repair.waiting import Waiting
 from kvorum.net.http1.client import HttpClient
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.storage.wal.disk import OsDisk
@@ -26,7 +26,7 @@ from kvorum.telemetry.logging import Logger
 
 @final
 class Opening:
-    """The way of one member to its files. ``fail`` ends the member."""
+    """The way of one member to its files. ``RepairHost`` describes ``fail`` and ``stay_out``."""
 
     def __init__(
         self,
@@ -36,6 +36,7 @@ class Opening:
         local_host: str,
         archiving: Archiving | None,
         fail: Callable[[BaseException], None],
+        stay_out: Callable[[], None],
     ) -> None:
         self._config: Final = config
         self._log: Final = log
@@ -50,6 +51,8 @@ class Opening:
             beside_loop=lambda call: in_own_thread(call, "kvorum-peers", daemon=True),
             archive_obstacle=self._archive_obstacle,
             fail=fail,
+            stay_out=stay_out,
+            open_files=self._convert_and_begin,
         )
         self.repair: Final = SelfRepair(config, host, log)
         self.report: Final = RepairReporter(config, self.repair)
@@ -61,17 +64,20 @@ class Opening:
         """Return the opened files. With self-repair, that may have to wait for other members."""
         config = self._config
         if config.manages_membership:
-            self._waiting = Waiting(ports, self.report, self.repair.presence)
+            self._waiting = Waiting(ports, self.report)
         if self.repair.decides_start:
             # A disk that cannot be written must end the start before the cluster changes its members for it.
             make_private(config.data_dir, Logger(()), synced=not config.unsafe_no_fsync)
             ports.serve_peers()
             ports.serve_metrics()
-            return await self.repair.enter(ports.peer_http, self._convert_and_begin)
+            return await self.repair.enter(ports.peer_http)
         await self._convert()
-        if self.repair.records.has_log:
-            return self._begin(config, None)
-        return self._begin(*await find_cluster(config, self._security.to_peers, self._log, self._local_host))
+        joined = None
+        if not self.repair.records.has_log:
+            config, joined = await find_cluster(config, self._security.to_peers, self._log, self._local_host)
+        parts = self._begin(config, joined)
+        self.repair.adopt(ports.peer_http, parts)
+        return parts
 
     async def _convert_and_begin(self, config: Config, joined: JoinedCluster | None) -> MemberParts:
         await self._convert()

@@ -54,7 +54,7 @@ def run(config: Config, log: Logger, ready: Callable[[Config], None] | None = No
     """Run a member until a signal or a failure, and end the process.
 
     ``ready`` is called with the configuration in use when the member first serves clients. A member that
-    joins its cluster anew (``rejoin/``) starts again within this process, so it needs no supervisor.
+    joins its cluster anew (``self_repair/``) starts again within this process, so it needs no supervisor.
 
     Raises:
         FullClusterError: the discovered cluster is full, and ``--discovery-fallback`` asks for a proxy.
@@ -155,7 +155,7 @@ def _announce(member: Member, ready: Callable[[Config], None] | None) -> None:
 async def _stop_to_rejoin(
     member: Member, starting: asyncio.Task[None], received_signal: asyncio.Future[signal.Signals]
 ) -> tuple[int, signal.Signals] | None:
-    """Stop a member that gives up its ID. If that fails, a supervisor's restart continues the repair."""
+    """Stop a member that self-repair starts again. If that fails, a supervisor's restart continues the repair."""
     member.log.warn("stopping the member, to join its cluster anew", reason=str(member.failed.result()))
     starting.cancel()
     await asyncio.gather(starting, return_exceptions=True)

@@ -58,6 +58,7 @@ from kvorum.raft.types import (
     MSG_TRANSFER_LEADER,
     MSG_UNREACHABLE,
     MSG_VOTE_RESP,
+    NONE,
     ConfChange,
     ConfChangeV2,
     ConfState,
@@ -350,6 +351,15 @@ class RawNode:
     def campaign_only_if(self, condition: Callable[[], bool]) -> None:
         """Begin no election while ``condition`` returns False. The member still votes."""
         self._raft.may_campaign = condition
+
+    def distrust_disk(self, term: int, floor: tuple[int, int]) -> None:
+        """Begin in a later term, and neither lead with nor vote for a log that ends before ``floor``.
+
+        Call it before the first message, for a member whose disk may have lost votes or entries.
+        """
+        assert term > self._raft.term, "the member may have voted in each earlier term"
+        self._raft._become_follower(term, NONE)
+        self._raft.log.lost_end = floor
 
     def step_down(self) -> None:
         """Stop leading, without a new term; used when this member's disk stalls."""

@@ -175,8 +175,8 @@ class SimulatedMember:
         )
         if cluster.profile.self_repair:
             with process.inside():
-                self.rejoining = Rejoining(cluster, self, process)
-                process.create_task(self.rejoining.enter(bootstrap_machine, partial(self._opened, process)))
+                self.rejoining = Rejoining(cluster, self, process, bootstrap_machine)
+                process.create_task(self.rejoining.enter(partial(self._opened, process)))
             return
         config = cluster.configure(self.name, [self.name], "existing", alone=True) if alone else self.config
         bootstrap = Bootstrap(config, silent_log(), clock=process.time, machine=bootstrap_machine)
@@ -399,11 +399,11 @@ class SimulatedMember:
 
     def _removed(self) -> None:
         if self.rejoining is None:
-            self._stay_out()
+            self.stay_out()
         else:
-            self.rejoining.repair.removed(self._stay_out)
+            self.rejoining.repair.removed()
 
-    def _stay_out(self) -> None:
+    def stay_out(self) -> None:
         """Stop the member, because its node learned that it was removed."""
         running = self.running
         if running is not None and running.process.alive:
@@ -468,7 +468,7 @@ class SimulatedMember:
     def describe(self) -> str:
         """Describe the member's state, for the failure message."""
         if self.running is None and self.rejoining is not None:
-            return f"waits: {self.rejoining.repair.presence.own.waits_for}"
+            return f"waits: {self.rejoining.repair.status().waits_for}"
         if self.running is None:
             return "removed" if self.removed else "down"
         status, unfinished = self.running.parts.raft.status(), self.running.unfinished_work()

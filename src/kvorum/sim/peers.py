@@ -165,6 +165,7 @@ class MessagePeers:
                 minimum_ttl=minimum_ttl(config.election_ticks, config.heartbeat_interval_ms),
             ),
             is_restoring=lambda index: raft.first_index == index + 1,
+            gate=parts.peer_gate,
         )
         self.notices = self.peering.notices = CommitNotices(self, process)
         self.leader_transfer: LeaderTransfer

@@ -1,4 +1,4 @@
-"""The real self-repair (``member/rejoin/``) and the real scrubber in one run of a simulated member.
+"""The real self-repair (``member/self_repair/``) and the real scrubber in one run of a simulated member.
 
 This module does what ``member/opening.py`` and ``member/member.py`` do in a real one. A member with the flags
 has a process before it has a node, because it may wait for a long time before it opens its files.
@@ -16,9 +16,9 @@ from unittest.mock import patch
 from kvorum.config.settings import Config
 from kvorum.member.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
 from kvorum.member.join_check import JoinCheck
-from kvorum.member.rejoin import admission, entrance, records
-from kvorum.member.rejoin.self_repair import RepairHost, SelfRepair
 from kvorum.member.scrub.scrubber import Scrubber
+from kvorum.member.self_repair import admission, set_aside, shell
+from kvorum.member.self_repair.shell import RepairHost, SelfRepair
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.tls.dial import ClientTls
@@ -42,7 +42,7 @@ Opened = Callable[[MemberParts, Callable[[str], Store], bool], None]
 def failpoints(hit: Callable[[str], None]) -> Iterator[None]:
     """Call ``hit`` at each failpoint of self-repair while the context lasts, and at no other one."""
     with ExitStack() as stack:
-        for module in (admission, entrance, records):
+        for module in (admission, set_aside, shell):
             stack.enter_context(patch.object(module, "failpoint", SimpleNamespace(enabled=True, hit=hit)))
         yield
 
@@ -69,7 +69,9 @@ class _TraceOutput:
 class Rejoining:
     """Self-repair in one process. Create it inside that process."""
 
-    def __init__(self, cluster: "SimulatedCluster", member: "SimulatedMember", process: Process) -> None:
+    def __init__(
+        self, cluster: "SimulatedCluster", member: "SimulatedMember", process: Process, machine: Machine
+    ) -> None:
         self._cluster: Final = cluster
         self._member: Final = member
         self._config: Final = member.config
@@ -82,6 +84,8 @@ class Rejoining:
             beside_loop=partial(process.run_in_executor, None),
             archive_obstacle=self._archive_obstacle,
             fail=member.fail,
+            stay_out=member.stay_out,
+            open_files=partial(self._open_files, machine),
         )
         self._log: Final = Logger((_TraceOutput(cluster, member),))
         self.repair: Final = SelfRepair(member.config, host, self._log)
@@ -96,11 +100,11 @@ class Rejoining:
         await asyncio.sleep(self._member.work_seconds())
         return "the archive has a history" if self._cluster.repair_checker.archive_has_history else ""
 
-    async def enter(self, machine: Machine, opened: Opened) -> None:
+    async def enter(self, opened: Opened) -> None:
         """Wait until the member may use its files, and pass them on. The process ends if that fails."""
         member, cluster = self._member, self._cluster
         try:
-            parts = await self.repair.enter(self.http, partial(self._open_files, machine))
+            parts = await self.repair.enter(self.http)
             opened(parts, self._bootstrap.open_store, self._is_forced)
         except (*DISK_ERRORS, DamageError, BootstrapError) as error:
             text = f"{member.name} cannot start: {error}".replace(cluster.directory, "")
@@ -171,7 +175,8 @@ class Rejoining:
     def begin(self, running: "Running") -> None:
         """Begin beside a node that has started."""
         assert isinstance(running.peers, StreamPeers), "self-repair needs connections"
-        self.repair.begin(self.http, running.driver, running.parts.raft, running.peers.services)
+        assert self._scrubber is not None, "attached before"
+        self.repair.begin(self.http, running.driver, running.peers.services, self._scrubber.verify_files)
         assert self.repair.admission is not None, "the member has the flags"
         promotions = self._cluster.oracle.promotions
         self.repair.admission.on_promotion = lambda member_id: promotions.update([member_id])

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Final, final
 from kvorum.base import limits
 from kvorum.cluster.conf_changes import Change, MemberInfo, decode_steps
 from kvorum.member.bootstrap import JoinedCluster
-from kvorum.member.rejoin.standing import RETIRED
+from kvorum.member.self_repair.states import RepairState
 from kvorum.raft.codec import conf_change_of
 from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_NORMAL, Entry
 from kvorum.sim.entries import check_membership_change
@@ -109,7 +109,7 @@ class RepairChecker:
     def look(self) -> None:
         """Check the members that wait."""
         for member in self._cluster.members:
-            if member.rejoining is not None and member.rejoining.repair.presence.own.state == RETIRED:
+            if member.rejoining is not None and member.rejoining.repair.state is RepairState.REPLACING:
                 self.retires(member)
 
     # --- the log --------------------------------------------------------------------------------------------

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Final, cast, final
 
 from kvorum.config.settings import Config
-from kvorum.member.rejoin.records import FileSystem
+from kvorum.member.self_repair.records import FileSystem
 from kvorum.sim.machine import SimulatedMachine
 from kvorum.storage.layout import RETIRED_FILE
 from kvorum.storage.wal.decoder import SECTOR_BYTES

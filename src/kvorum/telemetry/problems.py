@@ -40,7 +40,7 @@ class Problems:
         self._causes: Final[dict[str, set[str]]] = {}
         self._by_kind: Final[dict[str, Problem | None]] = {}
         self._logged: Final[dict[str, tuple[str, float]]] = {}
-        """The last cause of each current problem that the log has, and when it was written."""
+        """The last cause and advice of each current problem that the log has, and when it was written."""
 
     def report(
         self,
@@ -57,10 +57,11 @@ class Problems:
         now, known, text = self.now(), self._by_kind.get(kind), str(cause)
         self._by_kind[kind] = Problem(kind, summary, text, advice, is_urgent, known.since if known else now)
         logged, causes = self._logged.get(kind), self._causes.setdefault(kind, set())
-        if is_early := text not in causes and len(causes) < self.causes_at_once:
-            causes.add(text)
-        if logged is None or is_early or (logged[0] != text and now - logged[1] >= _LOG_SECONDS):
-            self._logged[kind] = text, now
+        said = f"{text} {advice}"
+        if is_early := said not in causes and len(causes) < self.causes_at_once:
+            causes.add(said)
+        if logged is None or is_early or (logged[0] != said and now - logged[1] >= _LOG_SECONDS):
+            self._logged[kind] = said, now
             self._log.warn(line or summary, {**fields, "problem": kind, "error": text, "advice": advice})
 
     def clear(self, kind: str, *, line: str = "a problem has ended", **fields: object) -> None:

@@ -15,6 +15,7 @@ from kvorum.base import limits
 from kvorum.base.duration import Duration
 from kvorum.cluster.peer import headers
 from kvorum.cluster.peer.codec import StreamError
+from kvorum.cluster.peer.gate import PeerGate
 from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.interfaces import LocalMember
 from kvorum.cluster.peer.metrics import PeerMetrics
@@ -45,6 +46,7 @@ _STREAM_HEAD: Final = (
     "Transfer-Encoding: chunked\r\n\r\n"
 )
 _LENGTH_BYTES: Final = 8
+_OTHER_HISTORY: Final = "the members are not known to have the same history"
 _UNKNOWN_SENDER: Final = "UNKNOWN_SNAPSHOT_SENDER"
 
 
@@ -71,7 +73,9 @@ class RaftHandlers:
         tasks: Tasks,
         log: Logger,
         wall_clock: Callable[[], float],
+        gate: PeerGate,
     ) -> None:
+        self._gate: Final = gate
         self._identity: Final = identity
         self._peers: Final = peers
         self._member: Final = member
@@ -109,13 +113,18 @@ class RaftHandlers:
                 for stream in self._streams:
                     stream.abort()
 
+    def _refusal_of(self, request: HttpRequest) -> str | None:
+        """Return why the sender may not reach Raft, or None. Raises ValueError for an invalid version."""
+        fault = headers.incompatibility(self._identity, request, self._log)
+        return fault or (None if self._gate.admits(request) else _OTHER_HISTORY)
+
     # --- one message ----------------------------------------------------------------------------------------
 
     def _message(self, request: HttpRequest) -> HttpResponse | Coroutine[Any, Any, HttpResponse]:
         if request.method != "POST":
             return _method_not_allowed("POST")
         try:
-            fault = headers.incompatibility(self._identity, request, self._log)
+            fault = self._refusal_of(request)
         except ValueError:
             return _close_without_response()
         if fault is not None:
@@ -146,7 +155,7 @@ class RaftHandlers:
         if request.method != "GET":
             return _method_not_allowed("GET")
         try:
-            fault = headers.incompatibility(self._identity, request, self._log)
+            fault = self._refusal_of(request)
         except ValueError:
             return _close_without_response()
         if fault is not None:
@@ -207,7 +216,7 @@ class RaftHandlers:
             self._metrics.snapshot_receive_failures[_UNKNOWN_SENDER] += 1
             return _method_not_allowed("POST")
         try:
-            fault = headers.incompatibility(self._identity, request, self._log)
+            fault = self._refusal_of(request)
         except ValueError as error:
             raise ConnectionError(str(error)) from error
         if fault is not None:

@@ -15,6 +15,8 @@ MIN_CLUSTER_VERSION: Final = "3.0.0"
 """The oldest version of other members that this version works with (etcd ``api/version``)."""
 INCOMPATIBLE_VERSION: Final = "incompatible version"
 CLUSTER_ID_MISMATCH: Final = "cluster ID mismatch"
+RUN_HEADER: Final = "X-Kvorum-Run"
+"""Sent only by members with self-repair (``gate.py``)."""
 PROTOBUF_CONTENT: Final = ("Content-Type", "application/protobuf")
 
 _VERSION: Final = re.compile(r"([0-9]+)\.([0-9]+)\.([0-9]+)(?:-[0-9A-Za-z.-]+)?(?:\+[0-9A-Za-z.-]+)?")
@@ -35,6 +37,7 @@ class MemberIdentity:
     cluster_id: int
     urls: tuple[Url, ...] = ()
     """Its advertised peer URLs."""
+    run: int = 0
     headers: Headers = field(init=False, default=())
     """The headers of every request to a peer."""
 
@@ -48,6 +51,8 @@ class MemberIdentity:
         ]
         if self.urls:
             headers.append(("X-PeerURLs", ",".join(map(str, self.urls))))
+        if self.run:
+            headers.append((RUN_HEADER, hex_id(self.run)))
         object.__setattr__(self, "headers", tuple(headers))
 
     def is_cluster(self, header: str) -> bool:

@@ -8,7 +8,7 @@ from typing import Any, Final, TypeVar, final
 from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.interfaces import LocalMember
 from kvorum.cluster.peer.metrics import PeerMetrics
-from kvorum.cluster.peer.status import PeerStatus, UrlPicker
+from kvorum.cluster.peer.status import PeerActivity, UrlPicker
 from kvorum.net.http1.client import HttpClient
 from kvorum.telemetry.logging import Logger, hex_id
 
@@ -63,7 +63,7 @@ class Link:
     metrics: PeerMetrics
     tasks: Tasks
     picker: UrlPicker
-    status: PeerStatus
+    status: PeerActivity
     streams: HttpClient
     """For streams, whose connections are used once."""
     posts: HttpClient

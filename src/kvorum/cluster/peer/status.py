@@ -9,7 +9,7 @@ from kvorum.telemetry.logging import Logger, hex_id
 
 
 @final
-class PeerStatus:
+class PeerActivity:
     """The status of a peer. A success makes the peer active, and a failure makes it inactive."""
 
     __slots__ = ("_clock", "_log", "_metrics", "_name", "since")

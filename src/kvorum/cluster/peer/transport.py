@@ -15,13 +15,14 @@ from kvorum.base import limits
 from kvorum.base.urls import Url, parse_url
 from kvorum.cluster.peer import headers
 from kvorum.cluster.peer.codec import EntryFrames
+from kvorum.cluster.peer.gate import PeerGate
 from kvorum.cluster.peer.handlers import RaftHandlers
 from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.interfaces import LocalMember, SnapshotToSend
 from kvorum.cluster.peer.metrics import PeerMetrics
 from kvorum.cluster.peer.peer import Peer, Remote
 from kvorum.cluster.peer.peer_context import Link, Tasks
-from kvorum.cluster.peer.status import PeerStatus, UrlPicker
+from kvorum.cluster.peer.status import PeerActivity, UrlPicker
 from kvorum.net.host_names import Connect, connect
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
@@ -51,6 +52,7 @@ class PeerTransport:
         wall_clock: the time that probes of other members get, in seconds since 1970.
         local_host: the local IP address of connections; empty for the kernel's choice.
         connect: opens a TCP connection.
+        gate: decides which processes may send requests; by default all.
     """
 
     def __init__(
@@ -65,6 +67,7 @@ class PeerTransport:
         wall_clock: Callable[[], float] = time.time,
         local_host: str = "",
         connect: Connect = connect,
+        gate: PeerGate | None = None,
     ) -> None:
         self.identity: Final = identity
         self.metrics: Final = PeerMetrics(hex_id(identity.member_id))
@@ -84,7 +87,7 @@ class PeerTransport:
         self._remotes: Final[dict[int, Remote]] = {}
         self._stopped = False
         self._handlers: Final = RaftHandlers(
-            identity, self, member, self.metrics, self._tasks, log, wall_clock
+            identity, self, member, self.metrics, self._tasks, log, wall_clock, gate or PeerGate()
         )
         self._heartbeat_timer = asyncio.get_running_loop().call_later(
             limits.PEER_HEARTBEAT_SECONDS, self._send_heartbeats
@@ -252,7 +255,7 @@ class PeerTransport:
             metrics=self.metrics,
             tasks=self._tasks,
             picker=UrlPicker(_urls(urls)),
-            status=PeerStatus(member_id, self._log, self.metrics, self._clock),
+            status=PeerActivity(member_id, self._log, self.metrics, self._clock),
             streams=self._streams,
             posts=self.client,
         )

@@ -11,7 +11,7 @@ from typing import Final
 
 from kvorum.base.keyset import name_of
 from kvorum.base.limits import V2_HISTORY_EVENTS
-from kvorum.base.tables import CLUSTER_TABLE, V2_MEMBERS_KEY
+from kvorum.base.tables import CLUSTER_TABLE, RETURNING_KEY, V2_MEMBERS_KEY
 from kvorum.cluster.membership import Cluster
 from kvorum.cluster.v2 import V2Members
 from kvorum.state.apply.alarms import CORRUPT, Alarms
@@ -30,7 +30,8 @@ def remove_members(store: Store) -> None:
     """Remove the members, and the list of those that were removed earlier."""
     for name in (b"members", b"members_removed"):
         _clear(store, name)
-    store.table(CLUSTER_TABLE).delete(V2_MEMBERS_KEY)
+    for key in (V2_MEMBERS_KEY, RETURNING_KEY):
+        store.table(CLUSTER_TABLE).delete(key)
     V2Members(V2Store(store, time.time_ns)).clear()
 
 

@@ -29,7 +29,7 @@ def add_scrubber(
     metrics: Metrics,
     services: Services,
     log: Logger,
-) -> None:
+) -> Scrubber:
     """Create the scrubber, register its route, method and metrics, and start it with the other services."""
     client, hand_over = transport.connections.client, cluster.leader_transfer.before_stop
     scrubber = Scrubber(config, node, parts, client, transport.callbacks.source, hand_over, log)
@@ -38,6 +38,7 @@ def add_scrubber(
     scrubber.when_outvoted = v3.end_calls_for_data
     ports.grpc.stream(SCRUB, partial(_run, scrubber, config.name, v3), "server_stream")
     services.add("scrubber", start=scrubber.start, stop=scrubber.stop)
+    return scrubber
 
 
 async def _run(scrubber: Scrubber, name: str, v3: V3Api, call: StreamCall) -> None:

@@ -8,14 +8,12 @@ import os
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, NamedTuple, final
+from typing import Final, final
 
 from google.protobuf.json_format import MessageToDict
 
 from kvorum.config.settings import Config
-from kvorum.member.rejoin.entrance import REPAIR_LIMIT, WAITING
-from kvorum.member.rejoin.self_repair import SelfRepair
-from kvorum.member.rejoin.standing import Standing
+from kvorum.member.self_repair.shell import SUMMARIES, SelfRepair
 from kvorum.net.http1.types import HttpRequest, HttpResponse, json_response
 from kvorum.proto import checkup_pb2 as pb
 from kvorum.server.node import Node
@@ -25,17 +23,9 @@ from kvorum.telemetry.problems import Problems
 
 STATUS_PATH: Final = "/self-repair"
 
-_MAX_WAITING: Final = 16
 _MAX_CHARACTERS: Final = 2000
 _FRESH_CHECKS: Final = 10
 """Election timeouts after which a silent member no longer counts as waiting."""
-
-
-class _Wait(NamedTuple):
-    name: str
-    cause: str
-    since: float
-    heard_at: float
 
 
 def encodable(text: str) -> str:
@@ -66,18 +56,11 @@ class RepairReporter:
         self._config: Final = config
         self._repair: Final = repair
         self.node: Node | None = None
-        self._waiting: Final[dict[int, _Wait]] = {}
-        """The other processes that wait, by ``joins_as``, the most recently heard one last."""
-        repair.presence.observe = self._observe
 
-    def _observe(self, other: Standing) -> None:
-        known, now = self._waiting.pop(other.joins_as, None), time.monotonic()
-        if other.waits_for:
-            self._waiting[other.joins_as] = _Wait(
-                other.name, other.waits_for, known.since if known else now, now
-            )
-            if len(self._waiting) > _MAX_WAITING:
-                del self._waiting[next(iter(self._waiting))]
+    @property
+    def waits_for(self) -> str:
+        """What stands in the member's way, or an empty text."""
+        return "; ".join(one.why.cause for one in self._repair.waits)
 
     @property
     def problems(self) -> Problems:
@@ -88,7 +71,7 @@ class RepairReporter:
         """Bind the metrics of self-repair."""
         config = self._config
         if config.manages_membership:  # so that the series exist before they are needed
-            for kind in {WAITING, "repair", REPAIR_LIMIT} - {one.kind for one in self.problems.current()}:
+            for kind in SUMMARIES.keys() - {one.kind for one in self.problems.current()}:
                 self.problems.clear(kind)
         metrics.bind("kvorum_admissions_total", self._admissions)
         metrics.bind("kvorum_auto_repair_enabled", lambda: int(config.auto_repair))
@@ -105,36 +88,39 @@ class RepairReporter:
 
     def status(self, *, is_root: bool) -> pb.RepairStatus:
         """Return the status, without the problems."""
-        config, standing = self._config, self._repair.presence.standing()
+        config, own = self._config, self._repair.status()
         repairs, copies = self._recent_repairs(), self._copies()
         status = pb.RepairStatus(
-            name=encodable(standing.name),
-            state=standing.state,
-            member_id=standing.member_id,
-            cluster_id=standing.cluster_id if standing.member_id else 0,
-            leader_id=standing.leader,
-            last_term=standing.last_term,
-            last_index=standing.last_index,
-            is_damaged=standing.is_damaged,
+            name=encodable(own.name),
+            state=own.state,
+            member_id=own.member_id,
+            cluster_id=own.cluster_id if own.member_id else 0,
+            leader_id=own.leader,
+            last_term=own.last_term,
+            last_index=own.last_index,
+            is_damaged=own.is_damaged,
             auto_join=config.joins_automatically,
             auto_repair=config.auto_repair,
             auto_remove_after_seconds=config.auto_remove_after.seconds,
             force_new_cluster=config.force_new_cluster,
-            stays_learner=config.stays_learner
-            or (self.node is not None and standing.stays_learner and self.node.cluster.is_learner),
+            stays_learner=own.stays_learner
+            if self.node is not None and self.node.cluster.is_learner
+            else config.stays_learner,
             recent_repairs=len(repairs),
             last_repair_age_seconds=max(0.0, time.time() - max(repairs)) if repairs else 0.0,
             set_aside_copies=len(copies),
             set_aside_bytes=sum(copies.values()),
-            set_aside_path=encodable(str(self._repair.records.aside.absolute())) if is_root else "",
+            set_aside_path=encodable(str(self._repair.set_aside.folder.absolute())) if is_root else "",
         )
-        for one in standing.members:
+        for wait in self._repair.waits[:1]:
+            status.advice, status.survivor = encodable(wait.why.advice), encodable(wait.why.survivor)
+        for one in own.members:
             urls = map(encodable, one.client_urls if is_root else ())
             status.members.add(
                 id=one.id, name=encodable(one.name), is_learner=one.is_learner, client_urls=urls
             )
-        now = time.monotonic()
-        for name, cause, since, heard_at in self._waiting.values() if is_root else ():
+        now = self._repair.problems.now()
+        for name, cause, since, heard_at in self._repair.exchange.waiting.values() if is_root else ():
             if now - heard_at < _FRESH_CHECKS * config.election_timeout_ms / 1000:
                 status.waiting.add(
                     name=name[:_MAX_CHARACTERS], cause=cause[:_MAX_CHARACTERS], age_seconds=now - since
@@ -146,7 +132,7 @@ class RepairReporter:
         if node is None:
             return config.manages_membership
         is_new = node.cluster.local is None or (
-            node.cluster.is_learner and not self._repair.presence.standing().stays_learner
+            node.cluster.is_learner and not self._repair.status().stays_learner
         )
         return config.manages_membership and is_new
 
@@ -157,13 +143,13 @@ class RepairReporter:
 
     def _recent_repairs(self) -> list[float]:
         with suppress(OSError):  # a scrape must also work while the disk fails
-            return self._repair.records.recent_repairs()
+            return self._repair.set_aside.recent_repairs()
         return []
 
     def _copies(self) -> dict[str, int]:
         """Return the size of each copy. They have few files, and the operator may delete them at any time."""
         sizes: dict[str, int] = {}
-        for root in (self._repair.records.aside, self._config.wal_path / layout.SET_ASIDE):
+        for root in (self._repair.set_aside.folder, self._config.wal_path / layout.SET_ASIDE):
             for folder, _, names in os.walk(root):
                 for number in Path(folder).relative_to(root).parts[:1]:
                     for name in names:

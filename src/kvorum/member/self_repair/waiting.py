@@ -11,8 +11,7 @@ from typing import Final, final
 from kvorum import ETCD_VERSION
 from kvorum.api.http.version_and_metrics import metrics_response
 from kvorum.member.ports import Ports
-from kvorum.member.rejoin.presence import Presence
-from kvorum.member.rejoin.report import STATUS_PATH, RepairReporter
+from kvorum.member.self_repair.report import STATUS_PATH, RepairReporter
 from kvorum.net.http1.types import (
     NO_SNIFF,
     TEXT_PLAIN,
@@ -37,10 +36,9 @@ _OK: Final = HttpResponse(200, b"ok\n", (TEXT_PLAIN, NO_SNIFF))
 class Waiting:
     """Answers at the ports from its creation until ``end``."""
 
-    def __init__(self, ports: Ports, report: RepairReporter, presence: Presence) -> None:
+    def __init__(self, ports: Ports, report: RepairReporter) -> None:
         self._ports: Final = ports
         self._report: Final = report
-        self._presence: Final = presence
         self._metrics: Final = Metrics()
         self._told = ""
         """The status that systemd has."""
@@ -68,7 +66,7 @@ class Waiting:
         if count == _QUIET_CHECKS:
             self._ports.serve_only_probes()
         if count >= _QUIET_CHECKS:
-            self._tell(": ".join(filter(None, (self._summary(), self._presence.own.waits_for))))
+            self._tell(": ".join(filter(None, (self._summary(), self._report.waits_for))))
 
     def _tell(self, status: str) -> None:
         if status != self._told and notify_status(status):

@@ -1,15 +1,16 @@
 """The messages by which members find each other's state and ask to join. They are JSON on the peer port."""
 
 import hashlib
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, fields
-from typing import Any, Final, NamedTuple, final
+from collections.abc import Mapping
+from dataclasses import dataclass, field, fields, replace
+from enum import StrEnum
+from typing import Any, Final, NamedTuple, TypeVar, final
 
 from kvorum.base.golang import MAX_UINT64, json_text
 from kvorum.cluster.conf_changes import MemberInfo, read_response
-from kvorum.raft.quorum import majority
+from kvorum.member.self_repair.history import FIRST_TERM, LogMark, Marks
 
-STANDING_PATH: Final = "/members/standing"
+STATUS_PATH: Final = "/members/standing"
 JOIN_PATH: Final = "/members/join"
 
 BLANK: Final = "blank"
@@ -17,7 +18,7 @@ BLANK: Final = "blank"
 STARTING: Final = "starting"
 RUNNING: Final = "running"
 RETIRED: Final = "retired"
-"""The member has had data, but cannot continue under its ID."""
+"""The member has had data, but does not vote with it for now."""
 FOREIGN: Final = "foreign"
 """A running member of etcd or of an older release, which only tells its cluster's ID and members."""
 
@@ -52,11 +53,30 @@ class Promise(NamedTuple):
         return ""
 
 
-@final
-@dataclass(frozen=True, kw_only=True)
-class Standing:
-    """What a member says about itself."""
+class FileState(StrEnum):
+    """The condition of a member's files."""
 
+    UNREAD = "unread"
+    BLANK = "blank"
+    """The data directory has never held a member."""
+    MOVED = "moved"
+    """An interrupted repair has set the files aside, and has not created new ones."""
+    INTACT = "intact"
+    COPY = "copy"
+    """Intact, but not the very files of the last start, so they may be older than those."""
+    OUTDATED = "outdated"
+    """Intact, but known to lack something that the member has had."""
+    DAMAGED = "damaged"
+    GIVEN_UP = "given up"
+    """The cluster has removed the member, and it has begun to set them aside."""
+
+
+@final
+@dataclass(frozen=True, kw_only=True, slots=True)
+class PeerStatus:
+    """What a member says about itself. The names of the fields are those of the JSON."""
+
+    # The process.
     name: str
     peer_urls: tuple[str, ...]
     state: str
@@ -64,26 +84,44 @@ class Standing:
     """The ``fingerprint`` of its ``--initial-cluster-token``."""
     joins_as: int = 0
     """The random ID under which it would join. It also tells this process from others at its address."""
+    run: int = 0
+    """A random number for each opening of the files. It is 0 for a release that compares no histories."""
     admits: bool = False
     """Whether it has one of the flags, and so accepts requests to join."""
     waits_for: str = ""
-    member_id: int = 0
-    cluster_id: int = 0
+    stays_learner: bool = False
+    """Whether it would not ask for a promotion."""
+
+    # A founding.
     founds: int = 0
     """For a blank or pristine member, a hash of the founders that its flags list."""
     may_found: bool = False
     """Whether it is blank, and has found nothing that speaks against a new cluster."""
     is_pristine: bool = False
     """Whether it has founded its cluster, and has not yet taken part in an election."""
+
+    # Its data.
+    files: FileState = FileState.INTACT
     is_damaged: bool = False
-    stays_learner: bool = False
-    """Whether it would not ask for a promotion."""
-    leader: int = 0
-    last_term: int = 0
-    last_index: int = 0
+    """Whether it has found damage, at its start or since."""
+    has_recovered: bool = False
+    """Whether it has started with a floor for its votes (``Start``), which covers all earlier promises."""
+    member_id: int = 0
+    cluster_id: int = 0
+    term: int = 0
+    vote: int = 0
+    """Raft's current term and vote, which may be ahead of those on disk."""
+    promise: Promise = field(default_factory=Promise)
     committed_term: int = 0
     """The term of the entry ``promise.committed``."""
-    promise: Promise = field(default_factory=Promise)
+    last_term: int = 0
+    last_index: int = 0
+    marks: Marks = ()
+    is_restored: bool = False
+    """With ``marks`` and ``last_index``, the ``LogHistory`` of its whole log."""
+
+    # Its cluster.
+    leader: int = 0
     members: tuple[MemberInfo, ...] = ()
     connected: tuple[int, ...] = ()
     """The members from which it receives Raft's messages."""
@@ -94,26 +132,83 @@ class Standing:
     seen: Mapping[int, Promise] = field(default_factory=dict)
     """What it knows of the other members' disks."""
 
+    # What the receiver adds.
+    address: str = ""
+    """The URL at which it has responded."""
+    is_stranger: bool = False
+    """Whether the receiver knows that URL only because it was called from there."""
+    is_removed: bool = False
+    """Whether the receiver's own data says that it was removed."""
+
     @property
     def voters(self) -> list[int]:
         """The IDs of the voters that it knows."""
         return [member.id for member in self.members if not member.is_learner]
 
     @property
+    def committed(self) -> int:
+        """The last entry that it has on disk and knows to be committed."""
+        return self.promise.committed
+
+    @property
+    def log_end(self) -> tuple[int, int]:
+        """The term and index of its last entry, by which Raft compares logs."""
+        return self.last_term, self.last_index
+
+    @property
     def is_leader(self) -> bool:
         """Whether the member believes that it leads."""
         return self.leader != 0 and self.leader == self.member_id
 
+    @property
+    def is_current(self) -> bool:
+        """Whether it has a leader and a committed entry of that one, and so all earlier commits."""
+        return self.leader != 0 and self.committed_term == self.term
+
+    @property
+    def is_running(self) -> bool:
+        """Whether its Raft runs."""
+        return self.state in (RUNNING, FOREIGN)
+
+    @property
+    def can_vote(self) -> bool:
+        """Whether its Raft runs, or is about to."""
+        return self.member_id != 0 and (self.is_running or self.state == STARTING)
+
+    def member(self, member_id: int) -> MemberInfo | None:
+        """Return one of the members that it knows, or None."""
+        return next((member for member in self.members if member.id == member_id), None)
+
     def encode(self) -> bytes:
         """Return the message as JSON."""
-        members = [one.fields() for one in self.members]
-        returning = [[member_id, *fork] for member_id, fork in self.returning.items()]
-        return _encode(self, seen=encode_seen(self.seen), members=members, returning=returning)
+        return _encode(
+            self,
+            seen=encode_seen(self.seen),
+            members=[one.fields() for one in self.members],
+            returning=[[member_id, *fork] for member_id, fork in self.returning.items()],
+            marks=encode_marks(self.marks),
+        )
 
     @staticmethod
-    def decode(body: bytes) -> "Standing":
+    def decode(body: bytes) -> "PeerStatus":
         """Read a message, and ignore the fields of later releases. Raises ValueError."""
-        return Standing(**_decode(Standing, body))
+        status = _decode(PeerStatus, body)
+        return status if status.run else _of_older_release(status)
+
+
+def _of_older_release(status: PeerStatus) -> PeerStatus:
+    """Derive the fields that 7c70e279 does not send. Of its history, only one entry's term is known."""
+    files = {BLANK: FileState.BLANK, RETIRED: FileState.DAMAGED}.get(status.state, FileState.INTACT)
+    return replace(
+        status,
+        files=files,
+        term=max(status.promise.term, status.last_term),
+        vote=status.promise.vote,
+        marks=(LogMark(status.committed, status.committed_term), LogMark(status.committed + 1)),
+        is_restored=status.state == RETIRED and status.last_term == FIRST_TERM,
+        # It keeps this list through a restore, which can bring the same IDs back.
+        returning={one: fork for one, fork in status.returning.items() if status.member(one) is None},
+    )
 
 
 @final
@@ -139,7 +234,7 @@ class JoinRequest:
     @staticmethod
     def decode(body: bytes) -> "JoinRequest":
         """Read a message, and ignore the fields of later releases. Raises ValueError."""
-        return JoinRequest(**_decode(JoinRequest, body))
+        return _decode(JoinRequest, body)
 
 
 class Admitted(NamedTuple):
@@ -170,17 +265,15 @@ def fingerprint(token: str) -> str:
     return hashlib.sha256(token.encode("utf-8", "surrogateescape")).hexdigest()[:16]
 
 
-def has_quorum(standings: Iterable[Standing]) -> bool:
-    """Return whether enough of these members can vote, by the list of voters of one of them."""
-    able = [one for one in standings if one.state in (STARTING, RUNNING, FOREIGN) and one.member_id]
-    ids = {one.member_id for one in able}
-    return any(one.voters and len(ids.intersection(one.voters)) >= majority(len(one.voters)) for one in able)
+def encode_marks(marks: Marks) -> list[int]:
+    """Return marks as one flat list, because readers limit the number of brackets."""
+    return [number for mark in marks for number in mark]
 
 
-def best_survivor(standings: Iterable[Standing]) -> Standing | None:
-    """Return the member whose log is the most complete by Raft's rule, if possible an undamaged one."""
-    with_log = [one for one in standings if one.last_index]
-    return max(with_log, key=lambda one: (not one.is_damaged, one.last_term, one.last_index), default=None)
+def decode_marks(values: Any) -> Marks:
+    """Read the result of ``encode_marks``. Raises ValueError or TypeError."""
+    numbers = list(map(_number, values))
+    return tuple(map(LogMark, numbers[::3], numbers[1::3], numbers[2::3]))
 
 
 def encode_seen(seen: Mapping[int, Promise]) -> list[list[int]]:
@@ -209,6 +302,8 @@ _READERS: Final[Mapping[object, Any]] = {
     str: _string,
     int: _number,
     bool: bool,
+    FileState: FileState,
+    Marks: decode_marks,
     tuple[str, ...]: lambda values: tuple(map(_string, values)),
     tuple[int, ...]: lambda values: tuple(map(_number, values)),
     tuple[MemberInfo, ...]: lambda values: tuple(map(MemberInfo.from_fields, values)),
@@ -221,13 +316,19 @@ _READERS: Final[Mapping[object, Any]] = {
 """For each type of field, the function that checks and converts its value in JSON."""
 
 
-def _encode(message: Standing | JoinRequest, **replaced: object) -> bytes:
-    return json_text({one.name: getattr(message, one.name) for one in fields(message)} | replaced).encode()
+_NOT_SENT: Final = ("address", "is_stranger", "is_removed")
+_Message = TypeVar("_Message", PeerStatus, JoinRequest)
 
 
-def _decode(kind: type[Standing | JoinRequest], body: bytes) -> dict[str, Any]:
+def _encode(message: PeerStatus | JoinRequest, **replaced: object) -> bytes:
+    sent = {one.name: getattr(message, one.name) for one in fields(message) if one.name not in _NOT_SENT}
+    return json_text(sent | replaced).encode()
+
+
+def _decode(kind: type[_Message], body: bytes) -> _Message:
     found = read_response(body)
     try:
-        return {one.name: _READERS[one.type](found[one.name]) for one in fields(kind)}
-    except (KeyError, TypeError) as error:
+        sent = [one for one in fields(kind) if one.name in found and one.name not in _NOT_SENT]
+        return kind(**{one.name: _READERS[one.type](found[one.name]) for one in sent})
+    except TypeError as error:
         raise ValueError(f"not a {kind.__name__}: {error!r}") from None

@@ -1,0 +1,46 @@
+"""Keeps Raft's messages between members of one history. Self-repair sets the gate; otherwise it is open.
+
+A member with self-repair names its run in each request, and another one refuses that run until the two have
+compared their histories. Other senders are accepted unless they are known to have another history.
+"""
+
+from typing import Final, final
+
+from kvorum.cluster.peer.headers import RUN_HEADER, parse_id
+from kvorum.net.http1.types import HttpRequest
+
+_MAX_RUNS: Final = 256
+
+
+@final
+class PeerGate:
+    """The gate of one run of a member."""
+
+    def __init__(self) -> None:
+        self.run = 0
+        """The number by which the other members' gates know this run, or 0 without self-repair."""
+        self.ignored: Final[set[int]] = set()
+        """The members whose messages are dropped, also on streams that are already open."""
+        self.removal_reports = 0
+        """How often a peer has reported this member's removal. With self-repair, that alone stops nothing."""
+        self._admitted: Final[dict[int, None]] = {}
+
+    def admits(self, request: HttpRequest) -> bool:
+        """Return whether the sender of a request may reach Raft."""
+        if not self.run:
+            return True
+        if run := request.header(RUN_HEADER.lower()):
+            return self.admits_run(parse_id(run) or 0)
+        return parse_id(request.header("x-server-from") or "") not in self.ignored
+
+    def admits_run(self, run: int) -> bool:
+        """Return whether a run of another member has been admitted."""
+        return run in self._admitted
+
+    def judge_run(self, run: int, *, is_admitted: bool) -> None:
+        """Admit or refuse a run. The one that was judged longest ago is forgotten."""
+        self._admitted.pop(run, None)
+        if is_admitted:
+            self._admitted[run] = None
+        if len(self._admitted) > _MAX_RUNS:
+            del self._admitted[next(iter(self._admitted))]

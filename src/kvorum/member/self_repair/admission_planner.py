@@ -1,0 +1,146 @@
+"""Decides the leader's next step for a request to join: remove an old ID, or add the new one. All is pure."""
+
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import final
+
+from kvorum.base import limits
+from kvorum.cluster import conf_changes
+from kvorum.cluster.conf_changes import Change, MemberInfo
+from kvorum.member.self_repair.evidence import missing_proof
+from kvorum.member.self_repair.planner import is_permanent_learner
+from kvorum.member.self_repair.status import JoinRequest, PeerStatus
+from kvorum.raft.quorum import majority
+from kvorum.telemetry.logging import hex_id
+
+
+class JoinRefusedError(Exception):
+    """The request must wait. The text says what for."""
+
+
+class UnverifiedError(JoinRefusedError):
+    """The request must wait only until the leader has verified its own files."""
+
+
+@final
+@dataclass(frozen=True, kw_only=True, slots=True)
+class LeaderView:
+    """What the leader knows about one request."""
+
+    own: PeerStatus
+    applicant: PeerStatus
+    """The process that responds at the address in the request."""
+    peers: Sequence[PeerStatus]
+    """The processes that respond at the addresses of the members."""
+    removed: Container[int]
+    heard: Container[int]
+    """The members to which the leader is connected, and itself."""
+    absences: Mapping[int, int] = field(default_factory=dict)
+    """For how many election timeouts it has not heard from each member."""
+    election_seconds: float = 1.0
+    max_learners: int = 1
+    reserved_for: str = ""
+    """The member whose old ID this leader has just removed, and which has no new one yet."""
+    expected: str = ""
+    """A member of which an earlier leader may have done so."""
+    is_verified: bool = False
+    """Whether the leader has read all its files for this request, and found them intact."""
+
+
+def next_change(request: JoinRequest, view: LeaderView) -> Change:
+    """Return the next membership change. Raises JoinRefusedError."""
+    applicant = view.applicant
+    if applicant.joins_as != request.member_id:
+        raise JoinRefusedError(
+            f"another process, {applicant.name}, responds at the new member's address {request.peer_urls[0]}"
+        )
+    old = _predecessors(request, view)
+    if doubt := missing_proof(applicant, view.own):  # an older release does not check that itself
+        raise JoinRefusedError(f"{doubt}: move its data directory away if it should join and lose that data")
+    _check_turn(request, view, old)
+    for member in old:
+        if request.is_running and member.id == request.former_id:
+            _check_spare(view, member)
+        else:
+            _check_dead(request, view, member)
+    if old:
+        return conf_changes.removing(old[0].id, may_return=True)
+    return conf_changes.adding(
+        MemberInfo(request.member_id, request.peer_urls, request.name, is_learner=True)
+    )
+
+
+def _predecessors(request: JoinRequest, view: LeaderView) -> list[MemberInfo]:
+    """Return the members that must go first."""
+    if request.former_id in view.removed and request.former_id not in view.own.returning:
+        raise JoinRefusedError(
+            f"an operator has removed the member {hex_id(request.former_id)}: empty its data directory "
+            "if it should join again"
+        )
+    old = []
+    for member in view.own.members:
+        has_address = not set(member.peer_urls).isdisjoint(request.peer_urls)
+        has_files = member.id == request.former_id
+        if member.name == request.name or (has_address and (has_files or not member.name)):
+            old.append(member)
+        elif has_files:
+            raise JoinRefusedError(
+                f"the files belong to {member.name}: check --name, --data-dir and --wal-dir"
+            )
+        elif has_address:
+            raise JoinRefusedError(
+                f"the peer URL belongs to the member {member.name}: check --name, or remove it"
+            )
+    return old
+
+
+def _check_turn(request: JoinRequest, view: LeaderView, old: Sequence[MemberInfo]) -> None:
+    """Refuse while another member is being added."""
+    learners = [one for one in view.own.members if one.is_learner and one not in old]
+    said = {one.member_id for one in view.peers if one.is_running and one.stays_learner}
+    staying = [one for one in learners if one.id in said or is_permanent_learner(one)]
+    joining = [one.name or hex_id(one.id) for one in learners if one not in staying]
+    if view.reserved_for not in ("", request.name):
+        joining.append(view.reserved_for)
+    if joining:
+        raise JoinRefusedError(f"members join one at a time, and {joining[0]} is not a voter yet")
+    if len(staying) >= view.max_learners:
+        raise JoinRefusedError("--max-learners does not allow another learner")
+
+
+def _check_dead(request: JoinRequest, view: LeaderView, member: MemberInfo) -> None:
+    """Refuse unless a member has left its address or has long been unreachable, and no member hears it."""
+    there = next((one for one in view.peers if one.address in member.peer_urls), None)
+    if member.id == view.own.member_id:
+        there = view.own
+    has_left = set(member.peer_urls) == set(request.peer_urls) or (
+        there and there.joins_as == request.member_id
+    )
+    if not has_left and there is not None and there.name == member.name:
+        raise JoinRefusedError(
+            f"a member named {member.name} is alive at {member.peer_urls[0]}: check --name"
+        )
+    if not has_left and view.absences.get(member.id, 0) < limits.REPLACE_AFTER_CHECKS:
+        seconds = limits.REPLACE_AFTER_CHECKS * view.election_seconds
+        raise JoinRefusedError(
+            f"{member.name} at {member.peer_urls[0]} must first be unreachable for {seconds:g}s"
+        )
+    if member.id in view.heard or any(member.id in one.connected for one in view.peers):
+        raise JoinRefusedError(
+            f"the member {member.name} ({hex_id(member.id)}) is still connected to the cluster"
+        )
+
+
+def _check_spare(view: LeaderView, member: MemberInfo) -> None:
+    """Refuse unless the cluster keeps its quorum without a running member, and has a good copy for it."""
+    own = view.own
+    if view.expected:
+        raise JoinRefusedError(f"members join one at a time, and {view.expected} may be about to return")
+    if own.is_damaged or member.id == own.member_id:
+        raise JoinRefusedError("the leader's files are damaged, too")
+    staying = set(own.voters) - {member.id}
+    running = {one.member_id for one in (own, *view.peers) if one.is_running and one.member_id in view.heard}
+    if len(staying & running) < majority(len(staying)):
+        raise JoinRefusedError(f"the cluster would lose its quorum without {member.name}")
+    if not (view.is_verified or member.is_learner):
+        raise UnverifiedError("it first verifies its own files, from which the member would get the data")

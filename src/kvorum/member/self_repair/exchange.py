@@ -1,0 +1,226 @@
+"""Exchanges statuses with the other members, from the moment at which the peer port is bound.
+
+A request carries the sender's status and the response the receiver's. Decisions rest only on responses,
+because any process can call, but only one can respond at a member's address.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final, NamedTuple, final
+
+from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.cluster.forward import PeerHttpClient, PeerResponse
+from kvorum.cluster.peer.headers import sender_urls
+from kvorum.member.joining import JoinError, fetch_cluster
+from kvorum.member.self_repair.status import (
+    BLANK,
+    FOREIGN,
+    JOIN_PATH,
+    STATUS_PATH,
+    Admitted,
+    JoinRequest,
+    PeerStatus,
+)
+from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
+
+Urls = tuple[str, ...]
+"""The peer URLs of one member."""
+
+_MAX_CALLERS: Final = 32
+_MAX_TEXT: Final = 500
+"""The longest part of a refusal that is shown, because any server may have sent it."""
+
+
+class NotAdmittedError(Exception):
+    """The request to join has not succeeded yet. The text says what it waits for."""
+
+
+class Responses(NamedTuple):
+    """The result of one exchange."""
+
+    statuses: list[PeerStatus]
+    silent: dict[Urls, str]
+    """The members that gave no status, each with the reason."""
+
+
+class WaitingPeer(NamedTuple):
+    """Another process that has said what it waits for. The times are those of the event loop."""
+
+    name: str
+    cause: str
+    since: float
+    heard_at: float
+
+
+@final
+class StatusExchange:
+    """This member's side of the exchange.
+
+    Args:
+        timeout_seconds: the longest wait at one URL.
+        own: returns this member's status.
+        is_removed: returns whether this member's data says that a member was removed.
+        heard: is called with each status of another process, at once.
+    """
+
+    def __init__(
+        self,
+        client: PeerHttpClient,
+        timeout_seconds: float,
+        *,
+        own: Callable[[], PeerStatus],
+        is_removed: Callable[[int], bool],
+        heard: Callable[[PeerStatus], None],
+    ) -> None:
+        self._client: Final = client
+        self._timeout_seconds: Final = timeout_seconds
+        self.own: Final = own
+        self._is_removed: Final = is_removed
+        self._heard: Final = heard
+        self._callers: Final[dict[Urls, None]] = {}
+        """The members with data that have contacted this one. Its flags may not list them."""
+        self.last: Sequence[PeerStatus] = ()
+        """The responses of the last ``survey``."""
+        self.waiting: Final[dict[int, WaitingPeer]] = {}
+        """By ``joins_as``, the most recently heard one last."""
+
+    def answer(self, request: HttpRequest) -> HttpResponse:
+        """Answer ``/members/standing``. A GET has no status in its body."""
+        own = self.own()
+        if request.body:
+            try:
+                sender = PeerStatus.decode(request.body)
+            except ValueError as error:
+                return error_response(400, str(error))
+            own = replace(own, has_removed_asker=self._is_removed(sender.member_id))
+            if sender.joins_as != own.joins_as:
+                if sender.state != BLANK:
+                    self._note_caller(sender.peer_urls)
+                self._note(sender)
+        return HttpResponse(200, own.encode(), (APPLICATION_JSON,))
+
+    def refuse_raft(self, request: HttpRequest) -> HttpResponse:
+        """Answer any other request while Raft does not run. Its sender shows that a cluster exists."""
+        if (sender := sender_urls(request)) is not None:
+            self._note_caller(tuple(map(str, sender[1])))
+        return error_response(503, "the member has not joined a cluster yet")
+
+    def _note_caller(self, urls: Urls) -> None:
+        if urls:
+            self._callers[tuple(sorted(urls))] = None
+        if len(self._callers) > _MAX_CALLERS:
+            del self._callers[next(iter(self._callers))]
+
+    def _note(self, peer: PeerStatus) -> None:
+        known, now = self.waiting.pop(peer.joins_as, None), asyncio.get_running_loop().time()
+        if peer.waits_for:
+            since = known.since if known else now
+            self.waiting[peer.joins_as] = WaitingPeer(peer.name, peer.waits_for, since, now)
+            if len(self.waiting) > _MAX_CALLERS:
+                del self.waiting[next(iter(self.waiting))]
+        self._heard(peer)
+
+    async def survey(self, known: Sequence[Urls], unasked: Sequence[Urls] = ()) -> Responses:
+        """Ask the known addresses, the callers, and the members that all of them have named.
+
+        The leader may be among the latter. ``unasked`` are known too, but are asked only once they call.
+        """
+        own = self.own()
+        naming = [one for one in self.last if not (own.leader and one.leader == own.leader)]
+        named = [(member.peer_urls, one.is_stranger) for one in naming for member in one.members]
+        known = [*known, *(urls for urls, by_stranger in named if not by_stranger)]
+        contacts = [*known, *self._callers, *(urls for urls, _ in named)]
+        if own.is_running:  # those that matter call again, whereas an empty member must not forget any
+            self._callers.clear()
+        statuses, silent = await self.ask_all(contacts)
+        trusted = {url for urls in (*known, *unasked) for url in urls}
+        self.last = statuses = [replace(one, is_stranger=one.address not in trusted) for one in statuses]
+        listed = own.member(own.member_id)
+        for urls in (own.peer_urls, listed.peer_urls if listed else ()):  # it need not reach itself
+            silent.pop(tuple(sorted(urls)), None)
+        return Responses(statuses, silent)
+
+    async def ask_all(self, contacts: Iterable[Sequence[str]]) -> Responses:
+        """Ask several members at once. Each process counts once, and this one never."""
+        unique = list(dict.fromkeys(tuple(sorted(urls)) for urls in contacts))
+        results = await asyncio.gather(*map(self.ask, unique))
+        responses = Responses([], {})
+        known = {self.own().joins_as}
+        for urls, result in zip(unique, results, strict=True):
+            if isinstance(result, str):
+                responses.silent[urls] = result
+            elif result.state == FOREIGN or result.joins_as not in known:
+                known.add(result.joins_as)
+                responses.statuses.append(result)
+        return responses
+
+    async def ask(self, urls: Sequence[str]) -> PeerStatus | str:
+        """Return the status of the process at some URLs, or why there is no response."""
+        reason = "it has no URL"
+        for url in urls:
+            own = self.own()
+            try:
+                peer = await self._ask_at(url, own)
+            except (OSError, ValueError) as error:
+                reason = str(error) or "no response in time"
+                continue
+            peer = replace(peer, address=url, is_removed=self._is_removed(peer.member_id))
+            if peer.joins_as != own.joins_as:
+                self._note(peer)
+            return peer
+        return reason
+
+    async def _ask_at(self, url: str, own: PeerStatus) -> PeerStatus:
+        client, seconds = self._client, self._timeout_seconds
+        answer = await client.post(url, STATUS_PATH, own.encode(), timeout_seconds=seconds, repeatable=True)
+        if answer.status == 200:
+            return PeerStatus.decode(answer.body)
+        try:
+            cluster = await fetch_cluster([url], client, seconds, None)
+        except JoinError:
+            raise ValueError(
+                f"{url} is not the peer port of a member (HTTP status {answer.status})"
+            ) from None
+        local = next((one for one in cluster.members if url in one.peer_urls), MemberInfo(0, (url,)))
+        return PeerStatus(
+            name=local.name or url,
+            peer_urls=local.peer_urls,
+            state=FOREIGN,
+            member_id=local.id,
+            cluster_id=cluster.id,
+            stays_learner=True,
+            members=cluster.members,
+            has_removed_asker=all(one.id != own.member_id for one in cluster.members),
+        )
+
+    async def request(self, request: JoinRequest, asked: PeerStatus, timeout_seconds: float) -> Admitted:
+        """Send a request to join. Raises NotAdmittedError if it is refused, or if the outcome is unknown."""
+        try:
+            answer = await self._post_while_alive(asked, request.encode(), timeout_seconds)
+            if answer.status == 200:
+                with suppress(ValueError):
+                    return Admitted.decode(answer.body)
+        except (OSError, ValueError) as error:
+            raise NotAdmittedError(f"{asked.name} does not respond: {str(error) or 'timeout'}") from None
+        raise NotAdmittedError(
+            f"{asked.name} says: {answer.body[:_MAX_TEXT].decode('utf-8', 'replace').strip()}"
+        )
+
+    async def _post_while_alive(self, asked: PeerStatus, body: bytes, seconds: float) -> PeerResponse:
+        """Send a request to join, but wait only while the same process still answers other requests.
+
+        A machine that loses its power closes no connection. The cluster may lack a voter meanwhile.
+        """
+        url = asked.address
+        posting = asyncio.ensure_future(self._client.post(url, JOIN_PATH, body, timeout_seconds=seconds))
+        try:
+            while not (await asyncio.wait([posting], timeout=self._timeout_seconds))[0]:
+                there = await self.ask([url])
+                if not posting.done() and (isinstance(there, str) or there.joins_as != asked.joins_as):
+                    raise TimeoutError
+            return posting.result()
+        finally:
+            if not posting.cancel() and not posting.cancelled():
+                posting.exception()  # or asyncio would log it

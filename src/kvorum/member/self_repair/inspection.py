@@ -1,0 +1,165 @@
+"""Describes a member's files before Raft starts. Damaged ones may hold data that no other member has."""
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from kvorum.cluster import conf_changes
+from kvorum.cluster.conf_changes import BadContextError, Change
+from kvorum.cluster.membership import Cluster
+from kvorum.config.settings import Config
+from kvorum.errors import EtcdError
+from kvorum.member.bootstrap import MemberParts
+from kvorum.member.self_repair.history import FIRST_TERM, LogHistory, mark_at
+from kvorum.member.self_repair.records import FileCondition, RepairRecords, SavedHistory
+from kvorum.member.self_repair.status import FileState, PeerStatus, Promise
+from kvorum.proto.etcdserver_pb2 import Metadata
+from kvorum.raft.codec import CodecError, conf_change_of
+from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_CONF_CHANGE, Entry
+from kvorum.storage.damage import DamageError
+from kvorum.storage.mvcc.errors import BackendError
+from kvorum.storage.mvcc.lmdb_pages import is_lmdb_file
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.wal import segments
+from kvorum.storage.wal.errors import WalError
+from kvorum.storage.wal.reader import LogReader
+from kvorum.storage.wal.record import WalSnapshot
+
+_UNREADABLE: Final = (WalError, BackendError, DamageError, DecodeError, ValueError, FileNotFoundError)
+
+
+def known_condition(config: Config, records: RepairRecords) -> FileCondition | None:
+    """Return the condition of files that need not be opened to know it, or None.
+
+    Raises:
+        WalLockedError: ``--wal-dir`` names the log of another running member.
+    """
+    if records.is_blank:
+        return FileCondition(FileState.BLANK)
+    if retirement := records.retirement():
+        return retirement
+    if records.has_log and config.wal_dir and not config.snap_path.exists():
+        last = segments.list_segments(records.disk, str(config.wal_path))[-1:]
+        segments.lock_segments(records.disk, last)
+        records.disk.close(last[0].handle)
+        fault = f"{config.wal_dir} has a log, but {config.snap_path} is missing: check --data-dir"
+        return FileCondition(FileState.DAMAGED, fault)
+    if records.has_data:  # the database knows whether --wal-dir is wrong
+        return None
+    if records.identity().member_id:
+        return FileCondition(FileState.DAMAGED, f"the database and the log in {config.wal_path} are missing")
+    return FileCondition(FileState.MOVED)
+
+
+def history_of(parts: MemberParts, saved: SavedHistory) -> LogHistory:
+    """Return the committed history of opened files. The saved one adds what the log has dropped."""
+    log, store = parts.raft.core.log, parts.store
+    is_own = (saved.member_id, saved.cluster_id) == (parts.member_id, parts.cluster.id)
+    start = _before(
+        saved.history if is_own and log.last_term > FIRST_TERM else LogHistory(), log.offset, log.offset_term
+    )
+    start = start.after_snapshot(
+        log.offset, log.offset_term, store.revision if store.term == FIRST_TERM else 0
+    )
+    return start.extended(parts.raft.committed_after(log.offset))
+
+
+def _before(saved: LogHistory, index: int, term: int) -> LogHistory:
+    """Return the part of a saved history up to a log's snapshot, unless it contradicts that."""
+    if saved.end < index or mark_at(saved.marks, index).term == term:
+        return saved.until(index)
+    return LogHistory() if mark_at(saved.marks, index).term else saved.until(index - 1)
+
+
+def with_log(status: PeerStatus, log: LogHistory, promise: Promise) -> PeerStatus:
+    """Return a status with the history of a whole log, and with Raft's state on disk."""
+    last_term = mark_at(log.marks, log.end).term
+    return replace(
+        status,
+        term=max(promise.term, last_term),
+        vote=promise.vote,
+        promise=promise,
+        committed_term=mark_at(log.marks, promise.committed).term,
+        last_term=last_term,
+        last_index=log.end,
+        marks=log.marks,
+        is_restored=log.is_restored,
+    )
+
+
+def describe(process: PeerStatus, parts: MemberParts, history: LogHistory) -> tuple[PeerStatus, set[int]]:
+    """Return the status of a member that has opened its files, and the IDs that it knows to be removed."""
+    raft, cluster = parts.raft, parts.cluster
+    members, removed, returning = dict(cluster.members), set(cluster.removed), dict(cluster.returning)
+    for change in _changes(entry for entry in raft.unapplied_entries() if entry.index <= raft.commit):
+        with suppress(EtcdError):  # such an entry has no effect
+            conf_changes.check(members, removed, change, cluster.max_learners)
+            members = conf_changes.members_after(members, change)
+            if change.kind == CONF_CHANGE_REMOVE_NODE:
+                removed.add(change.member_id)
+                returning |= {change.member_id: change.fork or ()} if change.may_return else {}
+    status = replace(
+        process,
+        member_id=parts.member_id,
+        cluster_id=cluster.id,
+        members=tuple(members[one] for one in sorted(members)),
+        returning=returning,
+    )
+    whole = history.extended(raft.entries_after(history.end))
+    return with_log(status, whole, Promise(raft.term, raft.synced_state.vote, 0, raft.commit)), removed
+
+
+def _changes(entries: Iterable[Entry]) -> list[Change]:
+    changes = []
+    for entry in entries:
+        if entry.type == ENTRY_CONF_CHANGE:
+            with suppress(CodecError, BadContextError):
+                changes += conf_changes.decode_steps(conf_change_of(entry))
+    return changes
+
+
+def describe_remains(process: PeerStatus, config: Config, records: RepairRecords) -> PeerStatus:
+    """Return the status of a member that cannot open its files, from all that can still be read of them."""
+    saved, whole = records.history(), _read_log(config, records, None)
+    ids = Metadata(NodeID=saved.member_id or records.identity().member_id, ClusterID=saved.cluster_id)
+    with suppress(DecodeError):
+        ids = Metadata.FromString(whole.metadata) if whole.metadata else ids
+    status = replace(process, member_id=ids.NodeID, cluster_id=ids.ClusterID)
+    log = (
+        saved.history if (saved.member_id, saved.cluster_id) == (ids.NodeID, ids.ClusterID) else LogHistory()
+    )
+    committed = log.end
+    if markers := [one for one in whole.markers if one.index <= whole.state.commit]:
+        start = max(markers, key=lambda one: one.index)
+        entries: Sequence[Entry] = _read_log(config, records, start).entries
+        if start.index + len(entries) >= log.end:
+            log = (
+                _before(log, start.index, start.term)
+                .after_snapshot(start.index, start.term)
+                .extended(entries)
+            )
+    with suppress(*_UNREADABLE):
+        if is_lmdb_file(str(config.database_path)):
+            store = Store.open(str(config.database_path), clock=float, read_only=True, with_keys=False)
+            try:
+                committed = max(committed, store.consistent_index)
+                if store.term > FIRST_TERM or store.revision > 1:  # otherwise it has only the founders
+                    log = log.after_snapshot(store.consistent_index, store.term)
+                status = replace(status, members=tuple(Cluster(0, 0, store).listed()))
+            finally:
+                store.backend.abandon()
+    committed = min(max(committed, whole.state.commit), log.end)
+    return with_log(status, log, Promise(whole.state.term, whole.state.vote, 0, committed))
+
+
+def _read_log(config: Config, records: RepairRecords, start: WalSnapshot | None) -> LogReader:
+    """Read a log up to its first damage."""
+    reader, disk = LogReader(start), records.disk
+    with suppress(*_UNREADABLE):
+        found = segments.select_segments(disk, str(config.wal_path), None if start is None else start.index)
+        for segment in found:
+            reader.feed(segment.path, segments.read_segment(disk, segment), is_last=segment is found[-1])
+    return reader

@@ -1,0 +1,199 @@
+"""Follows a running member: its history, its peers' promises, its directory, and who may reach its Raft."""
+
+import math
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from typing import Final, final
+
+from kvorum.cluster import request_ids
+from kvorum.config.settings import Config
+from kvorum.member.bootstrap import MemberParts
+from kvorum.member.cluster_services import ClusterServices
+from kvorum.member.self_repair.evidence import may_talk
+from kvorum.member.self_repair.history import EMPTY, FIRST_TERM, LogHistory, mark_at
+from kvorum.member.self_repair.inspection import history_of, with_log
+from kvorum.member.self_repair.planner import is_permanent_learner
+from kvorum.member.self_repair.records import RepairRecords, SavedHistory
+from kvorum.member.self_repair.states import Directory
+from kvorum.member.self_repair.status import RUNNING, PeerStatus, Promise
+from kvorum.server.driver import Driver
+
+BesideLoop = Callable[[Callable[[], None]], Awaitable[None]]
+"""Runs a call that may wait for the disk."""
+
+_SAVE_CHECKS: Final = 10
+"""Election timeouts between two versions of the files ``history`` and ``peers``, if only positions change."""
+_SAVING: Final = "peers-file"
+
+
+@final
+class HistoryTracker:
+    """Extends a member's history by its committed entries, before the log in memory drops them."""
+
+    def __init__(self, parts: MemberParts, history: LogHistory) -> None:
+        self._raft: Final = parts.raft
+        self._store: Final = parts.store
+        self._history = history
+        self._end = history.end
+        """The index up to which the last mark is known to hold."""
+        self._unchanged: tuple[int, bytes] | None = None
+        """The store's term and membership. While they stay, no entry begins a mark."""
+
+    def applied(self, index: int) -> None:
+        """Note a batch of entries. Nearly all of them need not be looked at."""
+        now = self._store.term, self._store.conf_state
+        if now == self._unchanged and self._end + 1 >= self._raft.first_index:
+            self._end = max(self._end, index)
+        else:
+            marks = self.committed().marks
+            self._unchanged = None if mark_at(marks, index).digest == EMPTY else now
+
+    def committed(self) -> LogHistory:
+        """Return the history up to the commit index."""
+        log = self._raft.core.log
+        history = self._history._replace(end=self._end).after_snapshot(log.offset, log.offset_term)
+        self._history = history = history.extended(self._raft.committed_after(history.end))
+        self._end = history.end
+        return history
+
+    def learn(self, leader: PeerStatus) -> None:
+        """Take the marks of the entries that a snapshot has replaced from the member's leader."""
+        known = LogHistory(leader.marks, leader.last_index, leader.is_restored).until(leader.committed)
+        if (known.marks, known.is_restored) != (self._history.marks, self._history.is_restored):
+            self._history = self.committed().completed_by(known)
+
+
+@final
+class Monitor:
+    """Runs beside one node. ``seen`` is what the member knows of the others' disks, and is kept current."""
+
+    def __init__(
+        self,
+        config: Config,
+        parts: MemberParts,
+        driver: Driver,
+        services: ClusterServices,
+        records: RepairRecords,
+        seen: dict[int, Promise],
+    ) -> None:
+        self._config: Final = config
+        self.parts: Final = parts
+        self.driver: Final = driver
+        self.node: Final = driver.node
+        self.services: Final = services
+        self._records: Final = records
+        self._seen: Final = seen
+        self._place: Final = records.place()
+        self._saved = records.history(), records.peers()
+        self._saved_at = -math.inf
+        self._tracker: HistoryTracker | None = None
+
+    @property
+    def _history(self) -> HistoryTracker:
+        """The tracker. A member without the flags has none until another one asks for its status."""
+        if self._tracker is None:
+            self._tracker = HistoryTracker(self.parts, history_of(self.parts, self._saved[0]))
+            self.node.position.when_applied.append(self._tracker.applied)
+        return self._tracker
+
+    @property
+    def wants_vote(self) -> bool:
+        """Whether the member, as a learner, asks for a promotion. Its ID tells the role that it joins for."""
+        return self._config.manages_membership and request_ids.is_self_chosen(self.parts.member_id)
+
+    def describe(self, at_start: PeerStatus) -> PeerStatus:
+        """Return a status with the state of the node."""
+        node, raft, cluster = self.node, self.parts.raft, self.node.cluster
+        current, synced, history = raft.status(), raft.synced_state, self._history.committed()
+        for member_id, progress in current.progress.items():
+            if progress.match and member_id != current.id:
+                self._note(
+                    member_id, Promise(current.term, 0, progress.match, min(progress.match, raft.commit))
+                )
+        promise = Promise(synced.term, synced.vote, 0, min(raft.commit, raft.durable_index))
+        is_connected = self.services.connections.active_since
+        return replace(
+            with_log(at_start, history.extended(raft.entries_after(history.end)), promise),
+            member_id=cluster.local_id,
+            cluster_id=cluster.id,
+            term=current.term,
+            vote=current.vote,
+            # A restored cluster is in the first term, too, but its log begins after a snapshot.
+            is_pristine=raft.term == FIRST_TERM and raft.first_index == 1 and node.store.revision == 1,
+            founds=request_ids.cluster_id(cluster.members),
+            is_damaged=bool(node.damage.cause),
+            is_removed=cluster.is_removed(cluster.local_id),
+            stays_learner=not self.wants_vote,
+            leader=node.position.leader,
+            members=tuple(one for one in cluster.listed() if one.id not in at_start.returning),
+            connected=tuple(one.id for one in cluster.others() if is_connected(one.id) is not None),
+            returning={**at_start.returning, **cluster.returning},
+        )
+
+    def _note(self, member_id: int, promise: Promise) -> None:
+        self._seen[member_id] = self._seen.get(member_id, promise).merged(promise)
+
+    def heard(self, own: PeerStatus, peer: PeerStatus) -> None:
+        """Decide whether a process may reach Raft. If it is a member, remember its promise."""
+        if not peer.member_id or peer.member_id == own.member_id or peer.cluster_id != own.cluster_id:
+            return
+        gate, listed = self.parts.peer_gate, own.member(peer.member_id)
+        process = peer.run or peer.joins_as
+        has_talked = gate.admits_run(process)
+        is_admitted = may_talk(own, peer, has_talked=has_talked)
+        gate.judge_run(process, is_admitted=is_admitted)
+        # A clone has the ID of a member, but says nothing about that member.
+        is_member = listed is not None and peer.address in listed.peer_urls
+        if is_admitted:
+            gate.ignored.discard(peer.member_id)
+        elif is_member:
+            gate.ignored.add(peer.member_id)
+        if is_admitted and is_member and peer.state == RUNNING:
+            if peer.is_current and peer.term < self._seen.get(peer.member_id, peer.promise).term > own.term:
+                del self._seen[peer.member_id]  # a majority was rolled back, and this member follows it
+            self._note(peer.member_id, peer.promise)
+            if peer.is_current and (peer.leader, peer.term) == (own.leader, own.term):
+                self._history.learn(peer)
+
+    async def check_directory(self, beside_loop: BesideLoop) -> Directory:
+        """Return whether the data directory is still the member's own, and if so, save the records there."""
+        node, records, cluster = self.node, self._records, self.node.cluster
+        for member_id in [one for one in self._seen if cluster.is_removed(one)]:
+            del self._seen[member_id]
+        durable = self._history.committed().until(self.parts.raft.durable_index)
+        stays_learner = cluster.local is not None and is_permanent_learner(cluster.local)
+        history = SavedHistory(cluster.local_id, cluster.id, durable, stays_learner)
+        peers = [member.peer_urls for member in cluster.others()], dict(self._seen)
+        now, (old_history, old_peers) = node.timers.time(), self._saved
+        is_due = now >= self._saved_at + _SAVE_CHECKS * node.options.election_seconds
+        is_due |= (durable.marks, peers[0]) != (old_history.history.marks, old_peers[0])
+        has_log, is_replaced = True, False
+
+        def look() -> None:
+            nonlocal has_log, is_replaced
+            has_log = records.has_log
+            is_replaced = has_log and self.is_replaced()
+            if has_log and is_due and not is_replaced:
+                if peers != old_peers:
+                    records.save_peers(*peers)
+                if history != old_history and durable.end:
+                    records.save_history(history)
+                self._saved, self._saved_at = (history, peers), now
+
+        try:
+            await beside_loop(look)
+        except OSError as error:
+            advice = "Check the disk. Until then, an old copy of another member may go unnoticed."
+            node.problems.report(_SAVING, "The member cannot save what it knows of its peers", error, advice)
+        else:
+            node.problems.clear(_SAVING)
+        if not has_log and cluster.others() and not node.damage.cause:
+            node.damage.found(f"the log in {self._config.wal_path} was deleted while the member ran")
+        return Directory.CHANGED if is_replaced else Directory.SAME
+
+    def is_replaced(self) -> bool:
+        """Return whether the path of the member's folder now leads to other files. Raises OSError."""
+        records = self._records
+        return (
+            records.place() not in (None, self._place) and records.identity().run != self.parts.peer_gate.run
+        )

@@ -1,0 +1,227 @@
+"""The small files that self-repair keeps in a data directory, in the form of ``storage/small_files.py``.
+
+| path | content | if it is damaged |
+|---|---|---|
+| ``member/identity`` | the member's ID, a mark of this very file, and any doubt | the files count as a copy |
+| ``member/history`` | the marks of the committed entries, and the member's role | the log tells the rest |
+| ``member/peers`` | the others' addresses, and what they have had on disk | it counts as missing |
+| ``member/retired`` | why the member must not start under its ID again | the files count as damaged |
+"""
+
+import fcntl
+import os
+import shutil
+import struct
+import sys
+import time
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, NamedTuple, final
+
+from kvorum.config.settings import Config
+from kvorum.member.self_repair.history import LogHistory
+from kvorum.member.self_repair.status import (
+    FileState,
+    Promise,
+    decode_marks,
+    decode_seen,
+    encode_marks,
+    encode_seen,
+)
+from kvorum.storage import layout, small_files
+from kvorum.storage.wal import segments
+from kvorum.storage.wal.disk import Disk
+
+_NO_GENERATION: Final = -1
+"""No file has it, so a release that does not read the field ``doubt`` takes the files for a copy."""
+_GET_GENERATION: Final = 0x80007601 | struct.calcsize("l") << 16
+"""Linux's FS_IOC_GETVERSION."""
+
+
+def generation_of(path: str) -> int:
+    """Return a number that a copy of a file does not have, or 0 if the file system keeps none.
+
+    Inode numbers would not do: ext4 gives a restored file the number of the one just deleted, and some file
+    systems change them at each mount.
+    """
+    if sys.platform == "linux":
+        with suppress(OSError), open(path, "rb") as file:
+            return int(struct.unpack_from("I", fcntl.ioctl(file, _GET_GENERATION, bytes(8)))[0])
+    return 0
+
+
+def _free_bytes(path: str) -> int:
+    return shutil.disk_usage(path).free
+
+
+@final
+@dataclass(frozen=True)
+class FileSystem:
+    """What the records need besides a ``Disk``. The simulator passes its own."""
+
+    disk: Disk
+    generation_of: Callable[[str], int] = generation_of
+    remove_tree: Callable[[str], None] = shutil.rmtree
+    free_bytes: Callable[[str], int] = _free_bytes
+    wall_clock: Callable[[], float] = time.time
+
+
+class FileCondition(NamedTuple):
+    """The condition of the files, and what is wrong with them."""
+
+    files: FileState = FileState.INTACT
+    fault: str = ""
+
+
+class LastStart(NamedTuple):
+    """What the last start has recorded."""
+
+    member_id: int = 0
+    condition: FileCondition = FileCondition()
+    was_forced: bool = False
+    """Whether that start had ``--force-new-cluster``, or may have had it."""
+    run: int = 0
+
+
+class SavedHistory(NamedTuple):
+    """What a member had committed, at most a few seconds before it stopped."""
+
+    member_id: int = 0
+    cluster_id: int = 0
+    history: LogHistory = LogHistory()
+    stays_learner: bool = False
+
+
+@final
+class RepairRecords:
+    """The records of one data directory. All methods may raise OSError."""
+
+    def __init__(self, config: Config, files: FileSystem) -> None:
+        self._config: Final = config
+        self._files: Final = files
+        self.disk: Final = files.disk
+
+    @property
+    def has_log(self) -> bool:
+        """Whether the directory has a log."""
+        return segments.exists(str(self._config.wal_path), self.disk)
+
+    @property
+    def has_data(self) -> bool:
+        """Whether the directory has a log or a database."""
+        return self.has_log or layout.database_file(self._config.snap_path).exists()
+
+    @property
+    def is_blank(self) -> bool:
+        """Whether nothing shows that the directory has ever held a member."""
+        has_copies = self.disk.exists(os.path.join(self._config.data_dir, layout.SET_ASIDE))
+        return not (
+            self._has(layout.IDENTITY_FILE) or self._has(layout.RETIRED_FILE) or has_copies or self.has_data
+        )
+
+    def listing(self) -> list[object]:
+        """Return a value that changes when a volume is mounted, or when files are written or deleted."""
+        config, disk = self._config, self.disk
+        restoring = layout.unfinished(config.member_path) / config.snap_path.name
+        found: list[object] = []
+        for folder in (config.member_path, config.snap_path, config.wal_path, restoring):
+            with suppress(FileNotFoundError, NotADirectoryError):
+                for path in (folder / name for name in sorted(disk.list(str(folder)))):
+                    found.append(path)
+                    if path.is_file():
+                        stat = path.stat()
+                        found.append((stat.st_ino, stat.st_size, stat.st_mtime_ns))
+        return found
+
+    def place(self) -> tuple[int, int] | None:
+        """Return the device and the inode of the member's folder, or None if it is missing."""
+        with suppress(FileNotFoundError):
+            stat = self._config.member_path.stat()
+            return stat.st_dev, stat.st_ino
+        return None
+
+    def identity(self) -> LastStart:
+        """Return what the last start has recorded."""
+        path = self._config.member_path / layout.IDENTITY_FILE
+        if not self._has(path.name):
+            return LastStart()
+        found = small_files.read(self.disk, path)
+        if found is None:  # damage must hide neither a copy nor a forgotten --force-new-cluster
+            fault = f"{path} is damaged, so the files may be an old copy"
+            return LastStart(0, FileCondition(FileState.COPY, fault), was_forced=True)
+        condition = FileCondition(FileState(found.get("doubt", FileState.INTACT)), found.get("cause", ""))
+        generations = found["generation"], self._files.generation_of(str(path))
+        if condition.files is FileState.INTACT and all(generations) and len(set(generations)) > 1:
+            fault = f"{path.parent} is a copy, which may lack what the member has acknowledged"
+            condition = FileCondition(FileState.COPY, fault)
+        return LastStart(found["member_id"], condition, found["forced"], found.get("run", 0))
+
+    def save_identity(self, start: LastStart) -> None:
+        """Record durably under which ID the files may be used, before the member sends its first message."""
+
+        def content(path: str) -> bytes:
+            fields: dict[str, object] = {
+                "member_id": start.member_id,
+                "forced": start.was_forced,
+                "run": start.run,
+            }
+            files, fault = start.condition
+            if files is FileState.INTACT:
+                return small_files.encode(fields | {"generation": self._files.generation_of(path)})
+            return small_files.encode(fields | {"generation": _NO_GENERATION, "doubt": files, "cause": fault})
+
+        small_files.replace(self.disk, self._config.member_path / layout.IDENTITY_FILE, content)
+        self._remove(layout.RETIRED_FILE)
+
+    def forget(self) -> None:
+        """Remove the records of a member that starts without the flags, because they would become wrong."""
+        self._remove(layout.IDENTITY_FILE, layout.HISTORY_FILE, layout.PEERS_FILE, layout.RETIRED_FILE)
+
+    def retirement(self) -> FileCondition | None:
+        """Return why the member must not start under its ID, if it must not."""
+        path = self._config.member_path / layout.RETIRED_FILE
+        if not self._has(path.name):
+            return None
+        fault, is_damage = small_files.read(self.disk, path) or (f"{path} is damaged", True)
+        return FileCondition(FileState.DAMAGED if is_damage else FileState.GIVEN_UP, fault)
+
+    def retire(self, fault: str, *, is_damage: bool = True) -> None:
+        """Record durably that the member must not start under its ID."""
+        self.disk.make_dirs(str(self._config.member_path))
+        small_files.write(self.disk, self._config.member_path / layout.RETIRED_FILE, [fault, is_damage])
+
+    def peers(self) -> tuple[list[tuple[str, ...]], dict[int, Promise]]:
+        """Return the peer URLs of the other members, and their promises, as last saved."""
+        found = small_files.read(self.disk, self._config.member_path / layout.PEERS_FILE)
+        return ([], {}) if found is None else (list(map(tuple, found["urls"])), decode_seen(found["seen"]))
+
+    def save_peers(self, urls: Iterable[tuple[str, ...]], seen: Mapping[int, Promise]) -> None:
+        """Save what ``peers`` returns. An older version is still true, so this does not sync."""
+        content = {"urls": list(urls), "seen": encode_seen(seen)}
+        small_files.write(self.disk, self._config.member_path / layout.PEERS_FILE, content, is_durable=False)
+
+    def history(self) -> SavedHistory:
+        """Return the history as last saved."""
+        found = small_files.read(self.disk, self._config.member_path / layout.HISTORY_FILE)
+        if found is None:
+            return SavedHistory()
+        history = LogHistory(decode_marks(found["marks"]), found["end"], found["is_restored"])
+        return SavedHistory(found["member_id"], found["cluster_id"], history, found["stays_learner"])
+
+    def save_history(self, saved: SavedHistory) -> None:
+        """Save what ``history`` returns."""
+        content = saved._asdict() | saved.history._asdict() | {"marks": encode_marks(saved.history.marks)}
+        del content["history"]
+        small_files.write(self.disk, self._config.member_path / layout.HISTORY_FILE, content)
+
+    def _has(self, name: str) -> bool:
+        return self.disk.exists(str(self._config.member_path / name))
+
+    def _remove(self, *names: str) -> None:
+        member = self._config.member_path
+        present = list(filter(self._has, names))
+        for name in present:
+            self.disk.unlink(str(member / name))
+        if present:
+            self.disk.sync_dir(str(member))

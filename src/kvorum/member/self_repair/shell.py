@@ -1,0 +1,643 @@
+"""Connects ``planner.py`` to one run of a member, real or simulated: observes, decides, acts, and repeats."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final, final
+
+from kvorum.base import limits
+from kvorum.cluster import request_ids
+from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.cluster.forward import PeerHttpClient
+from kvorum.cluster.peer.peer_context import Tasks
+from kvorum.config.settings import Config, ConfigError
+from kvorum.errors import EtcdError
+from kvorum.member import advertised_urls
+from kvorum.member.bootstrap import JoinedCluster, MemberParts
+from kvorum.member.cluster_services import ClusterServices
+from kvorum.member.joining import JoinError, initial_members
+from kvorum.member.self_repair import inspection, planner, states
+from kvorum.member.self_repair.admission import Admission, VerifyFiles
+from kvorum.member.self_repair.advice import Explanation, RemedyKind
+from kvorum.member.self_repair.exchange import NotAdmittedError, Responses, StatusExchange, Urls
+from kvorum.member.self_repair.monitor import BesideLoop, Monitor
+from kvorum.member.self_repair.records import FileCondition, FileSystem, LastStart, RepairRecords
+from kvorum.member.self_repair.set_aside import SetAside
+from kvorum.member.self_repair.states import (
+    WITH_RAFT,
+    Action,
+    Directory,
+    Force,
+    Observation,
+    RepairState,
+    Wait,
+)
+from kvorum.member.self_repair.status import (
+    JOIN_PATH,
+    STARTING,
+    STATUS_PATH,
+    Admitted,
+    FileState,
+    JoinRequest,
+    PeerStatus,
+    Promise,
+    fingerprint,
+)
+from kvorum.net.http1.server import HttpServer
+from kvorum.runtime import failpoint
+from kvorum.server.driver import Driver
+from kvorum.storage.damage import DamageError
+from kvorum.telemetry.logging import Logger, hex_id
+from kvorum.telemetry.problems import Problems
+
+# These times are in election timeouts.
+_SHORT_PAUSE: Final = 0.1
+"""Between two checks while nothing stands in the way, so that founders start before their first election."""
+_WAITING_PAUSE: Final = 0.5
+_SETTLING: Final = 3.0
+"""For so long, a directory that has changed must stay as it is before the member reads it."""
+_PROMOTION_WAIT: Final = 5.0
+"""For so long, a new member waits for its promotion before it serves clients as a learner."""
+
+SUMMARIES: Final = {
+    states.JOIN: "The member waits to join its cluster",
+    states.REPAIR: "The damaged member waits for its repair",
+    states.REPAIR_LIMIT: "The member's disk fails again and again",
+    states.HISTORY: "Another member has a different history",
+}
+
+
+class RetiredError(DamageError):
+    """The member must not continue as it is."""
+
+
+@final
+@dataclass(frozen=True, kw_only=True)
+class RepairHost:
+    """What self-repair runs on."""
+
+    client: PeerHttpClient
+    files: FileSystem
+    open_files: Callable[[Config, JoinedCluster | None], Awaitable[MemberParts]]
+    """Opens or creates the member's files, as ``Bootstrap.begin`` does."""
+    new_id: Callable[[], int]
+    """Returns 63 random bits."""
+    beside_loop: BesideLoop
+    archive_obstacle: Callable[[], Awaitable[str]]
+    """Returns why the archive forbids an empty cluster, or an empty text."""
+    fail: Callable[[BaseException], None]
+    """Ends this run of the member."""
+    stay_out: Callable[[], None]
+    """Stops a member that an operator has removed."""
+
+
+@final
+@dataclass(kw_only=True)
+class _Reading:
+    """What a member has found when it last read its directory."""
+
+    status: PeerStatus
+    condition: FileCondition
+    at: float
+    addresses: list[Urls]
+    """The other members, by the files."""
+    seen: dict[int, Promise]
+    removed: set[int]
+    parts: MemberParts | None = None
+    """The files while they are open. A member that waits closes them, so that they can be replaced."""
+    listing: object = None
+    changed_at: float | None = None
+    """When the listing was last found to be different."""
+
+
+@final
+class SelfRepair:
+    """Call ``enter`` if ``decides_start`` and ``adopt`` otherwise, then ``begin``, and at last ``stop``.
+
+    A member without the flags only answers the others' questions about it.
+    """
+
+    def __init__(self, config: Config, host: RepairHost, log: Logger) -> None:
+        self._config = config
+        self._host: Final = host
+        self._log: Final = log
+        self._time: Final = asyncio.get_running_loop().time
+        self._election_seconds: Final = config.election_timeout_ms / 1000
+        self.records: Final = RepairRecords(config, host.files)
+        self.set_aside: Final = SetAside(config, host.files, self.records)
+        self.problems: Final = Problems(log, self._time)
+        """The problems of the member while it has no node."""
+        self.exchange: Final = StatusExchange(
+            host.client,
+            self._election_seconds,
+            own=self.status,
+            is_removed=self._is_removed,
+            heard=self._heard,
+        )
+        self.state = RepairState.UNREAD
+        self.waits: list[Wait] = []
+        """What the last check has found in the way."""
+        self.rejoins = False
+        """Whether the member has ended in order to begin again. Its owner must then start another one."""
+        self.admission: Admission | None = None
+        self._stays_learner = config.stays_learner
+        self._joins_as = self._new_id()
+        self._may_force = config.force_new_cluster
+        """Whether the flag is still undecided. Once ignored, it must not take effect by itself later."""
+        self._read = self._unread()
+        self._start = states.Start()
+        self._archive_obstacle: str | None = None
+        self._waiting_since: float | None = None
+        self._told_removed_at: float | None = None
+        self._monitor: Monitor | None = None
+        self._task: asyncio.Task[None] | None = None
+
+    # --- the run of a member --------------------------------------------------------------------------------
+
+    @property
+    def decides_start(self) -> bool:
+        """Whether ``enter`` opens the files. ``--auto-remove-after`` alone leaves a first start as it is."""
+        config = self._config
+        return config.joins_automatically or (config.manages_membership and not self.records.is_blank)
+
+    async def enter(self, http: HttpServer) -> MemberParts:
+        """Return the member's files once it may use them, if ever. ``http`` serves the peer port meanwhile.
+
+        Raises:
+            DamageError: the files cannot be used, and the flags or the lack of peers forbid a repair.
+            Exception: as ``RepairHost.open_files``.
+        """
+        http.route(("GET", "POST"), STATUS_PATH, self.exchange.answer)
+        http.router.fallback = self.exchange.refuse_raft
+        try:
+            while self.state not in WITH_RAFT:
+                before = self.state
+                await self._check()
+                if self.state is before:
+                    await self._pause(_WAITING_PAUSE if self.waits else _SHORT_PAUSE)
+            assert self._read.parts is not None, "each way to Raft opens the files"
+            self._claim(self._read.parts)
+        except BaseException:
+            self._close()
+            raise
+        return self._read.parts
+
+    def adopt(self, http: HttpServer, parts: MemberParts) -> None:
+        """Continue with files that were opened as in etcd. Raises OSError."""
+        http.route(("GET", "POST"), STATUS_PATH, self.exchange.answer)
+        self.state, self._read.condition, self._read.parts = RepairState.RUNNING, FileCondition(), parts
+        try:
+            if self._config.manages_membership:
+                self._claim(parts)
+            else:
+                self.records.forget()
+        except BaseException:
+            self._close()
+            raise
+
+    def _claim(self, parts: MemberParts) -> None:
+        read = self._read
+        parts.peer_gate.run, self._joins_as = (
+            read.status.run,
+            self._new_id(),
+        )  # the last one may be its ID now
+        self.records.save_identity(
+            LastStart(parts.member_id, read.condition, self._config.force_new_cluster, read.status.run)
+        )
+
+    def begin(
+        self, http: HttpServer, driver: Driver, services: ClusterServices, verify_files: VerifyFiles
+    ) -> None:
+        """Begin beside a node. Call it before the node receives its first message. Raises OSError."""
+        config, parts = self._config, self._read.parts
+        assert parts is not None, "entered before"
+        self._monitor = Monitor(config, parts, driver, services, self.records, self._read.seen)
+        http.router.fallback = None
+        if config.manages_membership:
+            names, removal = (
+                config.initial_members() if config.initial_cluster else (),
+                services.maintenance.removal,
+            )
+            self.admission = Admission(
+                driver.node, parts.raft, self.exchange, removal, verify_files, self._log, names
+            )
+            http.route("POST", JOIN_PATH, self.admission.answer)
+            own = self.status()
+            for peer in self.exchange.last:
+                self._monitor.heard(own, peer)
+            self._task = Tasks(self._log).spawn(self._run())
+
+    async def _run(self) -> None:
+        while True:
+            try:
+                await self._check()
+            except Exception as error:  # otherwise the loop would end for good, unnoticed
+                self._log.error("self-repair: unexpected error", error=error)
+                if self.state is RepairState.ENDED:
+                    self._host.fail(error)
+                self._report([Wait(Explanation(repr(error)), states.REPAIR)])
+            if self.state is RepairState.ENDED:
+                return
+            await self._pause(1 if self._running.node.position.leader else _WAITING_PAUSE)
+
+    async def wait_for_promotion(self) -> None:
+        """Wait a moment until a new member votes, because a learner refuses most requests of clients."""
+        monitor, began = self._running, self._time()
+        while monitor.wants_vote and monitor.node.cluster.is_learner:
+            if self._age(began) >= _PROMOTION_WAIT or self.rejoins:
+                return
+            await asyncio.sleep(monitor.node.options.heartbeat_seconds)
+
+    def stop(self) -> None:
+        """Begin no further action."""
+        if self._task is not None:
+            self._task.cancel()
+        if self.admission is not None:
+            self.admission.stop()
+
+    def failed(self, error: BaseException) -> None:
+        """Prepare a repair if a member that has opened its files cannot continue because of damage."""
+        parts, monitor = self._read.parts, self._monitor
+        is_repairable = self._config.auto_repair and parts is not None and parts.cluster.others()
+        if isinstance(error, DamageError) and is_repairable and self.state in WITH_RAFT:
+            with suppress(OSError):  # the member then ends with the first error
+                if monitor is None or not monitor.is_replaced():
+                    self.records.retire(str(error))
+                self.state, self.rejoins = RepairState.ENDED, True
+
+    def removed(self) -> None:
+        """Handle the member's removal. With the flags, the next check decides whether it joins anew."""
+        if self._task is None:
+            self._host.stay_out()
+        elif self._told_removed_at is None:
+            self._told_removed_at = self._time()
+
+    # --- observing ------------------------------------------------------------------------------------------
+
+    def status(self) -> PeerStatus:
+        """Return what this member says about itself now."""
+        read, monitor = self._read, self._monitor
+        status = read.status if monitor is None else monitor.describe(read.status)
+        # A founder only repeats what another one waits for, and a running member tells doctor itself.
+        told = [one.why for one in self.waits if self._is_told_to_peers(one)]
+        return replace(
+            status,
+            state=states.announced(self.state, read.condition.files, has_raft=monitor is not None),
+            joins_as=self._joins_as,
+            waits_for=" ".join(f"{one.cause}. {one.advice}" if one.remedies else one.cause for one in told),
+            may_found=self.state is RepairState.FOUNDING,
+            files=read.condition.files,
+            is_damaged=status.is_damaged or read.condition.files is FileState.DAMAGED,
+            has_recovered=bool(self._start.term),
+            leader=status.leader if self.state in WITH_RAFT else 0,
+            seen=dict(read.seen),
+        )
+
+    def _is_told_to_peers(self, wait: Wait) -> bool:
+        if self._monitor is None:
+            return self.state is not RepairState.FOUNDING
+        return wait.kind == states.JOIN and any(one.kind is RemedyKind.CHOOSE for one in wait.why.remedies)
+
+    def _is_removed(self, member_id: int) -> bool:
+        monitor = self._monitor
+        return member_id in self._read.removed or (
+            monitor is not None and monitor.node.cluster.is_removed(member_id)
+        )
+
+    def _heard(self, peer: PeerStatus) -> None:
+        if self._task is not None and self.state in WITH_RAFT:
+            self._running.heard(self.status(), peer)
+
+    async def _observe(self) -> Observation:
+        config, force, responses = self._config, Force.OFF, Responses([], {})
+        if self.state is RepairState.UNREAD:
+            force = self._begin_reading()
+        before = self.status()
+        listed = config.initial_members() if config.initial_cluster else {}
+        known = [tuple(map(str, urls)) for name, urls in listed.items() if name != config.name]
+        members = [one.peer_urls for one in before.members if one.id != before.member_id]
+        if before.leader and len(members) >= len(known):  # the flags may list members that are long gone
+            responses = await self.exchange.survey(members, known)
+        elif self.state is not RepairState.UNREAD or force is Force.ASKED:
+            known += [] if before.leader else self._read.addresses
+            responses = await self.exchange.survey([*(one.peer_urls for one in before.members), *known])
+        directory = await self._directory()
+        own = replace(
+            self.status(),
+            promise=before.promise,
+            committed_term=before.committed_term,
+            members=before.members,
+            seen=before.seen,
+        )
+        needs_repair = own.is_damaged or self._monitor is None
+        return Observation(
+            own=own,
+            peers=responses.statuses,
+            silent=responses.silent,
+            knows_peers=bool(known or members),
+            age=self._age(self._read.at),
+            directory=directory,
+            fault=self._fault,
+            auto_repair=config.auto_repair,
+            only_joins=config.initial_cluster_state == "existing",
+            force=force,
+            stays_learner=self._stays_learner,
+            archive_obstacle=self._archive_obstacle,
+            move_obstacle=self.set_aside.obstacle_to_moving() if needs_repair else "",
+            repair_limit=self.set_aside.limit_of_repairs() if needs_repair else "",
+            floor=self._start.floor,
+            has_lost_entries=self._has_lost_entries(),
+            told_removed=self._told_removed(own),
+        )
+
+    def _unread(self) -> _Reading:
+        config = self._config
+        process = PeerStatus(
+            name=config.name,
+            peer_urls=tuple(map(str, config.advertise_peer_urls)),
+            state=STARTING,
+            token=fingerprint(config.initial_cluster_token),
+            run=self._host.new_id(),
+            admits=config.manages_membership,
+        )
+        condition = FileCondition(FileState.UNREAD)
+        return _Reading(
+            status=process, condition=condition, at=self._time(), addresses=[], seen={}, removed=set()
+        )
+
+    def _begin_reading(self) -> Force:
+        """Forget the last reading, and return whether the files are to be forced."""
+        self._close()
+        read = self._read = self._unread()
+        read.addresses, read.seen = self.records.peers()
+        if not (self._may_force and self.records.has_data):
+            return Force.OFF
+        self._may_force, identity = False, self.records.identity()
+        if identity.condition.files is FileState.INTACT and self.records.retirement() is None:
+            read.status = replace(read.status, member_id=identity.member_id)  # its vote counts for a quorum
+        return Force.REPEATED if identity.was_forced else Force.ASKED
+
+    async def _directory(self) -> Directory:
+        read = self._read
+        if self._monitor is not None:
+            return await self._monitor.check_directory(self._host.beside_loop)
+        if self.state is not RepairState.UNREAD and (listing := self.records.listing()) != read.listing:
+            read.listing, read.changed_at = listing, self._time()
+        if read.changed_at is None:
+            return Directory.SAME
+        read.condition = FileCondition(FileState.UNREAD)  # so that no other member takes it for empty
+        return Directory.CHANGED if self._age(read.changed_at) >= _SETTLING else Directory.CHANGING
+
+    def _has_lost_entries(self) -> bool:
+        log = None if self._monitor is None else self._monitor.parts.raft.core.log
+        return log is not None and log.lacks_lost_entries() and log.lost_end != self._start.floor
+
+    def _told_removed(self, own: PeerStatus) -> float | None:
+        if self._monitor is not None and not own.is_removed:  # then ``removed`` is called, when it may stop
+            gate = self._monitor.parts.peer_gate
+            self._told_removed_at = (self._told_removed_at or self._time()) if gate.removal_reports else None
+            gate.removal_reports = 0
+        return None if self._told_removed_at is None else self._age(self._told_removed_at)
+
+    # --- acting ---------------------------------------------------------------------------------------------
+
+    async def _check(self) -> None:
+        """Make one transition."""
+        seen = await self._observe()
+        if self.state is RepairState.ENDED:  # it has failed meanwhile
+            return
+        before, (self.state, actions) = self.state, planner.decide(self.state, seen)
+        if self.state is RepairState.REPLACING and before is not RepairState.REPLACING:
+            self._log.warn("the member will join its cluster anew, under a new ID", reason=self._fault)
+        elif self.state is RepairState.UNREAD:
+            self._log.info("the data directory has changed, so the member reads it again")
+        waits = [action for action in actions if isinstance(action, Wait)]
+        try:
+            for action in actions:
+                await self._perform(action)
+        except NotAdmittedError as error:
+            is_repair = self._monitor is not None and seen.own.is_damaged
+            waits.append(Wait(Explanation(str(error)), states.REPAIR if is_repair else states.JOIN))
+        self._report(waits)
+
+    async def _perform(self, action: Action) -> None:
+        """Carry out an action. Raises NotAdmittedError if another member does not do its part."""
+        match action:
+            case states.ReadFiles():
+                await self._read_files(action)
+            case states.ReadArchive():
+                self._archive_obstacle = await self._host.archive_obstacle()
+            case states.Start():
+                await self._continue(action)
+            case states.Found():
+                await self._found(action.cluster_id or self._new_id())
+            case states.TakeId():
+                await self._create(action.cluster.cluster_id, action.member.id, action.cluster.members)
+            case states.Join():
+                await self._join(action)
+            case states.Promote() | states.HandOver():
+                await self._change_role(action)
+            case states.RecordState():
+                self._record(FileCondition(action.files, action.cause))
+            case states.Restart():
+                self.rejoins = True
+                self._running.driver.stop()
+                self._host.fail(RetiredError(action.cause))
+            case states.Exit():
+                raise RetiredError(action.cause)
+            case states.StayOut():
+                self._running.driver.stop_after_removal()
+                self._host.stay_out()
+            case Wait() if self._monitor is None:
+                self._close()
+
+    def _report(self, waits: list[Wait]) -> None:
+        """Show the waits as problems, except those that usually end in a moment."""
+        self.waits, monitor = waits, self._monitor
+        self._waiting_since = (self._waiting_since or self._time()) if waits else None
+        age = self._age(self._waiting_since or 0.0)
+        problems = self.problems if monitor is None else monitor.node.problems
+        for kind, summary in SUMMARIES.items():
+            wait = next((one for one in waits if one.kind == kind), None)
+            if wait is None:
+                line = (
+                    "the member no longer waits for its cluster" if monitor is None else "a problem has ended"
+                )
+                problems.clear(kind, line=line)
+            elif kind == states.REPAIR_LIMIT:
+                problems.report(kind, summary, wait.why.cause, wait.why.advice, is_urgent=True)
+            elif monitor is None and self._age(self._read.at) >= planner.LISTENING_AGE:
+                fault = self._read.condition.fault
+                cause = f"{wait.why.cause}. It cannot continue: {fault}" if fault else wait.why.cause
+                problems.report(kind, summary, cause, wait.why.advice, is_urgent=True)
+            elif monitor is not None and age >= limits.MAINTENANCE_STEADY_CHECKS:
+                goal = "to become a voter" if monitor.node.position.leader else "for a quorum"
+                text = f"The member waits {goal}" if kind == states.JOIN else summary
+                problems.report(
+                    kind, text, wait.why.cause, wait.why.advice, is_urgent=bool(wait.why.remedies)
+                )
+
+    async def _read_files(self, action: states.ReadFiles) -> None:
+        config, records, read = self._config, self.records, self._read
+        if action.why_not_forced:
+            self._log.warn("ignored --force-new-cluster; remove the flag", reason=action.why_not_forced)
+        if action.is_forced:
+            await self._open(None, is_forced=True)
+            return
+        read.listing = records.listing()
+        condition = inspection.known_condition(config, records)
+        if condition is None:
+            try:
+                await self._open(None)
+                condition = records.identity().condition
+            except DamageError as error:
+                condition = FileCondition(FileState.DAMAGED, str(error))
+        if condition.files in (FileState.DAMAGED, FileState.GIVEN_UP):
+            read.status = inspection.describe_remains(read.status, config, records)
+        if (saved := records.history()).member_id:
+            self._stays_learner = saved.stays_learner
+        read.condition, read.at = condition, self._time()
+        if condition.files is FileState.BLANK:
+            read.status = replace(read.status, founds=await self._check_flags())
+        else:
+            read.listing = records.listing()
+
+    async def _check_flags(self) -> int:
+        """Check the flags of a blank member, and return a hash of the founders that they list, if any."""
+        if self._config.initial_cluster_state == "existing":
+            self._config.verify_join_existing()
+            return 0
+        config = self._config = await advertised_urls.match_initial_cluster(self._config, self._log)
+        config.verify_bootstrap()
+        try:
+            members = initial_members(config.initial_members(), config.initial_cluster_token)
+        except JoinError as error:
+            raise ConfigError(str(error)) from None
+        return request_ids.cluster_id(member.id for member in members)
+
+    async def _open(self, joined: JoinedCluster | None, *, is_forced: bool = False) -> MemberParts:
+        read = self._read
+        parts = read.parts = await self._host.open_files(
+            replace(self._config, force_new_cluster=is_forced), joined
+        )
+        history = inspection.history_of(parts, self.records.history())
+        read.status, read.removed = inspection.describe(read.status, parts, history)
+        return parts
+
+    def _close(self) -> None:
+        read = self._read
+        parts, read.parts = read.parts, None
+        if parts is not None:
+            parts.close()
+            read.listing = self.records.listing()
+
+    async def _continue(self, start: states.Start) -> None:
+        read, self._start = self._read, start
+        parts = read.parts or await self._open(None)
+        if start.term:
+            self._log.info("all voters have responded, so the member keeps its ID", reason=self._fault)
+            parts.raft.distrust_disk(start.term, start.floor)
+        else:
+            read.condition = FileCondition()
+
+    async def _found(self, cluster_id: int) -> None:
+        self._log.info("founding a new cluster, because no listed member has data")
+        read, self._config = self._read, replace(self._config, founding_id=cluster_id)
+        read.status, read.condition = (
+            replace(read.status, is_pristine=True, cluster_id=cluster_id),
+            FileCondition(),
+        )
+        await self._open(None)
+
+    async def _create(self, cluster_id: int, member_id: int, members: tuple[MemberInfo, ...]) -> None:
+        self.state, self._read = RepairState.RUNNING, replace(self._unread(), condition=FileCondition())
+        local = next(one for one in members if one.id == member_id)
+        await self._open(JoinedCluster(cluster_id, local, tuple(one for one in members if one is not local)))
+
+    async def _join(self, join: states.Join) -> None:
+        is_running, self._stays_learner = self._monitor is not None, join.stays_learner
+        is_spent = self._joins_as in join.asked.returning  # an earlier response was lost
+        if is_spent or request_ids.is_self_chosen(self._joins_as) == join.stays_learner:
+            self._joins_as = self._new_id()
+        if not is_running:
+            self._close()
+        if obstacle := self.set_aside.make_room(with_database=is_running):
+            raise NotAdmittedError(obstacle)
+        request = replace(
+            self._request(self._joins_as), former_id=self.status().member_id, is_running=is_running
+        )
+        admitted = await self._send(request, join.asked)
+        if await self._directory() is not Directory.SAME or self.state is RepairState.ENDED:
+            return
+        if is_running:
+            self.state = RepairState.ENDED
+            self._record(FileCondition(FileState.DAMAGED, self._fault))
+            await self._perform(states.Restart(self._fault))
+            return
+        self._log.info(
+            "the cluster has added this member as a learner", local_member_id=hex_id(request.member_id)
+        )
+        if failpoint.enabled:
+            failpoint.hit("repair_after_admission")
+        is_repair = self._read.condition.files in (FileState.DAMAGED, FileState.OUTDATED)
+        if (folder := self.set_aside.move(self._fault, is_repair=is_repair)) is not None:
+            self._log.warn("set the member's old files aside", path=str(folder), reason=self._fault)
+        self.set_aside.prune()
+        await self._create(admitted.cluster_id, request.member_id, admitted.members)
+
+    async def _change_role(self, action: states.Promote | states.HandOver) -> None:
+        node, began = self._running.node, self._time()
+        try:
+            if isinstance(action, states.HandOver):
+                await self._running.services.leader_transfer.move_leader(action.member_id)
+                return
+            if node.cluster.local is None or not node.cluster.local.client_urls:
+                raise NotAdmittedError("it has not yet received and applied the cluster's data")
+            await node.reader.linearizable_read()
+        except EtcdError as error:
+            raise NotAdmittedError(error.message) from None
+        if self._age(began) >= 1:
+            raise NotAdmittedError("it applies the log too slowly")
+        await self._send(replace(self._request(node.cluster.local_id), is_caught_up=True), action.asked)
+
+    def _record(self, condition: FileCondition) -> None:
+        read, records = self._read, self.records
+        read.condition = condition
+        if condition.files is FileState.DAMAGED:
+            records.retire(condition.fault)
+        else:
+            records.save_identity(
+                records.identity()._replace(member_id=self.status().member_id, condition=condition)
+            )
+        read.listing = records.listing()
+
+    def _request(self, member_id: int) -> JoinRequest:
+        own = self._read.status
+        return JoinRequest(member_id=member_id, name=own.name, peer_urls=own.peer_urls, token=own.token)
+
+    async def _send(self, request: JoinRequest, asked: PeerStatus) -> Admitted:
+        return await self.exchange.request(request, asked, 3 * self._config.request_timeout.seconds)
+
+    @property
+    def _running(self) -> Monitor:
+        assert self._monitor is not None, "begun before"
+        return self._monitor
+
+    @property
+    def _fault(self) -> str:
+        """Why the member doubts or gives up its files. Sound ones it gives up only after its removal."""
+        damage = "" if self._monitor is None else self._monitor.node.damage.cause
+        removal = f"the cluster has removed the member {hex_id(self._read.status.member_id)}"
+        return damage or self._read.condition.fault or removal
+
+    def _new_id(self) -> int:
+        """Return a random ID. That of a member which stays a learner is like one from ``member add``."""
+        bits = self._host.new_id()
+        return bits if self._stays_learner else request_ids.self_chosen_id(bits)
+
+    def _age(self, since: float) -> float:
+        return (self._time() - since) / self._election_seconds
+
+    async def _pause(self, election_timeouts: float) -> None:
+        await asyncio.sleep(election_timeouts * self._election_seconds)

@@ -1,0 +1,237 @@
+"""The words of ``planner.py``: the states of a member, what it observes, and what it can do."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final, NamedTuple, TypeAlias, final
+
+from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.member.self_repair import status
+from kvorum.member.self_repair.advice import Explanation
+from kvorum.member.self_repair.status import FileState, PeerStatus
+
+JOIN: Final = "join"
+REPAIR: Final = "repair"
+REPAIR_LIMIT: Final = "repair-limit"
+HISTORY: Final = "history"
+"""The kinds of problem."""
+
+
+class RepairState(Enum):
+    """Where a member stands; ``planner.py`` has a table."""
+
+    UNREAD = "unread"
+    CHECKING = "checking"
+    EMPTY = "empty"
+    FOUNDING = "founding"
+    UNCONFIRMED = "unconfirmed"
+    REPLACING = "replacing"
+    OTHER_HISTORY = "other history"
+    CLONE = "clone"
+    RECOVERING = "recovering"
+    RUNNING = "running"
+    ENDED = "ended"
+
+
+WITH_RAFT: Final = (RepairState.RECOVERING, RepairState.RUNNING)
+_WITH_FILES: Final = (
+    RepairState.UNCONFIRMED,
+    RepairState.REPLACING,
+    RepairState.OTHER_HISTORY,
+    RepairState.CLONE,
+    *WITH_RAFT,
+)
+TRANSITIONS: Final[Mapping[RepairState, tuple[RepairState, ...]]] = {
+    RepairState.UNREAD: (RepairState.CHECKING, RepairState.RUNNING),
+    RepairState.CHECKING: (RepairState.UNREAD, RepairState.EMPTY, RepairState.FOUNDING, *_WITH_FILES),
+    RepairState.EMPTY: (RepairState.UNREAD, RepairState.FOUNDING, RepairState.RUNNING),
+    RepairState.FOUNDING: (RepairState.UNREAD, RepairState.EMPTY, RepairState.RUNNING),
+    RepairState.UNCONFIRMED: (RepairState.UNREAD, *_WITH_FILES),
+    RepairState.REPLACING: (RepairState.UNREAD, *_WITH_FILES),
+    RepairState.OTHER_HISTORY: (RepairState.UNREAD, *_WITH_FILES),
+    RepairState.CLONE: (RepairState.UNREAD,),
+    RepairState.RECOVERING: (RepairState.RUNNING,),
+    RepairState.RUNNING: (),
+}
+"""The states that can follow each state, besides itself and ``ENDED``."""
+
+
+def announced(state: RepairState, files: FileState, *, has_raft: bool) -> str:
+    """Return ``PeerStatus.state``, which older releases and ``doctor`` read, too."""
+    if state in WITH_RAFT:
+        return status.RUNNING if has_raft else status.STARTING
+    if files is FileState.BLANK:
+        return status.BLANK
+    is_starting = state in (RepairState.UNREAD, RepairState.CHECKING) and files in (
+        FileState.UNREAD,
+        FileState.INTACT,
+    )
+    return status.STARTING if is_starting else status.RETIRED
+
+
+class Directory(Enum):
+    """Whether the data directory is still the one that the member has read."""
+
+    SAME = "same"
+    CHANGING = "changing"
+    """Files are appearing in it. Opening half of a copy would change that copy."""
+    CHANGED = "changed"
+
+
+class Force(Enum):
+    """``--force-new-cluster``."""
+
+    OFF = "off"
+    ASKED = "asked"
+    REPEATED = "repeated"
+    """The last start had the flag too, so it was probably forgotten."""
+
+
+@final
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Observation:
+    """What a member knows after one exchange of statuses."""
+
+    own: PeerStatus
+    """Its log is described as it is after the exchange, and its commits, its members and the others' promises
+    as they were before. So neither side seems to lack what the other one has learned meanwhile."""
+    peers: Sequence[PeerStatus] = ()
+    silent: Mapping[tuple[str, ...], str] = field(default_factory=dict)
+    """The peer URLs of the members that gave no status, each with the reason."""
+    knows_peers: bool = True
+    """Whether its flags or files name the address of another member."""
+    age: float = 0.0
+    """The election timeouts since it has read its files."""
+    directory: Directory = Directory.SAME
+    fault: str = ""
+    """What is wrong with its files."""
+
+    auto_repair: bool = True
+    only_joins: bool = False
+    """Whether ``--initial-cluster-state`` is ``existing``."""
+    force: Force = Force.OFF
+    stays_learner: bool = False
+    """Its last known role, or else the one that its flags ask for."""
+
+    archive_obstacle: str | None = ""
+    """Why the archive forbids an empty cluster; None until it has been read."""
+    move_obstacle: str = ""
+    """Why its files cannot be set aside."""
+    repair_limit: str = ""
+    """Why it must not be repaired again."""
+
+    floor: tuple[int, int] = (0, 0)
+    """That of its ``Start``."""
+    has_lost_entries: bool = False
+    """Whether a heartbeat has committed entries that the member has acknowledged, but lacks."""
+    told_removed: float | None = None
+    """For how many election timeouts Raft's transport has reported the member's removal, if it does."""
+
+
+@dataclass(frozen=True)
+class ReadFiles:
+    """Open the files, or find out what is left of them."""
+
+    is_forced: bool = False
+    why_not_forced: str = ""
+
+
+@dataclass(frozen=True)
+class ReadArchive:
+    """Find out whether the archive has a timeline."""
+
+
+@dataclass(frozen=True)
+class Start:
+    """Start Raft with the files, at least in ``term``, and vote only for logs that reach ``floor``."""
+
+    term: int = 0
+    floor: tuple[int, int] = (0, 0)
+
+
+@dataclass(frozen=True)
+class Found:
+    """Found a cluster with this ID, or with a random one if it is 0."""
+
+    cluster_id: int
+
+
+@dataclass(frozen=True)
+class TakeId:
+    """Start empty as the member that ``member add`` has announced."""
+
+    cluster: PeerStatus
+    member: MemberInfo
+
+
+@dataclass(frozen=True)
+class Join:
+    """Ask a member for a new ID. Once admitted, set the files aside and be ``RUNNING`` as a learner.
+
+    A member whose Raft still runs records its damage and restarts instead, and then asks again.
+    """
+
+    asked: PeerStatus
+    stays_learner: bool
+
+
+@dataclass(frozen=True)
+class Promote:
+    """Ask a member for the promotion of this learner, once it has caught up."""
+
+    asked: PeerStatus
+
+
+@dataclass(frozen=True)
+class HandOver:
+    """Transfer the leadership."""
+
+    member_id: int
+
+
+@dataclass(frozen=True)
+class RecordState:
+    """Store the condition of the files durably, because the evidence may be gone at the next start."""
+
+    files: FileState
+    cause: str = ""
+
+
+@dataclass(frozen=True)
+class Wait:
+    """Report a problem, and change nothing."""
+
+    why: Explanation
+    kind: str = JOIN
+
+
+@dataclass(frozen=True)
+class Restart:
+    """Stop Raft at once, and begin again as ``UNREAD``."""
+
+    cause: str
+
+
+@dataclass(frozen=True)
+class Exit:
+    """End with an error, because the member needs a repair that it cannot or may not make."""
+
+    cause: str
+
+
+@dataclass(frozen=True)
+class StayOut:
+    """Stop as etcd does, because an operator has removed the member."""
+
+
+Action: TypeAlias = (
+    ReadFiles | ReadArchive | Start | Found | TakeId | Join | Promote | HandOver | RecordState | Wait | Restart
+    | Exit | StayOut
+)  # fmt: skip
+
+
+class Decision(NamedTuple):
+    """The next state, and what to do in this order."""
+
+    state: RepairState
+    actions: tuple[Action, ...] = ()
