@@ -129,14 +129,21 @@ def test_a_rollback_without_a_trace_needs_other_members(role: str, is_apart: boo
 
 
 def test_a_damaged_identity_does_not_hide_a_copy() -> None:
-    async def story(cluster: SimulatedCluster) -> None:
-        member = _followers(cluster)[0]
-        cluster.repair_checker.harmed.add(member.id)
-        cluster.crashed(member, power=False)
-        member.volume.restore(member.volume.copy(), leaves_trace=True)
-        member.volume.flip_in_records(random.Random(1), "identity")
+    lines: list[str] = []
+    one = Run(1, replace(CALM, seconds=6.0), lines.append)
+    cluster = one.cluster
 
-    assert "identity is damaged" in _tell(story, "repair_after_admission")
+    async def story() -> None:
+        await asyncio.sleep(FOUNDED_SECONDS)
+        for member in cluster.members:
+            cluster.repair_checker.harmed.add(member.id)
+            cluster.crashed(member, power=False)
+            member.volume.flip_in_records(random.Random(1), "identity")
+
+    cluster.spawn(story())
+    assert not one.verdict().what
+    assert re.search("all voters have responded.*identity is damaged", "\n".join(lines))
+    assert not cluster.repair_checker.removed
 
 
 def test_a_new_leader_takes_out_no_member_while_another_one_is_between_its_ids() -> None:
@@ -161,7 +168,7 @@ def test_a_repair_that_is_interrupted_counts_once(step: str) -> None:
         member = _followers(cluster)[0]
         _lose_log(cluster, member)
         await asyncio.sleep(4.0)
-        counts.append(len(member.rejoining.repair.records.recent_repairs()))
+        counts.append(len(member.rejoining.repair.set_aside.recent_repairs()))
 
     _tell(story, step, wal_dir=True)
     assert counts == [1]

@@ -145,7 +145,8 @@ class Connection:
             def answer(error: str, response: bytes) -> None:
                 if running.process.alive:
                     self.on_answer(running)
-                    is_open = error in UNDECIDED or (error in DAMAGED and running.node.damage.cause)
+                    may_refuse = running.node.damage.cause or running.node.position.has_wrong_data
+                    is_open = error in UNDECIDED or (error in DAMAGED and may_refuse)
                     answered(UNKNOWN if is_open else Outcome(True, body=response, error=error))
 
             arrived()

@@ -435,7 +435,7 @@ class SimulatedMember:
             running.process.end()
             self._cluster.loop.call_soon(self._exit, running, True)
         elif self.rejoining is not None and self.rejoining.repair.rejoins:
-            self._trace.note(f"{self.name} retires: {error}".replace(self._cluster.directory, ""))
+            self._trace.note(f"{self.name} restarts: {error}".replace(self._cluster.directory, ""))
             self._cluster.loop.call_soon(self._stop_to_rejoin, running)
         elif dice.random() < EMBEDDED_SHARE:
             self.stop()
@@ -443,7 +443,6 @@ class SimulatedMember:
             self._cluster.loop.call_later(dice.choice(EXIT_SECONDS), self._exit, running, False)
 
     def _stop_to_rejoin(self, running: Running) -> None:
-        self._cluster.repair_checker.retires(self)
         if self.running is running:
             self.stop()
 

@@ -37,7 +37,7 @@ from kvorum.raft.types import (
     Message,
 )
 from kvorum.sim.machine import WrittenBatch
-from kvorum.sim.trace import Trace, ViolationError
+from kvorum.sim.trace import HistoryLostError, Trace, ViolationError
 
 if TYPE_CHECKING:
     from kvorum.sim.member import Running, SimulatedMember
@@ -152,6 +152,10 @@ class RaftChecker:
         self.former_leaders: Final[set[int]] = set()
         """Leaders that were rolled back. Their loss is harmless once another one is elected without them."""
         self._losses: Final[dict[int, str]] = {}
+        self._floors: Final[dict[int, tuple[int, int]]] = {}
+        """For the members that have recovered, the end of the shortest log for which they vote."""
+        self._opened: Final[dict[int, tuple[object, tuple[int, int]]]] = {}
+        """The process that has last opened each member's log, and the end of that log."""
 
     # --- steps of a member ----------------------------------------------------------------------------------
 
@@ -389,6 +393,10 @@ class RaftChecker:
             if index > self.last_committed:
                 del self._entries[term, index]
 
+    def opened(self, member: "SimulatedMember", raft: Raft) -> None:
+        """Record what a member finds in its log, even if it then waits."""
+        self._opened[member.id] = member.process, (raft.log.last_term, raft.log.last_index)
+
     def started(self, member: "SimulatedMember", is_durable: bool) -> None:
         """Check a restarted member. ``is_durable``: no power cut can undo what it has recovered."""
         running = member.running
@@ -412,6 +420,9 @@ class RaftChecker:
             if member.id in self.former_leaders and max(self.leaders) > before.term == found.term:
                 self.former_leaders.remove(member.id)
                 is_durable = True
+            elif self._is_covered(member, raft, before) or self._recovers(member, raft, found):
+                self._losses.pop(member.id, None)
+                is_durable = True
             else:
                 self._losses[member.id], is_durable = str(loss).removeprefix("recovery: "), False
         if is_durable:
@@ -421,6 +432,46 @@ class RaftChecker:
         seen.applied = running.parts.store.consistent_index
         self.check(member)
         self._still_committed(member)
+
+    def _is_covered(self, member: "SimulatedMember", raft: Raft, before: SyncedLog) -> bool:
+        """Return whether a quorum without a member has what that has lost, and no leader counts on it."""
+        term, index = max(self.leaders, default=0), min(before.last, self.last_committed)
+        if self.leaders.get(term, member.id) == member.id:
+            return False
+        config = raft.config
+        if (leader := self._members[self.leaders[term]].running) is not None:
+            config, progress = raft_of(leader).config, leader.parts.raft.status().progress.get(member.id)
+            if progress is not None and progress.match > raft.log.last_index:
+                return False
+        holders = {
+            one
+            for one, held in self.held.items()
+            if held.last_term >= term and held.has(index, self.committed.get(index, 0))
+        }
+        return _is_quorum(config, holders - {member.id, *self._losses})
+
+    def _recovers(self, member: "SimulatedMember", raft: Raft, found: SyncedLog) -> bool:
+        """Return whether a member begins in a later term, and votes only for logs with all commits.
+
+        Raises:
+            HistoryLostError: no voter has the last committed entry any more.
+        """
+        if raft.term <= found.term:
+            return False
+        needed = self.committed[self.last_committed], self.last_committed
+        if raft.log.lost_end >= needed:
+            self._floors[member.id] = raft.log.lost_end
+            return True
+        if all(self._readable_end(one) < needed for one in raft.config.voters & self.held.keys()):
+            raise HistoryLostError(f"no disk has the entry {self.last_committed} any more")
+        return False
+
+    def _readable_end(self, member_id: int) -> tuple[int, int]:
+        member = self._members[member_id]
+        if member_id not in self.harmed:
+            return self.newest_entry(member_id)
+        process, end = self._opened.get(member_id, (None, (0, 0)))
+        return end if process is member.process else (0, 0)
 
     def _compare(self, member: "SimulatedMember", before: SyncedLog, found: SyncedLog) -> None:
         """Check that a member recovered what it had synced, or what an unfinished write replaced it with."""
@@ -449,6 +500,7 @@ class RaftChecker:
             return
         term = self.committed[index]
         without = {m for m, held in self.held.items() if not held.has(index, term)}
+        without -= {m for m, floor in self._floors.items() if floor >= (term, index)}
         for other in self._members.values():
             if other.running is None or other.running.node.position.applied_index < index:
                 continue

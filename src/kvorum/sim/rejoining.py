@@ -137,6 +137,7 @@ class Rejoining:
         if is_new:
             self._cluster.at_step("bootstrap_before_wal")
         parts = self._unused = self._bootstrap.begin(joined)
+        self._cluster.raft_checker.opened(self._member, parts.raft.core)
         object.__setattr__(parts, "close", partial(self._close, parts.close))
         return parts
 

@@ -2,7 +2,7 @@
 
 | checker | rule |
 |---|---|
-| ``lost-promise`` | a member that has lost entries or its vote never votes or acknowledges again |
+| ``lost-promise`` | a member that has lost entries or its vote takes part only if nothing relies on them |
 | ``founding`` | blank members found no cluster beside one with data, or beside an archive with history |
 | ``forced-quorum`` | a start is forced once for each decision of an operator, and never otherwise |
 | ``twin`` | a living member is not replaced by a process with its name |
@@ -35,6 +35,12 @@ if TYPE_CHECKING:
 
 TURN_SECONDS: Final = 8.0
 """For how long a member keeps its turn between the removal of its old ID and the addition of its new one."""
+_DOUBTING: Final = (
+    RepairState.UNCONFIRMED,
+    RepairState.REPLACING,
+    RepairState.OTHER_HISTORY,
+    RepairState.CLONE,
+)
 
 
 @final
@@ -100,17 +106,16 @@ class RepairChecker:
         if member.volume.repairs > limits.MAX_RECENT_REPAIRS:
             raise ViolationError("repair-limit", f"{member.name} is repaired {member.volume.repairs} times")
 
-    def retires(self, member: "SimulatedMember") -> None:
-        """Check a member that gives up its ID."""
-        known = member.id in self._cluster.raft_checker.held
-        if known and member.id not in self.harmed | self.removed | self.forced_out:
-            raise ViolationError("keeps-id", f"{member.name} gives up its ID, although its disk is intact")
-
     def look(self) -> None:
-        """Check the members that wait."""
+        """Check the members that wait. A restart alone gives up no ID."""
+        excused = self.harmed | self.removed | self.forced_out
         for member in self._cluster.members:
-            if member.rejoining is not None and member.rejoining.repair.state is RepairState.REPLACING:
-                self.retires(member)
+            if member.rejoining is None or member.id in excused:
+                continue
+            if member.rejoining.repair.state in _DOUBTING and member.id in self._cluster.raft_checker.held:
+                raise ViolationError(
+                    "keeps-id", f"{member.name} gives up its ID, although its disk is intact"
+                )
 
     # --- the log --------------------------------------------------------------------------------------------
 

@@ -17,8 +17,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.errors import EtcdError
-from kvorum.member.rejoin.entrance import REPAIR_LIMIT
-from kvorum.member.rejoin.standing import Standing, best_survivor, has_quorum
+from kvorum.member.self_repair.states import REPAIR_LIMIT
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.nemesis import Nemesis
 from kvorum.sim.rejoining import Rejoining
@@ -35,7 +34,7 @@ timeout of a request, and for each other."""
 OPERATOR_SECONDS: Final = 6.0
 """How long a cluster without a healthy majority waits for its operator."""
 WITNESS_CHECKS: Final = 2.5
-"""Election timeouts after which every member has seen a state, through the exchange of standings."""
+"""Election timeouts after which every member has seen a state, through the exchange of statuses."""
 _CHECK_SECONDS: Final = 0.1
 
 
@@ -245,7 +244,7 @@ class RepairFaults:
 
         - A follower reaches the leader, which knows of each acknowledgement at once.
         - A leader reaches the others, which elect its successor before it takes part again.
-        - Any member reaches one other member, with which it has exchanged standings since it had more.
+        - Any member reaches one other member, with which it has exchanged statuses since it had more.
         """
         cluster, dice = self._cluster, self._dice
         election_seconds = cluster.profile.election_ms / 1000
@@ -376,14 +375,12 @@ class RepairFaults:
         cluster.trace.fault("the cluster has its full strength")
 
     async def _force(self) -> bool:
-        """Start the best survivor with ``--force-new-cluster``, unless that would lose a committed entry."""
+        """Force the survivor that the members name, unless that would lose a committed entry."""
         cluster, checker = self._cluster, self._checker
-        standings: dict[str, Standing] = {
-            one.name: one.rejoining.repair.presence.standing() for one in self._members if one.rejoining
-        }
-        best = best_survivor(standings.values())
-        survivor = next((one for one in self._members if best and one.name == best.name), None)
-        if survivor is None or has_quorum(standings.values()) or len(standings) < len(self._members):
+        repairs = [one.rejoining.repair for one in self._members if one.rejoining]
+        advised = {wait.why.survivor for repair in repairs for wait in repair.waits}
+        survivor = next((one for one in self._members if advised == {one.name}), None)
+        if survivor is None or len(repairs) < len(self._members):
             return False
         raft_checker = cluster.raft_checker
         last = raft_checker.last_committed

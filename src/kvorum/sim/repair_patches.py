@@ -1,16 +1,13 @@
 """The patches of the deliberate bugs in self-repair (see ``bug_patches.py``)."""
 
-from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from kvorum.member.bootstrap import JoinedCluster
-from kvorum.member.rejoin.entrance import Entrance
-from kvorum.member.rejoin.presence import Answers
-from kvorum.member.rejoin.records import Retirement
-from kvorum.member.rejoin.self_repair import SelfRepair
-from kvorum.member.rejoin.standing import Standing
-from kvorum.member.rejoin.upkeep import Upkeep
+from kvorum.member.self_repair.monitor import Monitor
+from kvorum.member.self_repair.records import FileCondition, LastStart, RepairRecords
+from kvorum.member.self_repair.shell import SelfRepair
+from kvorum.member.self_repair.states import ReadFiles
+from kvorum.member.self_repair.status import FileState, PeerStatus
 from kvorum.sim.bug_patches import Function
 
 
@@ -28,29 +25,45 @@ def always_true(_original: Function) -> Function:
     return lambda *_arguments: True
 
 
+def false_property(_original: Function) -> Any:
+    """Make a property False."""
+    return property(lambda _self: False)
+
+
+def trust_copies(original: Function) -> Function:
+    """Take a copy for the files of the last start."""
+
+    def identity(records: RepairRecords) -> LastStart:
+        start: LastStart = original(records)
+        return start._replace(condition=FileCondition()) if start.condition.files is FileState.COPY else start
+
+    return identity
+
+
+def forget_floor(original: Function) -> Function:
+    """Begin in a later term, but vote as usual."""
+    return lambda raft, term, _floor: original(raft, term, (0, 0))
+
+
 def ignore_silence(original: Function) -> Function:
     """Take members that do not answer for blank ones."""
-    return lambda entrance, answers: original(entrance, Answers(answers.standings, {}))
+    return lambda state, seen: original(state, replace(seen, silent={}))
 
 
 def ignore_archive(original: Function) -> Function:
     """Do not look at the archive."""
-
-    async def no_obstacle() -> str:
-        return ""
-
-    return lambda entrance, answers: original(replace(entrance, archive_obstacle=no_obstacle), answers)
+    return lambda state, seen: original(state, replace(seen, archive_obstacle=""))
 
 
 def force_when_alone(original: Function) -> Function:
     """Continue as a cluster of one member if no other one answers."""
 
-    async def open_files(entrance: Entrance, joined: JoinedCluster | None) -> Any:
-        if entrance.records.has_log and not (await entrance._exchange()).standings:
-            return await entrance.open_files(replace(entrance.config, force_new_cluster=True), None)
-        return await original(entrance, joined)
+    async def read_files(repair: SelfRepair, action: ReadFiles) -> None:
+        addresses, _ = repair.records.peers()
+        is_alone = addresses and not (await repair.exchange.ask_all(addresses)).statuses
+        await original(repair, ReadFiles(is_forced=True) if is_alone else action)
 
-    return open_files
+    return read_files
 
 
 def forget_forced_start(original: Function) -> Function:
@@ -65,23 +78,19 @@ def propose_second_form(original: Function) -> Function:
 
 def forget_former_id(original: Function) -> Function:
     """Treat a member that had an ID like a blank one."""
-    return lambda admission, request, urls: original(admission, replace(request, former_id=0), urls)
+    return lambda request, view: original(replace(request, former_id=0), view)
 
 
-def return_after_any_removal(_original: Function) -> Function:
+def return_after_any_removal(_original: Function) -> Any:
     """Join anew without asking who has removed the member."""
-
-    async def ask(repair: SelfRepair, _upkeep: Upkeep, _stays_out: Callable[[], None]) -> None:
-        repair._retire(Retirement("it was removed", is_damage=False))
-
-    return ask
+    return property(lambda evidence: any(one.has_removed_asker for one in evidence.peers))
 
 
 def promise_unsynced_entries(original: Function) -> Function:
     """Tell the witnesses of entries that are not synced yet."""
 
-    def complete(upkeep: Upkeep, standing: Standing) -> Standing:
-        result: Standing = original(upkeep, standing)
+    def describe(monitor: Monitor, at_start: PeerStatus) -> PeerStatus:
+        result: PeerStatus = original(monitor, at_start)
         return replace(result, promise=result.promise._replace(committed=result.last_index))
 
-    return complete
+    return describe

@@ -40,7 +40,7 @@ from kvorum.sim.raft_invariants import raft_of
 from kvorum.sim.rejoining import failpoints
 from kvorum.sim.repair_faults import RepairFaults
 from kvorum.sim.small_steps import hasty_maintenance, small_limits, small_steps
-from kvorum.sim.trace import ViolationError
+from kvorum.sim.trace import HistoryLostError, ViolationError
 from kvorum.sim.users import ROOT, WORKER, Administrator
 from kvorum.sim.v2 import V2Client
 from kvorum.sim.v2_watching import V2Streams
@@ -146,6 +146,9 @@ class Run:
             shutil.rmtree(self.directory, ignore_errors=True)
             self._loop.close()
             garbage.collect_all()  # without it, a thousand runs take gigabytes
+        if isinstance(failure, HistoryLostError):
+            self.cluster.trace.note(f"done: {failure}")
+            failure = None
         if failure is not None and not isinstance(failure, ViolationError):
             failure = ViolationError("program", repr(failure)).with_traceback(failure.__traceback__)
         return self._make_verdict(failure)
