@@ -53,11 +53,26 @@ def test_the_last_term_counts_before_the_last_index():
     assert survivor(with_log(1, 3, 51), with_log(2, 3, 50)).member == "m1"
 
 
-def test_a_damaged_member_is_passed_over_but_its_longer_log_is_mentioned():
+def test_the_member_with_the_most_data_is_named_even_if_it_is_damaged():
     found = survivor(with_log(1, 3, 90, is_damaged=True), with_log(2, 3, 50))
-    assert (found.member, "m1 may have writes that m2 lacks" in found.evidence) == ("m2", True)
-    found = survivor(with_log(1, 3, 90, is_damaged=True), blank(2))
+    assert found.member == "m1"
+    assert found.advice.index("kvorumutl repair") < found.advice.index("start m2 once")
+    assert survivor(with_log(1, 3, 90, is_damaged=True), with_log(2, 3, 90)).member == "m2"
+    found = survivor(status(1, state="retired", is_damaged=True), blank(2))
     assert (found.member, "kvorumutl repair" in found.advice) == ("", True)
+
+
+def test_a_tie_has_one_winner():
+    tied = with_log(2, 3, 9), with_log(1, 3, 9)
+    assert survivor(*tied).member == survivor(*reversed(tied)).member == "m1"
+
+
+def test_the_members_choice_stands_unless_doctor_sees_more_data():
+    found = survivor(with_log(1, 3, 9, survivor="m2", advice="Force m2."))
+    assert (found.member, found.advice) == ("m2", "Force m2.")
+    found = survivor(with_log(1, 3, 9, survivor="m1", advice="Force m1."), with_log(2, 3, 10))
+    assert (found.member, "m1" in found.advice) == ("m2", False)
+    assert survivor(with_log(1, 3, 9, advice="Choose a history."), with_log(2, 3, 10)) is None
 
 
 def test_members_that_were_not_compared_are_named():

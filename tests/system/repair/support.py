@@ -1,8 +1,11 @@
 """Accidents, and questions about the members of a cluster."""
 
 import shutil
+import subprocess
+import tempfile
 
 import grpc
+import pytest
 
 from tests.support.cluster import LOOSE
 from tests.support.waiting import wait_until
@@ -26,6 +29,30 @@ def flip(member, text=b"amount=1000"):
         while (at := content.find(text, at + 1)) >= 0:
             file.seek(at + len(text) - 1)
             file.write(bytes([text[-1] ^ 8]))
+
+
+def meet_damage(cluster, member):
+    with pytest.raises(grpc.RpcError) as failure:
+        cluster.client(member).get(b"account", serializable=True)
+    assert failure.value.code() == grpc.StatusCode.DATA_LOSS
+
+
+def copy_of(member):
+    """Copy the directory of a stopped member, and return the copy."""
+    copy = member.data_dir.with_name(f"{member.name}-copy")
+    subprocess.run(["cp", "-a", member.data_dir, copy], check=True)
+    return copy
+
+
+def mount(member, volume):
+    """Put a directory in the place of a member's."""
+    if member.data_dir.exists():
+        member.data_dir.rename(tempfile.mkdtemp(dir=member.data_dir.parent))
+    volume.rename(member.data_dir)
+
+
+def has_set_aside(cluster):
+    return [one.name for one in cluster.members if (one.data_dir / "set-aside").exists()]
 
 
 def voters(cluster, asked):

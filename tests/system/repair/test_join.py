@@ -6,6 +6,7 @@ import pytest
 
 from kvorum.archive.precautions import histories_in
 from kvorum.archive.stores import open_store
+from kvorum.cluster.request_ids import is_self_chosen
 from tests.support import process
 from tests.support.cluster import Cluster
 from tests.support.load import Load
@@ -102,6 +103,22 @@ def test_a_twin_does_not_replace_a_living_member_but_a_dead_one(form):
     assert (original.data_dir / "member" / "snap" / "db").exists()
 
 
+def test_a_replacement_with_a_new_name_joins_two_of_three(form):
+    flags = (*REPAIR, "--strict-reconfig-check=true", "--auto-remove-after=5s")
+    cluster, before = started(form, flags=flags)
+    cluster.gone.append(cluster.members.pop())
+    cluster.gone[0].kill()
+    new = add(cluster).start()
+    assert sorted(wait_voters(cluster, new, 3, without=[before["m3"]])) == ["m1", "m2", "m4"]
+
+
+def test_a_voter_returns_as_a_voter_whatever_its_flags_say(form):
+    cluster, before = started(form, flags=(*JOIN, "--auto-promote-learners=false"))
+    member = cluster.members[2]
+    wipe(member)
+    wait_replaced(cluster, member.start(), before)
+
+
 def test_a_member_with_another_token_is_not_admitted(form):
     cluster, before = started(form, 1, JOIN)
     add(cluster, ["--initial-cluster-token=staging"]).start(wait=False).wait_log("token is different")
@@ -129,7 +146,7 @@ def test_after_the_loss_of_a_majority_one_forced_start_is_enough(form):
         wipe(member)
     for member in lost:
         member.start(wait=False)
-    assert "that is m1" in lost[0].wait_log("start the best survivor once with --force-new-cluster")
+    assert "once with --force-new-cluster" in lost[0].wait_log("the best survivor, which is m1")
     assert not (lost[0].data_dir / "member").exists()
 
     survivor.stop()
@@ -156,7 +173,7 @@ def test_a_forced_start_does_not_replace_members_that_have_later_writes(form):
     behind.flags += ("--force-new-cluster",)
     behind.start()
     for member in others:
-        member.start(wait=False).wait_log("but this member has committed entries up to")
+        member.start(wait=False).wait_log("2 histories exist")
         assert not (member.data_dir / "set-aside").exists()
     assert list(wait_voters(cluster, behind, 1)) == ["m1"]
 
@@ -171,7 +188,7 @@ def test_a_volume_from_before_a_new_founding_stops_no_member(unformed):
     wipe(first)
     first.start()
     before = wait_voters(unformed, first, 1)
-    second.start(wait=False).wait_log("if that cluster has replaced it, empty the data directory")
+    second.start(wait=False).wait_log("2 histories exist")
     assert wait_voters(unformed, first, 1) == before
 
 
@@ -183,7 +200,7 @@ def test_a_volume_from_before_a_restore_with_the_same_ids_waits(unformed):
     second.kill()
     wipe(first)
     first.start()  # without the flags, the IDs follow from the peer URL
-    second.start(wait=False).wait_log("has never had the member")
+    second.start(wait=False).wait_log("2 histories exist")
     assert list(wait_voters(unformed, first, 1)) == ["m1"]
 
 
@@ -198,6 +215,13 @@ def test_a_learner_that_an_operator_has_added_stays_one(unformed):
 
     wait_until(roles, "only the member that joined by itself votes", 60)
     assert unformed.client(learner).status().isLearner
+
+    old_id = unformed.id_of(learner)
+    wipe(learner)
+    learner.start()
+    assert unformed.id_of(learner) != old_id
+    assert not is_self_chosen(unformed.id_of(learner)), "it would ask for its promotion"
+    assert roles()
 
 
 def test_no_empty_cluster_begins_beside_an_archive_with_history(unformed, tmp_path):

@@ -3,25 +3,27 @@
 import asyncio
 import shutil
 
-import grpc
 import pytest
 
 from kvorum.embed import LoopMember
 from tests.support import process
 from tests.support.waiting import wait_until
-from tests.system.repair.support import JOIN, flip, read, started, voters, wait_replaced, wait_voters
+from tests.system.repair.support import (
+    JOIN,
+    flip,
+    meet_damage,
+    read,
+    started,
+    voters,
+    wait_replaced,
+    wait_voters,
+)
 
 pytestmark = pytest.mark.long
 
 
 def copies(member):
     return sorted(path.parent.name for path in member.data_dir.glob("set-aside/*/member"))
-
-
-def meet_damage(cluster, member):
-    with pytest.raises(grpc.RpcError) as failure:
-        cluster.client(member).get(b"account", serializable=True)
-    assert failure.value.code() == grpc.StatusCode.DATA_LOSS
 
 
 def test_a_disk_that_fails_again_and_again_ends_in_an_alert(form):
@@ -38,9 +40,7 @@ def test_a_disk_that_fails_again_and_again_ends_in_an_alert(form):
     flip(member)
     assert "repaired 3 times" in member.start(wait=False).wait_log('"problem":"repair-limit"')
     assert voters(cluster, cluster.members[0]) == ids
-    member.stop()
     (member.data_dir / "set-aside" / "repairs").unlink()
-    member.start()
     wait_replaced(cluster, member, ids)
 
 
@@ -65,6 +65,15 @@ def test_two_running_members_repair_one_after_the_other(form):
             assert len(ids) == 2
         elif record["msg"] == "promote member":
             ids.add(int(record["promoted-member-id"], 16))
+
+
+def test_no_voter_is_given_up_without_a_good_copy(form):
+    cluster, before = started(form)
+    for member in cluster.members:
+        flip(member)
+    meet_damage(cluster, cluster.followers()[0])
+    wait_until(lambda: "no other voter is healthy" in cluster.tails(200), "the end of the search", 90)
+    assert wait_voters(cluster, cluster.members[0], 3) == before
 
 
 def test_a_damaged_member_keeps_voting_while_the_cluster_needs_it(form):

@@ -1,0 +1,145 @@
+"""Members with one cluster ID, but different histories: after a restore, a rollback or a forced start."""
+
+import json
+import shutil
+from functools import partial
+from urllib.request import urlopen
+
+import grpc
+import pytest
+
+from kvorum.tools.utl.backup import Restore
+from tests.diagnosis.advice import at, wait_finding
+from tests.diagnosis.conftest import doctor as doctor
+from tests.support.waiting import wait_until
+from tests.system.repair.support import (
+    FAST,
+    copy_of,
+    flip,
+    has_set_aside,
+    mount,
+    read,
+    started,
+    wait_replaced,
+    wait_voters,
+    wipe,
+)
+from tests.tools.ctl.conftest import kvorumctl as kvorumctl
+
+pytestmark = pytest.mark.long
+
+
+def assert_refuses(cluster, member):
+    with cluster.fresh_client(member, 60) as client, pytest.raises(grpc.RpcError) as refusal:
+        client.get(b"account", serializable=True)
+    assert refusal.value.code() == grpc.StatusCode.UNAVAILABLE
+
+
+def test_a_restore_host_by_host_with_the_old_token_works_also_twice(form, kvorumctl, tmp_path):
+    cluster, before = started(form, flags=(*FAST, "--initial-cluster-token=old"))
+    first, second, third = cluster.members
+    cluster.kill_all()
+    for member in cluster.members:
+        member.flags += ("--auto-repair",)
+    cluster.restart_all()
+    backup = tmp_path / "backup.db"
+    kvorumctl(at(first), "snapshot", "save", str(backup))
+
+    def restore(member):
+        wipe(member)
+        Restore(
+            backup, member.data_dir, "", member.name, member.initial_cluster, "old", member.peer_url
+        ).run()
+        return member.start(wait=False)
+
+    for _ in range(2):
+        cluster.client(first).delete(b"account")
+        assert "restored from a backup" in restore(first).wait_log("2 histories exist")
+        assert read(cluster, third, b"account") is None
+        restore(second)
+        assert read(cluster, first, b"account") == b"amount=1000"
+        third.wait_log("The member waits to join its cluster")
+        restore(third)
+        assert read(cluster, third, b"account") == b"amount=1000"
+        assert wait_voters(cluster, first, 3) == before
+    assert not has_set_aside(cluster)
+
+
+@pytest.mark.parametrize("absence", ["paused", "stopped", "damaged"])
+def test_a_member_with_the_writes_that_a_rolled_back_majority_lacks_waits(form, doctor, absence):
+    cluster, before = started(form)
+    *rolled_back, third = cluster.members
+    cluster.kill_all()
+    images = [copy_of(member) for member in rolled_back]
+    cluster.restart_all()  # the same term will be used again
+    cluster.client(third).put(b"branch", b"lost by two")
+    cluster.wait_level()
+    third.pause() if absence == "paused" else third.stop()
+    for member in rolled_back:
+        member.kill()
+    for member, image in zip(rolled_back, images, strict=True):
+        mount(member, image)
+        (member.data_dir / "member" / "identity").unlink()  # a snapshot of a machine leaves no trace
+        member.start(wait=False)
+    assert read(cluster, rolled_back[0], b"branch") is None
+    for _ in range(10):
+        cluster.client(rolled_back[0]).put(b"branch", b"written since")
+    if absence == "damaged":
+        flip(third)
+    third.resume() if absence == "paused" else third.start(wait=False)
+
+    ask = partial(doctor, at(rolled_back[0]))
+    assert "that of m3" in wait_finding(ask, "history", "that of m1 and m2")["evidence"]
+    third.wait_log("that of m1 and m2")
+    assert_refuses(cluster, third)
+    assert not has_set_aside(cluster)
+
+    wipe(third)  # as the advice says
+    wait_replaced(cluster, third.start(), before)
+    assert read(cluster, third, b"branch") == b"written since"
+
+
+def test_members_that_have_nothing_beyond_a_forced_start_follow_it(form):
+    cluster, before = started(form)
+    cluster.kill_all()
+    survivor = cluster.members[0]
+    survivor.flags += ("--force-new-cluster",)
+    cluster.client(survivor.start()).put(b"later", b"write")
+    cluster.restart_all()
+    wait_voters(cluster, survivor, 3, without=[before["m2"], before["m3"]])
+    assert read(cluster, cluster.members[2], b"later") == b"write"
+
+
+def test_a_member_that_was_forced_in_isolation_yields_to_the_quorum(form):
+    cluster, before = started(form)
+    *others, forced = cluster.members
+    cluster.kill_all()
+    forced.flags += ("--force-new-cluster",)
+    forced.start().pause()
+    cluster.restart_all()
+    forced.resume()
+    forced.wait_log("2 histories exist")
+    assert_refuses(cluster, forced)
+    assert [wait_voters(cluster, member, 3) for member in others] == [before] * 2
+    assert not has_set_aside(cluster)
+
+
+def test_tied_survivors_and_doctor_give_the_same_advice(form, doctor):
+    cluster, _ = started(form, 4)
+    cluster.kill_all()
+    for member in cluster.members[2:]:
+        shutil.rmtree(member.data_dir)
+    for member in cluster.members:
+        member.start(wait=False)
+
+    def agreed():
+        said = set()
+        for member in cluster.members:
+            member.wait_log('"problem":"join"')
+            with urlopen(f"{member.url}/self-repair", timeout=60) as response:
+                said.add(json.load(response).get("advice", ""))
+        return said.pop() if len(said) == 1 and "which is m1" in min(said) else None
+
+    advice = wait_until(agreed, "the same advice", 60)
+    assert advice.startswith("First bring back m3, m4")
+    assert wait_finding(partial(doctor, at(cluster.members[1])), "survivor", advice)["member"] == "m1"
