@@ -294,7 +294,10 @@ class PendingHandshake(asyncio.Protocol):
             self._channel = Channel(self._queue.tls.context.latest, server_side=True)
             self._hello = self._buffer
         channel, data, self._buffer = self._channel, self._buffer, b""
-        transport.resume_reading()
+        try:
+            transport.resume_reading()
+        except RuntimeError:  # uvloop has closed it after a failed write, and reports that in the next turn
+            return
         try:
             is_done = channel.handshake(data)
         except ssl.SSLError as error:
