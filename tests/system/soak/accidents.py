@@ -213,6 +213,7 @@ def _roll_back(now, member):
 
 def _mount_late(now, member):
     members = now.group(member, len(now.ids) // 2 + 1)
+    now.hurt.update(members[1:])  # the first volume brings back a quorum, which admits the empty members
     with now.stopped(*members):
         volumes = [one.data_dir.rename(one.data_dir.with_suffix(".volume")) for one in members]
     for one, volume in zip(members, volumes, strict=True):

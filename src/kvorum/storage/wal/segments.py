@@ -234,7 +234,7 @@ class DirectoryLock:
         self._disk: Final = OsDisk()
         self.path: Final = os.path.join(directory, LOCK_NAME)
         self._handle = -1
-        while not self._has_current_file():
+        while not self.has_current_file():
             self.release()
             self._handle = self._disk.open(self.path, write=True, create=True)
             if not self._disk.try_lock(self._handle):
@@ -247,7 +247,7 @@ class DirectoryLock:
         self._disk.truncate(self._handle, 0)
         self._disk.pwrite(self._handle, f"{os.getpid()}\n".encode(), 0)
 
-    def _has_current_file(self) -> bool:
+    def has_current_file(self) -> bool:
         """Return whether a file is open, and still has its name: the last holder may have removed it."""
         if self._handle < 0:
             return False
