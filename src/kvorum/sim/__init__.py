@@ -23,6 +23,7 @@ links fail. The same seed always gives the same trace. With ``--repair``, the me
 | ``profile.py`` | what a seed selects: sizes, rates, faults |
 | ``nemesis.py``, ``membership_faults.py`` | the faults, and the membership changes |
 | ``repair_faults.py`` | failing disks, twins, operators, and the return to full strength |
+| ``operator/`` | ``--operator``: moves, clones, restores and forced starts, with their own checkers |
 | ``services.py`` | the real services of the client API, called without a connection |
 | ``workload.py`` | the requests of clients |
 | ``client.py`` | clients of the key-value API |

@@ -15,6 +15,7 @@ from kvorum.sim.run import Verdict, run
 from kvorum.sim.source_imports import prefer_source
 
 TAIL_SHOWN: Final = 60
+_DRAW: Final = {"": profiles.draw, "repair": profiles.draw_repair, "operator": profiles.draw_operator}
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -27,11 +28,11 @@ def main(arguments: Sequence[str]) -> int:
         sys.stderr.write(f"error: {error}\n")
         return 2
     if options.record:
-        _record(options.seed, options.bug, changes, options.repair)
+        _record(options.seed, options.bug, changes, options.mode)
         return 0  # the recording has the verdict
     seeds = range(options.seed, options.seed + 1) if options.seeds is None else options.seeds
     if len(seeds) == 1:
-        verdict = _run((seeds[0], options.bug, changes, options.verbose, options.repair))
+        verdict = _run((seeds[0], options.bug, changes, options.verbose, options.mode))
         _report(verdict, options)
         return 1 if verdict.checker else 0
     return _run_many(seeds, options, changes)
@@ -42,7 +43,12 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--seed", type=int, default=1, help="the seed to run (default 1)")
     parser.add_argument("--seeds", type=_range, help="A..B: all seeds from A to B, both included")
     parser.add_argument("--bug", choices=sorted(injected_bugs.BUGS), help="switch on a deliberate mistake")
-    parser.add_argument("--repair", action="store_true", help="run storms with failing disks and self-repair")
+    modes = parser.add_mutually_exclusive_group()
+    for mode, text in (
+        ("repair", "run storms with failing disks and self-repair"),
+        ("operator", "let an operator move, restore and force members with self-repair"),
+    ):
+        modes.add_argument(f"--{mode}", dest="mode", action="store_const", const=mode, default="", help=text)
     parser.add_argument("--processes", type=int, default=1, help="how many seeds to run at a time")
     parser.add_argument("--verbose", action="store_true", help="print the whole trace")
     parser.add_argument(
@@ -82,21 +88,21 @@ def _changes(settings: Iterable[str]) -> dict[str, Any]:
     return changes
 
 
-def _run(task: tuple[int, str | None, dict[str, Any], bool, bool]) -> Verdict:
-    seed, bug, changes, verbose, repair = task
+def _run(task: tuple[int, str | None, dict[str, Any], bool, str]) -> Verdict:
+    seed, bug, changes, verbose, mode = task
     echo = _print if verbose else None
     if bug is not None:
         return injected_bugs.run_with(bug, seed, changes, echo=echo)
-    return run(seed, _profile(seed, changes, repair), echo=echo)
+    return run(seed, _profile(seed, changes, mode), echo=echo)
 
 
-def _profile(seed: int, changes: dict[str, Any], repair: bool) -> profiles.Profile:
-    return profiles.adjusted(profiles.draw_repair(seed) if repair else profiles.draw(seed), changes)
+def _profile(seed: int, changes: dict[str, Any], mode: str) -> profiles.Profile:
+    return profiles.adjusted(_DRAW[mode](seed), changes)
 
 
-def _record(seed: int, bug_name: str | None, changes: dict[str, Any], repair: bool) -> None:
+def _record(seed: int, bug_name: str | None, changes: dict[str, Any], mode: str) -> None:
     if bug_name is None:
-        recording.record(seed, _profile(seed, changes, repair))
+        recording.record(seed, _profile(seed, changes, mode))
         return
     bug = injected_bugs.BUGS[bug_name]
     with injected_bugs.switched_on(bug):
@@ -105,7 +111,7 @@ def _record(seed: int, bug_name: str | None, changes: dict[str, Any], repair: bo
 
 def _run_many(seeds: range, options: argparse.Namespace, changes: dict[str, Any]) -> int:
     started = time.perf_counter()
-    tasks = [(seed, options.bug, changes, options.verbose, options.repair) for seed in seeds]
+    tasks = [(seed, options.bug, changes, options.verbose, options.mode) for seed in seeds]
     verdicts: list[Verdict] = []
     failed = 0
     if options.processes > 1:
@@ -137,8 +143,8 @@ def _one_of_many(verdict: Verdict, options: argparse.Namespace, verdicts: list[V
 
 def _replay(verdict: Verdict, options: argparse.Namespace) -> str:
     parts = ["python -m kvorum.sim", f"--seed {verdict.seed}"]
-    if options.repair:
-        parts.append("--repair")
+    if options.mode:
+        parts.append(f"--{options.mode}")
     if options.bug:
         parts.append(f"--bug {options.bug}")
     parts += [f"--set {setting}" for setting in options.set]

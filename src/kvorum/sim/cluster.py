@@ -20,6 +20,7 @@ from kvorum.sim.loop import SimulatedLoop
 from kvorum.sim.machine import SimulatedMachine
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.network import Network
+from kvorum.sim.operator.unchecked import UncheckedRaft, UncheckedRepairs
 from kvorum.sim.peers import MessagePeers
 from kvorum.sim.profile import Profile
 from kvorum.sim.raft_invariants import RaftChecker
@@ -59,8 +60,9 @@ class SimulatedCluster:
         self.members: Final[list[SimulatedMember]] = []
         self.by_id: Final[dict[int, SimulatedMember]] = {}
         self.oracle: Final = Oracle()
-        self.raft_checker: Final = RaftChecker(self.trace, self.by_id, profile.members)
-        self.repair_checker: Final = RepairChecker(self)
+        raft_checker = UncheckedRaft if profile.operator_tasks else RaftChecker
+        self.raft_checker: Final[RaftChecker] = raft_checker(self.trace, self.by_id, profile.members)
+        self.repair_checker: Final = UncheckedRepairs(self) if profile.operator_tasks else RepairChecker(self)
         self.network: Final = Network(
             loop, random.Random(dice.random()), self._deliver, self._lost, self._deliver_snapshot
         )
@@ -96,16 +98,21 @@ class SimulatedCluster:
 
     def create(self) -> None:
         """Start the founding members."""
-        names = [f"m{number}" for number in range(1, self.profile.members + 1)]
-        for name in names:
-            self._add(name, names, "new")
+        self.add_founders()
         for member in self.members:
             member.start()
         self.id = request_ids.cluster_id(member.id for member in self.members)
         if not self.profile.self_repair:  # which has its own ways to tell a member of its removal
             self._connect()
 
-    def _add(self, name: str, names: Sequence[str], state: str) -> SimulatedMember:
+    def add_founders(self) -> None:
+        """Create the machines of the founding members."""
+        names = [f"m{number}" for number in range(1, self.profile.members + 1)]
+        for name in names:
+            self.add(name, names, "new")
+
+    def add(self, name: str, names: Sequence[str], state: str) -> SimulatedMember:
+        """Create a machine whose ``--initial-cluster`` lists ``names``."""
         config = self.configure(name, names, state)
         number = len(self.members) + 1
         os.makedirs(config.data_dir)
@@ -162,14 +169,14 @@ class SimulatedCluster:
     def new_member(self, *, is_learner: bool) -> tuple[SimulatedMember, MemberInfo]:
         """Create a member that is not part of the cluster yet. The caller adds it, then starts it."""
         name = f"m{len(self.members) + 1}"
-        member = self._add(name, [name], "existing")
+        member = self.add(name, [name], "existing")
         urls = (self._peer_url(name, "existing"),)
         return member, MemberInfo(member.id, urls, is_learner=is_learner)
 
     def new_twin(self, member: SimulatedMember, *, has_own_address: bool) -> SimulatedMember:
         """Create a machine with a member's flags. No client uses it, and it is not restarted."""
         name = f"t{len(self.members) + 1}"
-        twin = self._add(name, [name], "new")
+        twin = self.add(name, [name], "new")
         url, own = (str(one.config.advertise_peer_urls[0]) for one in (member, twin))
         twin.config = replace(
             twin.config,

@@ -43,6 +43,7 @@ from kvorum.server.snapshots.local import Snapshots
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
 from kvorum.sim import bug_patches, process, storage_patches
 from kvorum.sim.bug import Bug
+from kvorum.sim.operator.bugs import OPERATOR_BUGS
 from kvorum.sim.repair_bugs import REPAIR_BUGS
 from kvorum.sim.run import Verdict, run
 from kvorum.state.apply import alarms, applier, auth, decode
@@ -692,5 +693,6 @@ BUGS: Final[dict[str, Bug]] = {
         ("archive",), 20, _ARCHIVE,
     ),
     **REPAIR_BUGS,
+    **OPERATOR_BUGS,
 }  # fmt: skip
 """All deliberate bugs, by name."""

@@ -22,6 +22,15 @@ REPAIR_FAULTS: Final = (
     "flip_page", "volume_snapshot", "lost_log_write", "failing_disk", "twin", "operator_removes",
 )  # fmt: skip
 """Every fault that ``repair_faults.py`` can cause."""
+OPERATOR_TASKS: Final = (
+    "move", "old_copy", "roll_back", "roll_back_unseen", "mount_late", "never_mount", "clone", "restore",
+    "lose_verdict", "mistype", "remove_and_add", "replace_host", "force",
+)  # fmt: skip
+"""Every task of ``operator/tasks.py``."""
+OPERATOR_DEFAULTS: Final[dict[str, Any]] = {
+    "self_repair": True, "streams": True, "think_seconds": 0.4, "patience_seconds": 0.5,
+    "scrub_seconds": 3600.0,
+}  # fmt: skip
 _NOT_WITH_REPAIR: Final = ("add", "remove", "joint", "update", "no_memory", "busy", "reorder")
 
 
@@ -126,6 +135,12 @@ class Profile:
     history: bool = False
     """Whether members that would found a cluster find an archive, once a key was written."""
     scrub_seconds: float = 4.0
+    operator_tasks: tuple[str, ...] = ()
+    """What an operator does, in this order. With any, ``operator/`` replaces the clients and the faults."""
+    accidents: float = 0.0
+    """The probability that a member fails during a task."""
+    founded_as_etcd: bool = False
+    """Whether the cluster's ID follows from the flags, so that a restore with the old token repeats it."""
 
 
 USUAL_SIZES: Final = 3 * ((limits.MAX_REQUEST_BYTES, 0.0),)
@@ -222,9 +237,28 @@ def draw_repair(seed: int) -> Profile:
     )
 
 
+def draw_operator(seed: int) -> Profile:
+    """Return the profile of a seed with an operator."""
+    dice = random.Random(f"operator {seed}")
+    return Profile(
+        **OPERATOR_DEFAULTS,
+        operator_tasks=tuple(dice.choices(OPERATOR_TASKS, k=3)),
+        members=dice.choice((3, 3, 3, 3, 5)),
+        accidents=dice.choice((0.0, 0.5, 1.0)),
+        founded_as_etcd=dice.random() < 0.5,
+        snapshot_count=dice.choice((15, 60, 1000)),
+        catchup_entries=dice.choice((5, 40)),
+        sync_seconds=dice.choice((0.002, 0.02)),
+        delay_seconds=dice.choice((0.0005, 0.002, 0.02)),
+        step_crashes=dice.choice((0.0, 0.0, 0.2)),
+    )
+
+
 def adjusted(profile: Profile, changes: dict[str, Any]) -> Profile:
     """Return a profile with some fields changed. Raises ValueError if a field does not exist."""
     unknown = changes.keys() - {field.name for field in fields(Profile)}
     if unknown:
         raise ValueError(f"a profile has no {', '.join(sorted(unknown))}")
+    if unknown := set(changes.get("operator_tasks", ())) - set(OPERATOR_TASKS):
+        raise ValueError(f"an operator has no task {', '.join(sorted(unknown))}")
     return replace(profile, **changes)

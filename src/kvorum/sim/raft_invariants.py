@@ -128,7 +128,6 @@ class _LastCheck:
         self.terms: dict[int, int] = {}
 
 
-@final
 class RaftChecker:
     """Checks the invariants of all members (see the module)."""
 

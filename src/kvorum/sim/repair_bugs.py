@@ -15,7 +15,7 @@ from kvorum.sim import repair_patches as patches
 from kvorum.sim.bug import Bug
 from kvorum.sim.bug_patches import always_false, do_nothing
 
-NO_RULES: Final = (planner, "_check", do_nothing)
+_NO_RULES: Final = (planner, "_check", do_nothing)
 """For bugs at which the planner's assertions would stop the member before a checker finds them."""
 
 
@@ -40,8 +40,8 @@ REPAIR_BUGS: Final = {
     ),
     "ignore-witnesses": Bug(
         "a member continues under its ID although another one knows that it had a longer log",
-        ((Promise, "broken_by", always_false),),
-        ("lost-promise",), 20, _storm("volume_snapshot", seconds=20.0),
+        ((Promise, "broken_by", always_false), (SelfRepair, "_has_lost_entries", always_false)),
+        ("lost-promise", "full-strength"), 20, _storm("volume_snapshot", seconds=20.0),
     ),
     "former-leader-returns-at-once": Bug(
         "a leader that has lost its last entries takes part in the election of its successor",
@@ -50,7 +50,7 @@ REPAIR_BUGS: Final = {
     ),
     "found-without-all": Bug(
         "a blank member founds a cluster although a listed member does not answer",
-        ((planner, "_found", patches.ignore_silence), NO_RULES),
+        ((planner, "_found", patches.ignore_silence), _NO_RULES),
         ("founding",), 20, _storm("wipe", faults=("isolate",), fault_lasts=2.0, leader_share=0.0),
     ),
     "found-beside-archive": Bug(

@@ -18,7 +18,7 @@
 ``raft_invariants.py`` has the first check, because it knows what each member has synced and sent.
 """
 
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Final
 
 from kvorum.base import limits
 from kvorum.cluster.conf_changes import Change, MemberInfo, decode_steps
@@ -43,7 +43,6 @@ _DOUBTING: Final = (
 )
 
 
-@final
 class RepairChecker:
     """Follows the membership in the log, and checks each change and each start."""
 

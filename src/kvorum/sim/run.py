@@ -35,6 +35,7 @@ from kvorum.sim.maintaining import Maintainer
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.model import message_of
 from kvorum.sim.nemesis import Nemesis
+from kvorum.sim.operator.rounds import Rounds
 from kvorum.sim.profile import Profile
 from kvorum.sim.raft_invariants import raft_of
 from kvorum.sim.rejoining import failpoints
@@ -206,6 +207,9 @@ class Run:
     async def _run_phases(self) -> None:
         cluster, profile = self.cluster, self._profile
         cluster.trace.note(f"seed {self._seed}: {profile}")
+        if profile.operator_tasks:
+            await Rounds(cluster, random.Random(self._dice.random())).run()
+            return
         cluster.create()
         self._start_workload()
         self._nemesis.start()

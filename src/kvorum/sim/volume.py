@@ -48,6 +48,8 @@ class Volume:
         self._copies = 0
         self.repairs = 0
         """How often damaged files were set aside."""
+        self.is_mounted_over = False
+        """Whether a mount hides the files that were opened last."""
         self.files: Final = FileSystem(
             cast("Disk", self),
             generation_of=lambda _path: self._generation,
@@ -105,7 +107,7 @@ class Volume:
         """Sync the data directory, as the bootstrap does when it creates the member's folder."""
         if not self._config.member_path.exists():
             self._machine.disk.sync_dir(self._config.data_dir)
-        self._moved = None
+        self._moved, self.is_mounted_over = None, False
 
     # --- faults ---------------------------------------------------------------------------------------------
 
@@ -136,6 +138,24 @@ class Volume:
         self._machine.disk, self.repairs = copy.disk.copy(), copy.repairs
         self._copies += 1
         self._generation = 1 + self._copies if leaves_trace else copy.generation
+
+    def mount(self, copy: VolumeCopy) -> None:
+        """Hide the data directory behind a copy, also of another machine. Open files stay as they are."""
+        disk, folder, source = self._machine.disk, self._config.data_dir, copy.folder.rpartition(".")[0]
+        self._copies += 1
+        os.rename(folder, f"{folder}.{self._copies}")
+        shutil.copytree(copy.folder, folder)
+        disk._names, disk._durable_names, disk._journal = {}, {}, []
+        disk._directories = {name.replace(source, folder) for name in copy.disk._directories}
+        for name in copy.disk._names:
+            disk.set_content(name.replace(source, folder), copy.disk.content(name))
+        self._generation, self.repairs, self._moved = copy.generation, copy.repairs, None
+        self.is_mounted_over = True
+
+    def stored_bytes(self) -> bytes:
+        """Return the content of the database and the log."""
+        log = map(self._machine.disk.content, self._below(str(self._config.wal_path)))
+        return b"".join((self._database(), *log))
 
     def flip_in_database(self, pattern: bytes, dice: random.Random) -> None:
         """Flip one bit of a stored text, in the current page and in the free ones that still have it."""

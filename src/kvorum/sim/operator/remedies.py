@@ -1,0 +1,131 @@
+"""Reads the advice that the members report, compares it, and takes the first remedy that applies."""
+
+import re
+from itertools import combinations
+from typing import Final, final
+
+from kvorum.member.self_repair.advice import Explanation, Remedy, RemedyKind
+from kvorum.sim.member import SimulatedMember
+from kvorum.sim.operator.hosts import Hosts
+from kvorum.sim.operator.writes import WriteChecker
+from kvorum.sim.trace import ViolationError
+from kvorum.storage.layout import IDENTITY_FILE
+
+READING_SECONDS: Final = 5.0
+"""For so long, neither the hosts nor the advice must change before the operator acts."""
+_ABOUT_ITSELF: Final = (RemedyKind.RESTART, RemedyKind.EMPTY, RemedyKind.STOP_CLONE, RemedyKind.REPLACE_DISK)
+
+
+def _advice_of(host: SimulatedMember) -> Explanation | None:
+    waits = [] if host.rejoining is None else host.rejoining.repair.waits
+    return next((one.why for one in waits if one.why.remedies), None)
+
+
+def _has_printed(host: SimulatedMember, advice: Explanation) -> bool:
+    assert host.rejoining is not None, "it has advice"
+    problems = host.rejoining.repair.problems if host.running is None else host.running.node.problems
+    return any(one.advice == advice.advice for one in problems.current())
+
+
+def _text(remedies: tuple[Remedy, ...]) -> str:
+    return ", ".join(" ".join((one.kind.value, *one.names)) for one in remedies)
+
+
+@final
+class Remedies:
+    """An operator who trusts the advice, and checks only the conditions that its text names."""
+
+    def __init__(self, hosts: Hosts, writes: WriteChecker) -> None:
+        self._hosts: Final = hosts
+        self._writes: Final = writes
+        self._last: dict[SimulatedMember, tuple[Remedy, ...]] = {}
+        self._since = 0.0
+
+    def follow(self) -> None:
+        """Take at most one remedy. Call it regularly."""
+        hosts, now = self._hosts, self._hosts.cluster.loop.now
+        advice = {one: why for one in (*hosts.members, *hosts.clones) if (why := _advice_of(one))}
+        if (remedies := {host: why.remedies for host, why in advice.items()}) != self._last:
+            self._last, self._since = remedies, now
+        if now < max(self._since, hosts.changed_at) + READING_SECONDS:
+            return
+        self._compare()
+        for host, why in hosts.dice.sample(list(advice.items()), len(advice)):
+            for remedy in why.remedies if _has_printed(host, why) else ():
+                if self._take(host, remedy, why.cause):
+                    hosts.note(f"operator: has followed the advice of {host.name}: {_text((remedy,))}")
+                    self._since = now
+                    return
+
+    def _compare(self) -> None:
+        hosts, last = self._hosts, self._last
+        general = [one for one in hosts.members if one in last and last[one][-1].kind not in _ABOUT_ITSELF]
+        for one, other in combinations(general, 2):
+            if last[one] != last[other] and hosts.reached_by(one) == hosts.reached_by(other):
+                what = f"{one.name} advises {_text(last[one])}, but {other.name} {_text(last[other])}"
+                raise ViolationError("same-advice", what)
+
+    def _take(self, host: SimulatedMember, remedy: Remedy, cause: str) -> bool:
+        """Carry out a remedy, and return whether it applies."""
+        hosts = self._hosts
+        named = [one for one in hosts.members if one.config.name in remedy.names]
+        match remedy.kind:
+            case _ if host in hosts.clones:
+                hosts.stop(host)
+            case RemedyKind.START | RemedyKind.FINISH:
+                return any(map(hosts.bring_back, named or hosts.members))
+            case RemedyKind.CONFIRM_COPY if not any(one.name in hosts.round.lost for one in named):
+                for one in named:
+                    one.volume.unlink(str(one.config.member_path / IDENTITY_FILE))
+            case RemedyKind.FORCE if not hosts.is_healthy:
+                hosts.force(named[0])
+            case RemedyKind.REPAIR if not hosts.is_healthy:
+                return self._force_instead(remedy)
+            case RemedyKind.CHOOSE:
+                self._choose(cause)
+            case RemedyKind.EMPTY:
+                self._empty([host], cause)
+            case RemedyKind.RESTART:
+                hosts.stop(host)
+                hosts.start(host)
+            case RemedyKind.REPLACE_DISK:
+                hosts.wipe(host)
+                hosts.start(host)
+            case _:
+                return False
+        return True
+
+    def _force_instead(self, remedy: Remedy) -> bool:
+        """Take the alternative to ``kvorumutl repair``, which is not simulated."""
+        hosts = self._hosts
+        for host in hosts.members:
+            if f"start {host.config.name} once" in remedy.text:
+                hosts.round.is_forked = True
+                hosts.force(host)
+                return True
+        return False
+
+    def _choose(self, cause: str) -> None:
+        """Keep the history with the most acknowledged writes, among those that the cause lists."""
+        hosts, required = self._hosts, self._writes.required
+        if running := [one for one in hosts.clones if one not in hosts.stopped]:
+            hosts.stop(*running)
+            return
+        groups = [
+            [one for one in hosts.members if one.config.name in names.split(" and ")]
+            for names in re.findall(r"that of (.*?) \(", cause)
+        ]
+        kept = max(groups, key=lambda group: max(len(hosts.keys_of(one) & required) for one in group))
+        self._empty([one for group in groups for one in group if one not in kept], cause)
+
+    def _empty(self, members: list[SimulatedMember], cause: str) -> None:
+        """Move directories away. That may cost writes only if the operator has caused a second history."""
+        hosts = self._hosts
+        if hosts.is_healthy:
+            raise ViolationError("full-strength", f"a healthy majority needs an operator: {cause}")
+        excused = set(hosts.excused)
+        for member in members:
+            hosts.wipe(member)
+        if not hosts.round.is_forked:
+            hosts.excused.intersection_update(excused)
+        hosts.start(*members)

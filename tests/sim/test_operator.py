@@ -1,0 +1,39 @@
+"""Runs with an operator, who works on a cluster with self-repair and follows its advice."""
+
+import pytest
+
+from kvorum.sim import cli
+from kvorum.sim.profile import OPERATOR_DEFAULTS, OPERATOR_TASKS, Profile
+from kvorum.sim.run import run
+
+pytestmark = pytest.mark.long
+
+
+def _trace(seed: int, *tasks: str) -> str:
+    lines: list[str] = []
+    profile = Profile(**OPERATOR_DEFAULTS, operator_tasks=tasks, founded_as_etcd=True)
+    verdict = run(seed, profile, echo=lines.append)
+    assert not verdict.checker, verdict.what
+    return "\n".join(lines)
+
+
+@pytest.mark.parametrize("task", OPERATOR_TASKS)
+def test_a_task_ends_with_full_strength(task: str) -> None:
+    assert _trace(1, task).count("the cluster has its full strength") == 2
+
+
+@pytest.mark.parametrize(
+    "seed", [pytest.param(seed, marks=[pytest.mark.slow] if seed > 3 else []) for seed in range(1, 101)]
+)
+def test_tasks_with_accidents(seed: int, capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.main(["--operator", "--seed", str(seed)]) == 0, capsys.readouterr().out
+
+
+def test_the_same_seed_gives_the_same_trace() -> None:
+    tasks = "restore", "mount_late", "clone"
+    assert _trace(2, *tasks) == _trace(2, *tasks)
+
+
+def test_an_unknown_task_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.main(["--operator", "--set", "operator_tasks=move,rest"]) == 2
+    assert "no task rest" in capsys.readouterr().err
