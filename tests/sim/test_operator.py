@@ -37,3 +37,8 @@ def test_the_same_seed_gives_the_same_trace() -> None:
 def test_an_unknown_task_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["--operator", "--set", "operator_tasks=move,rest"]) == 2
     assert "no task rest" in capsys.readouterr().err
+
+
+def test_a_forced_member_yields_to_a_quorum_of_which_it_reaches_one_member() -> None:
+    trace = _trace(5, "force")
+    assert "restarts: 2 histories exist" in trace.split("operator: connects")[1]

@@ -20,7 +20,7 @@ client and checkers. They know the disks and what the operator has done, and use
 | ``lost-write`` | an acknowledged write stays, unless the operator or an accident takes its last copy |
 | ``restore-undone`` | after a restore, the cluster has the backup's writes and none that it took back |
 | ``two-histories`` | members of one cluster ID that reach each other do not serve different histories |
-| ``full-strength`` | with a healthy majority, all members vote again, and no remedy that costs data is needed |
+| ``full-strength`` | with a healthy majority, all members vote again, without a remedy that costs data |
 | ``same-advice`` | members that reach each other and the same others give the same advice |
 | ``advice-helps`` | following the advice ends in a cluster in which all members vote and serve |
 | ``keeps-id`` | a member of a healthy majority keeps its ID, also after a move |
