@@ -57,14 +57,15 @@ def next_change(request: JoinRequest, view: LeaderView) -> Change:
     old = _predecessors(request, view)
     if doubt := missing_proof(applicant, view.own):  # an older release does not check that itself
         raise JoinRefusedError(f"{doubt}: move its data directory away if it should join and lose that data")
-    _check_turn(request, view, old)
+    abandoned = [one for one in view.own.members if _has_abandoned_join(view, one)]
+    _check_turn(request, view, old + abandoned)
     for member in old:
         if request.is_running and member.id == request.former_id:
             _check_spare(view, member)
         else:
             _check_dead(request, view, member)
-    if old:
-        return conf_changes.removing(old[0].id, may_return=True)
+    if leaving := abandoned + old:
+        return conf_changes.removing(leaving[0].id, may_return=True)
     return conf_changes.adding(
         MemberInfo(request.member_id, request.peer_urls, request.name, is_learner=True)
     )
@@ -92,6 +93,15 @@ def _predecessors(request: JoinRequest, view: LeaderView) -> list[MemberInfo]:
                 f"the peer URL belongs to the member {member.name}: check --name, or remove it"
             )
     return old
+
+
+def _has_abandoned_join(view: LeaderView, member: MemberInfo) -> bool:
+    """Return whether a member has died before its promotion. It would keep all others from joining."""
+    is_joining = member.is_learner and not is_permanent_learner(member)
+    is_alive = member.id in view.heard or any(
+        one.address in member.peer_urls or member.id in one.connected for one in view.peers
+    )
+    return is_joining and not is_alive and view.absences.get(member.id, 0) >= limits.REPLACE_AFTER_CHECKS
 
 
 def _check_turn(request: JoinRequest, view: LeaderView, old: Sequence[MemberInfo]) -> None:

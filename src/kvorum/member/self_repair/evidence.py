@@ -5,6 +5,7 @@ be rolled back and write on, and ``--force-new-cluster`` leaves members behind w
 """
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Final, NamedTuple, final
 
 from kvorum.member.self_repair import history
@@ -143,13 +144,24 @@ def histories(statuses: Iterable[PeerStatus]) -> list[list[PeerStatus]]:
     return groups
 
 
-def _weight(side: Sequence[PeerStatus], against: Sequence[PeerStatus]) -> tuple[int, bool, str]:
+def _is_in_place(process: PeerStatus) -> bool:
+    """Return whether a process has the address that its own files list for it, as a clone has not."""
+    listed = process.member(process.member_id)
+    return listed is not None and not set(listed.peer_urls).isdisjoint(process.peer_urls)
+
+
+def _weight(side: Sequence[PeerStatus], against: Sequence[PeerStatus]) -> tuple[int, bool, bool, str]:
     """Return what decides which of two histories serves. Both sides must get the same result at any time."""
     running = [one for one in side if one.is_running]
-    if not (voters := majority_among(running)):
-        return 0, False, ""
+    voters = majority_among(running)
+    if against and all(len(one.voters) == 1 for one in against):
+        # A single voter is one process, too. It yields to a quorum of which it reaches only one member.
+        voters = max([voters, *(majority(len(one.voters)) for one in running if one.is_current)])
+    if not voters:
+        return 0, False, False, ""
     is_forced = any(one.returning.get(other.member_id) for one in running for other in against)
-    return voters, is_forced, max(f"{one.name} {one.peer_urls}" for one in running)
+    is_in_place = any(map(_is_in_place, running))
+    return voters, is_in_place, is_forced, max(f"{one.name} {one.peer_urls}" for one in running)
 
 
 @final
@@ -160,7 +172,11 @@ class Evidence:
         """``knows_peers`` is whether its flags or files name the address of another member."""
         self.own: Final = own
         self.original: Final = next(filter(self._is_original, responses), None)
-        """The process that has this member's ID at this member's address, if this one is a clone."""
+        """The process that has this member's ID or name at this member's address, if this one is a clone."""
+        known = [own, *(one for one in responses if not one.is_stranger)]
+        responses = [
+            replace(one, is_stranger=False) if _is_newcomer(one, known) else one for one in responses
+        ]
         taken = {(one.cluster_id, one.member_id) for one in (own, *responses) if not one.is_stranger}
         has_company = knows_peers and own.voters != [own.member_id]
         self.peers: Final = [one for one in responses if not _may_be_clone(one, taken, has_company)]
@@ -232,7 +248,8 @@ class Evidence:
         own = self.own
         listed = own.member(own.member_id)
         is_same = (peer.cluster_id, peer.member_id) == (own.cluster_id, own.member_id)
-        return is_same and listed is not None and peer.address in listed.peer_urls
+        is_namesake = peer.name == own.name and peer.cluster_id in (0, own.cluster_id)
+        return (is_same or is_namesake) and listed is not None and peer.address in listed.peer_urls
 
     def _is_opposed(self, quorum: Quorum) -> bool:
         """Return whether a quorum has another history, which its leader can show even without marks."""
@@ -245,8 +262,16 @@ class Evidence:
         return differ(own, head) or lacks_something or (head.is_removed and not own.is_running)
 
 
+def _is_newcomer(peer: PeerStatus, known: Sequence[PeerStatus]) -> bool:
+    """Return whether a process at an unknown address has joined with that address and a name of its own."""
+    if not (peer.is_stranger and _is_in_place(peer)):
+        return False
+    return not any(one.name == peer.name or one.member(peer.member_id) for one in known)
+
+
 def _may_be_clone(peer: PeerStatus, taken: set[tuple[int, int]], has_company: bool) -> bool:
     """Return whether a process at an unknown address has a known member's ID, or is a quorum by itself."""
     if not (peer.is_stranger and peer.member_id):
         return False
-    return (peer.cluster_id, peer.member_id) in taken or (has_company and peer.voters == [peer.member_id])
+    is_alone = peer.voters == [peer.member_id] and (has_company or not _is_in_place(peer))
+    return (peer.cluster_id, peer.member_id) in taken or is_alone

@@ -221,8 +221,9 @@ def _join(seen: Observation, quorum: Quorum, kind: str = JOIN) -> Join | Wait:
     own, asked = seen.own, _admitting(quorum)
     if asked is None:
         return Wait(_NO_FLAGS, kind)
-    former = quorum.head.member(own.member_id) or own.member(own.member_id)
-    former = former or next((one for one in quorum.head.members if one.name == own.name), None)
+    urls = set(own.peer_urls)  # ``member add`` announces no name
+    listed = (one for one in quorum.head.members if one.name == own.name or urls.intersection(one.peer_urls))
+    former = next(listed, None) or own.member(own.member_id)
     return Join(asked, seen.stays_learner if former is None else is_permanent_learner(former))
 
 
@@ -286,7 +287,13 @@ def _recover(seen: Observation, evidence: Evidence) -> Decision:
     """
     own = seen.own
     heard = [own, *(one for one in evidence.allies if not (one.is_stranger or one.is_removed))]
-    voters = set(max(heard, key=lambda one: (bool(one.members), one.committed)).voters)
+    newest = max(heard, key=lambda one: (bool(one.members), one.committed))
+    voters, listed = set(newest.voters), newest.member(own.member_id)
+    if listed is not None and voters != {own.member_id} and set(listed.peer_urls).isdisjoint(own.peer_urls):
+        # A copy at another address does not respond for its original, which may have more.
+        why = _no_quorum(seen, evidence).why
+        cause = f"it may be a clone, because the member's address is {listed.peer_urls[0]}; {why.cause}"
+        return _to(RepairState.UNCONFIRMED, Wait(why._replace(cause=cause)))
     trusted = [
         one for one in heard if one.can_vote and one.files is FileState.INTACT and one.state != FOREIGN
     ]
@@ -378,8 +385,13 @@ def _ending(seen: Observation, evidence: Evidence) -> list[Action]:
         return [RecordState(FileState.OUTDATED, loss), Restart(loss)]
     if seen.told_removed is not None and (own.is_removed or not evidence.has_majority):
         # Only a member that has applied the removal knows whether this one may return. Silence says nothing.
-        is_known = own.is_removed or any(one.state == RUNNING and one.has_removed_asker for one in seen.peers)
-        if is_known or seen.told_removed >= limits.REPLACE_AFTER_CHECKS:
+        is_known = own.is_removed or any(
+            one.state == RUNNING and one.has_removed_asker for one in evidence.allies
+        )
+        # The report may also come from a clone, or from the history before a restore.
+        tellers = {one.address for one in seen.peers if one.is_running and one.has_removed_asker}
+        is_from_rival = bool(tellers) and tellers.isdisjoint(one.address for one in evidence.allies)
+        if is_known or (seen.told_removed >= limits.REPLACE_AFTER_CHECKS and not is_from_rival):
             return [StayOut()]
     return []
 
