@@ -1,0 +1,112 @@
+"""The model checker of self-repair finds no violation in the real functions, and finds each planted bug."""
+
+import subprocess
+import sys
+
+import pytest
+
+from kvorum.member.self_repair.states import RepairState
+from kvorum.sim.repair_model import events, logs, members, observing
+from kvorum.sim.repair_model.__main__ import main
+from kvorum.sim.repair_model.bugs import BUGS, planted
+from kvorum.sim.repair_model.logs import Item
+from kvorum.sim.repair_model.search import ModelSearch, SearchBound, trapped, usual_bound
+
+
+def searched(bound: SearchBound) -> ModelSearch:
+    search = ModelSearch(bound)
+    found = next(search.violations(), None)
+    assert found is None, found.describe()
+    return search
+
+
+def run(arguments: str) -> None:
+    """Search in another process, which returns its memory."""
+    command = [sys.executable, "-m", "kvorum.sim.repair_model", *arguments.split()]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
+
+
+def test_raft_mixes_two_logs_that_have_used_the_same_term() -> None:
+    common = events.past()[0].hosts[0].disk.log
+    ours, theirs, later = (Item(3, "write", (number,)) for number in range(3))
+    assert logs.replicated(common.plus(ours), common.plus(theirs).plus(later)) is common.plus(ours).plus(
+        later
+    )
+
+
+def test_only_a_cycle_without_an_exit_is_a_trap() -> None:
+    assert trapped({1: [2], 2: [1, 3], 3: [], 4: [5], 5: [4], 6: [4], 7: [0]}) == {4, 5, 6}
+
+
+@pytest.mark.long
+def test_one_event_breaks_nothing_and_the_skipped_state_makes_no_difference() -> None:
+    compared = set()
+    for world in searched(usual_bound(1)).worlds:
+        for host in world.hosts:
+            if host.is_up and host.state is members.AFTER_READING.get(host.disk.files):
+                checking = host._replace(state=RepairState.CHECKING)
+                assert observing.status_of(checking) == observing.status_of(host)
+                assert (
+                    observing.decision_of(world, checking).actions
+                    == observing.decision_of(world, host).actions
+                )
+                compared.add(host.disk.files)
+    assert compared == set(members.AFTER_READING)
+
+
+@pytest.mark.long
+def test_two_events_on_single_hosts_break_nothing() -> None:
+    run("--events 2 --no-groups")
+
+
+@pytest.mark.long
+def test_a_replacement_joins_although_a_learner_has_died_before_its_promotion() -> None:
+    searched(SearchBound(2, is_anytime=True, kinds=("wipe", "replace")))
+
+
+@pytest.mark.long
+def test_a_replacement_is_heard_by_a_majority_that_has_forgotten_it() -> None:
+    searched(
+        SearchBound(2, with_groups=True, kinds=("replace", "rollback: host 1 and", "old copy: host 1 and"))
+    )
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "kinds",
+    [
+        pytest.param(
+            ("clone: of host 3", "cut: host 3", "wipe: host 1"), id="ends no member without a quorum"
+        ),
+        pytest.param(("clone: of host 1", "down: host 1", "old copy: host 2"), id="responds for no voter"),
+        pytest.param(
+            ("clone: of host 1", "remove: host 1", "wipe: host 2"), id="outweighs no forced survivor"
+        ),
+    ],
+)
+def test_a_clone(kinds: tuple[str, ...]) -> None:
+    searched(SearchBound(3, kinds=kinds))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", BUGS)
+def test_a_planted_bug_is_found(name: str) -> None:
+    bug = BUGS[name]
+    with planted(bug):
+        assert any(one.rule.startswith(bug.breaks) for one in ModelSearch(bug.bound).violations())
+
+
+@pytest.mark.long
+def test_the_command_prints_a_shortest_trace(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["--events", "1", "--bug", "copy-is-damage"]) == 1
+    printed = capsys.readouterr().out
+    assert " states, " in printed
+    assert "loses its ID\n  1. move: host 2 to a new disk\n  2. host 2 decides: replacing, Join\n" in printed
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("arguments", ["--events 2 --anytime", "--events 3"])
+def test_a_large_bound_breaks_nothing(arguments: str) -> None:
+    run(arguments)
