@@ -40,7 +40,9 @@ _TEXTS: Final = {
         "Otherwise, if the files of {} were copied after the member's last stop, delete member/identity in"
         " the data directory."
     ),
-    RemedyKind.REPAIR: "Keep all data directories, and run `kvorumutl repair` on one of them, or restore a backup.",
+    RemedyKind.REPAIR: (
+        "Keep all data directories, and run `kvorumutl repair` on one of them, or restore a backup."
+    ),
     RemedyKind.FINISH: (
         "No data is discarded. If you are restoring a backup or mounting volumes, continue with the remaining"
         " members."
@@ -50,8 +52,12 @@ _TEXTS: Final = {
         " directories away, and start them again. Writes that only they have are then lost."
     ),
     RemedyKind.RESTART: "If the members that do not respond are permanently gone, restart {}.",
-    RemedyKind.EMPTY: "If the cluster has the right data, stop {}, move its data directory away, and start it.",
-    RemedyKind.STOP_CLONE: "Stop this process. To replace the other one instead, stop that and restart this one.",
+    RemedyKind.EMPTY: (
+        "If the cluster has the right data, stop {}, move its data directory away, and start it."
+    ),
+    RemedyKind.STOP_CLONE: (
+        "Stop this process. To replace the other one instead, stop that and restart this one."
+    ),
     RemedyKind.REPLACE_DISK: "Replace the disk. To allow another repair on it, delete that file.",
 }
 

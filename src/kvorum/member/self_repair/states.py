@@ -225,8 +225,8 @@ class StayOut:
 
 
 Action: TypeAlias = (
-    ReadFiles | ReadArchive | Start | Found | TakeId | Join | Promote | HandOver | RecordState | Wait | Restart
-    | Exit | StayOut
+    ReadFiles | ReadArchive | Start | Found | TakeId | Join | Promote | HandOver | RecordState | Wait
+    | Restart | Exit | StayOut
 )  # fmt: skip
 
 
