@@ -17,17 +17,8 @@ from kvorum.archive.names import ChangesFile, clock_steps_in
 from kvorum.archive.replay import read_ahead
 from kvorum.base.time_search import candidates_at
 from kvorum.base.utc import time_text
-from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import requests
-from kvorum.state import request_numbers
-from kvorum.storage.v2.request import V2Request
 
-_OF_MEMBERS: Final = (
-    request_numbers.RANGE,
-    request_numbers.CLUSTER_VERSION_SET,
-    request_numbers.CLUSTER_MEMBER_ATTR_SET,
-)
-"""Requests that members log for themselves, for example at each start."""
 _FILES_BEFORE: Final = 16
 """Files that are read before one that the search needs. It usually needs only the last of them."""
 
@@ -157,16 +148,5 @@ class _Search:
 def _states_in(body: bytes, file: int) -> Iterator[_State]:
     for batch in batches_in(body):
         if mark := batch.last_mark():
-            is_change = any(map(_is_change, batch.entries))
+            is_change = any(map(requests.changes_data, batch.entries))
             yield _State(batch.earliest_ms, batch.time_ms, mark.entry, batch.revision, is_change, file)
-
-
-def _is_change(entry: Entry) -> bool:
-    if entry.type != ENTRY_NORMAL or not entry.data:
-        return False
-    _, number, body, _ = requests.decode(entry.data)
-    return (
-        not V2Request.decode(body).path.startswith("/0/")
-        if number == request_numbers.V2
-        else number not in _OF_MEMBERS
-    )

@@ -56,7 +56,7 @@ def _waiting(sighting: Sighting, told_cause: str) -> Iterator[Trouble]:
     """Yield what a member says that serves no clients, or that cannot check the caller's login."""
     status, name = sighting.status, printable(sighting.status.name)
     for problem in status.problems:
-        found = reported_by(name, problem, told_cause or _NO_CAUSE)
+        found = reported_by(name, problem, told_cause.removesuffix(f". {problem.advice}") or _NO_CAUSE)
         is_usual = problem.kind == "join" and problem.age_seconds < limits.USUAL_JOIN_SECONDS
         yield found._replace(level="warning") if is_usual else found
     if not status.problems and status.state in (BLANK, RETIRED):

@@ -183,7 +183,7 @@ class Member:
 
     async def _start_node(self, parts: MemberParts, opening: Opening, archiving: Archiving | None) -> None:
         config = self.config
-        self._open(parts, opening.bootstrap)
+        self._open(parts, opening)
         opening.report.node = self.node
         join_check = JoinCheck(config, parts.cluster, parts.raft)
         parts.raft.campaign_only_if(join_check.has_all_members)
@@ -309,13 +309,14 @@ class Member:
                 "fsync is off: a crash of the machine loses acknowledged writes", flag="unsafe-no-fsync"
             )
 
-    def _open(self, parts: MemberParts, bootstrap: Bootstrap) -> None:
+    def _open(self, parts: MemberParts, opening: Opening) -> None:
         """Create the node on the opened files."""
         self._parts = parts
         self._services.add("files", stop=parts.close)
+        self._services.add("history of the log", stop=opening.repair.close)
         try:
             versions.check_not_older(parts.cluster.version)
-            self._assemble(parts, bootstrap)
+            self._assemble(parts, opening.bootstrap)
         except BaseException:
             parts.store.backend.forbid_commits()  # the parts may have loaded half of their state
             raise

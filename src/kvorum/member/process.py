@@ -155,7 +155,7 @@ def _announce(member: Member, ready: Callable[[Config], None] | None) -> None:
 async def _stop_to_rejoin(
     member: Member, starting: asyncio.Task[None], received_signal: asyncio.Future[signal.Signals]
 ) -> tuple[int, signal.Signals] | None:
-    """Stop a member that self-repair starts again. If that fails, a supervisor's restart continues the repair."""
+    """Stop a member that must begin again. If that fails, a supervisor's restart continues the repair."""
     member.log.warn("stopping the member, to join its cluster anew", reason=str(member.failed.result()))
     starting.cancel()
     await asyncio.gather(starting, return_exceptions=True)

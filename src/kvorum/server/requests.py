@@ -12,15 +12,17 @@ apply:
 - What a member publishes is written in both forms (``published.py``).
 """
 
+from contextlib import suppress
 from typing import Final
 
 from kvorum.proto.go_strings import text
 from kvorum.proto.wire import SHORT_VARINTS, fields, read_varint, varint
+from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import published
 from kvorum.state import request_numbers as numbers
 from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.identity import decode as decode_identity
-from kvorum.storage.v2.request import is_raw
+from kvorum.storage.v2.request import MalformedRequestError, V2Request, is_raw
 
 _TAGS: Final = {
     number: varint(number << 3 | 2)
@@ -102,6 +104,17 @@ def decode(data: bytes) -> tuple[bytes, int, bytes, bytes]:
                     return header, number, data[at:end], b""
                 return _decode_header(header, number, data[at:end]) or _decode_slowly(data)
     return _decode_v2(data) or _decode_slowly(data)
+
+
+def changes_data(entry: Entry) -> bool:
+    """Return whether an entry may change what clients have stored, unlike those that each start logs."""
+    if entry.type != ENTRY_NORMAL or not entry.data:
+        return False
+    _, number, body, _ = decode(entry.data)
+    if number == numbers.V2:
+        with suppress(MalformedRequestError):
+            return not V2Request.decode(body).path.startswith("/0/")
+    return number not in (numbers.RANGE, numbers.CLUSTER_VERSION_SET, numbers.CLUSTER_MEMBER_ATTR_SET)
 
 
 def _decode_v2(data: bytes) -> tuple[bytes, int, bytes, bytes] | None:

@@ -124,6 +124,23 @@ def test_a_member_that_was_forced_in_isolation_yields_to_the_quorum(form):
     assert not has_set_aside(cluster)
 
 
+def test_a_survivor_with_new_writes_does_not_yield_to_a_quorum_without_any(form):
+    cluster, _ = started(form)
+    survivor, *others = cluster.members
+    cluster.kill_all()
+    survivor.flags += ("--force-new-cluster",)
+    cluster.client(survivor.start()).put(b"later", b"write")
+    survivor.stop()
+    for member in others:
+        member.start(wait=False)
+    wait_voters(cluster, others[0], 3)
+    survivor.start()
+    for member in others:
+        member.wait_log("2 histories exist")
+        assert_refuses(cluster, member)
+    assert read(cluster, survivor, b"later") == b"write"
+
+
 def test_tied_survivors_and_doctor_give_the_same_advice(form, doctor):
     cluster, _ = started(form, 4)
     cluster.kill_all()

@@ -48,7 +48,7 @@ def test_two_moved_members_keep_the_writes_that_the_third_lacks(form, remedy):
         doubt(member)
         member.start(wait=False)
     for member in moved:
-        line = member.wait_log("if the files of m1, m2 were copied")
+        line = member.wait_log("If the files of m1, m2 were copied")
         assert line.index("bring back m3") < line.index("member/identity in") < line.index("--force-new")
         assert "which is m3" not in line
     if remedy == "start the third":
@@ -74,7 +74,7 @@ def test_old_copies_of_a_majority_get_the_writes_of_the_third_member(form):
         mount(member, copy)
         doubt(member)
         member.start(wait=False)
-    old[0].wait_log("if the files of m1, m2 were copied")
+    old[0].wait_log("If the files of m1, m2 were copied")
     current.start()
     assert [read(cluster, member, b"later") for member in cluster.members] == [b"write"] * 3
 
@@ -138,6 +138,20 @@ def test_real_data_outlasts_an_empty_cluster_that_was_founded_in_its_place(form)
     assert wait_voters(cluster, cluster.members[0], 3) == before
     assert [read(cluster, member, b"account") for member in cluster.members] == [b"amount=1000"] * 3
     assert not has_set_aside(cluster)
+
+
+def test_a_copy_at_another_address_waits_for_member_update(form):
+    cluster, before = started(form)
+    first, _, original = cluster.members
+    moved = cluster.make(process.kvorum(), ["--name=m3", "--election-timeout=1000"])
+    cluster.gone.append(moved)
+    original.stop()
+    mount(moved, copy_of(original))
+    doubt(moved)
+    moved.initial_cluster = original.initial_cluster
+    moved.start(wait=False).wait_log("it may be a clone")
+    cluster.client(first).member_update(before["m3"], moved.peer_url)
+    assert wait_voters(cluster, moved, 3) == before
 
 
 def test_the_forced_clone_of_a_drill_does_not_disturb_the_cluster(form):

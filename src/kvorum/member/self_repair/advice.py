@@ -37,7 +37,7 @@ _TEXTS: Final = {
         " reached. The cluster then continues by itself."
     ),
     RemedyKind.CONFIRM_COPY: (
-        "Otherwise, if the files of {} were copied after the member's last stop, delete member/identity in"
+        "If the files of {} were copied after the member's last stop, delete member/identity in"
         " the data directory."
     ),
     RemedyKind.REPAIR: (

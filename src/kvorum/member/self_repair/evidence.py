@@ -164,6 +164,28 @@ def _weight(side: Sequence[PeerStatus], against: Sequence[PeerStatus]) -> tuple[
     return voters, is_in_place, is_forced, max(f"{one.name} {one.peer_urls}" for one in running)
 
 
+def _supersedes(side: Sequence[PeerStatus], other: Sequence[PeerStatus]) -> bool:
+    """Return whether a side was forced and has been written to since, while the other has not.
+
+    The forced side then has every write of both, so the other one would only serve stale data.
+    """
+    for one in filter(_is_in_place, side):
+        fork = max((one.returning.get(member.member_id, ()) for member in other), default=())
+        if fork and one.last_write > fork and all((it.last_write or it.log_end) <= fork for it in other):
+            return True
+    return False
+
+
+def _prevails(side: Sequence[PeerStatus], other: Sequence[PeerStatus]) -> bool:
+    """Return whether the members of another history must yield to a side."""
+    weight = _weight(side, other)
+    return (
+        bool(weight[0])
+        and (_supersedes(side, other) or weight > _weight(other, side))
+        and not _supersedes(other, side)
+    )
+
+
 @final
 class Evidence:
     """What one exchange of statuses proves to one member."""
@@ -194,11 +216,9 @@ class Evidence:
         side = [own, *(one for one in self.allies if not one.has_removed_asker)]
         self.has_majority: Final = bool(_weight(side, ())[0])
         """Whether a majority of the voters runs with this member's history, and has not removed it."""
-        self.is_outweighed: Final = any(
-            _weight(group, side) > _weight(side, group) for group in histories(self.rivals)
-        )
-        """Whether another history has more running voters, so that this member must not serve."""
-        if self.has_majority and not self.is_outweighed:
+        self.is_outweighed: Final = any(_prevails(group, side) for group in histories(self.rivals))
+        """Whether another history runs and prevails, so that this member must not serve."""
+        if (self.has_majority or _supersedes(side, self.rivals)) and not self.is_outweighed:
             quorums = [one for one in quorums if not self.is_rival(one.head)]
         self.quorum: Final = max(quorums, key=lambda one: (len(one.members), one.head.term), default=None)
         """The quorum whose word counts for this member."""

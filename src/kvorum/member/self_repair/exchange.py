@@ -83,6 +83,8 @@ class StatusExchange:
         """The members with data that have contacted this one. Its flags may not list them."""
         self.last: Sequence[PeerStatus] = ()
         """The responses of the last ``survey``."""
+        self.aliases: Final[list[str]] = []
+        """The URLs at which this process has reached itself, although its flags spell them differently."""
         self.waiting: Final[dict[int, WaitingPeer]] = {}
         """By ``joins_as``, the most recently heard one last."""
 
@@ -169,6 +171,8 @@ class StatusExchange:
             peer = replace(peer, address=url, is_removed=self._is_removed(peer.member_id))
             if peer.joins_as != own.joins_as:
                 self._note(peer)
+            elif url not in (*own.peer_urls, *self.aliases):
+                self.aliases.append(url)
             return peer
         return reason
 

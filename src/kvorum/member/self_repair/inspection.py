@@ -18,7 +18,9 @@ from kvorum.member.self_repair.records import FileCondition, RepairRecords, Save
 from kvorum.member.self_repair.status import FileState, PeerStatus, Promise
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import CodecError, conf_change_of
+from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_CONF_CHANGE, Entry
+from kvorum.server import requests
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb_pages import is_lmdb_file
@@ -28,6 +30,7 @@ from kvorum.storage.wal.errors import WalError
 from kvorum.storage.wal.reader import LogReader
 from kvorum.storage.wal.record import WalSnapshot
 
+_SEARCHED_ENTRIES: Final = 32
 _UNREADABLE: Final = (WalError, BackendError, DamageError, DecodeError, ValueError, FileNotFoundError)
 
 
@@ -90,6 +93,14 @@ def with_log(status: PeerStatus, log: LogHistory, promise: Promise) -> PeerStatu
     )
 
 
+def last_write(raft: RawNode) -> tuple[int, int]:
+    """Return ``PeerStatus.last_write``. Entries that are not searched count as writes."""
+    known = max(raft.first_index - 1, raft.last_index - _SEARCHED_ENTRIES)
+    writes = (entry.index for entry in reversed(raft.entries_after(known)) if requests.changes_data(entry))
+    index = next(writes, known)
+    return raft.core.log.term(index), index
+
+
 def describe(process: PeerStatus, parts: MemberParts, history: LogHistory) -> tuple[PeerStatus, set[int]]:
     """Return the status of a member that has opened its files, and the IDs that it knows to be removed."""
     raft, cluster = parts.raft, parts.cluster
@@ -107,6 +118,7 @@ def describe(process: PeerStatus, parts: MemberParts, history: LogHistory) -> tu
         cluster_id=cluster.id,
         members=tuple(members[one] for one in sorted(members)),
         returning=returning,
+        last_write=last_write(raft),
     )
     whole = history.extended(raft.entries_after(history.end))
     return with_log(status, whole, Promise(raft.term, raft.synced_state.vote, 0, raft.commit)), removed

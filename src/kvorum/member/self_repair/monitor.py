@@ -11,7 +11,7 @@ from kvorum.member.bootstrap import MemberParts
 from kvorum.member.cluster_services import ClusterServices
 from kvorum.member.self_repair.evidence import may_talk
 from kvorum.member.self_repair.history import EMPTY, FIRST_TERM, LogHistory, mark_at
-from kvorum.member.self_repair.inspection import history_of, with_log
+from kvorum.member.self_repair.inspection import history_of, last_write, with_log
 from kvorum.member.self_repair.planner import is_permanent_learner
 from kvorum.member.self_repair.records import RepairRecords, SavedHistory
 from kvorum.member.self_repair.states import Directory
@@ -118,6 +118,7 @@ class Monitor:
             cluster_id=cluster.id,
             term=current.term,
             vote=current.vote,
+            last_write=last_write(raft),
             # A restored cluster is in the first term, too, but its log begins after a snapshot.
             is_pristine=raft.term == FIRST_TERM and raft.first_index == 1 and node.store.revision == 1,
             founds=request_ids.cluster_id(cluster.members),
@@ -160,13 +161,13 @@ class Monitor:
         node, records, cluster = self.node, self._records, self.node.cluster
         for member_id in [one for one in self._seen if cluster.is_removed(one)]:
             del self._seen[member_id]
-        durable = self._history.committed().until(self.parts.raft.durable_index)
-        stays_learner = cluster.local is not None and is_permanent_learner(cluster.local)
-        history = SavedHistory(cluster.local_id, cluster.id, durable, stays_learner)
+        history = self._durable_history()
+        durable = history.history
         peers = [member.peer_urls for member in cluster.others()], dict(self._seen)
         now, (old_history, old_peers) = node.timers.time(), self._saved
         is_due = now >= self._saved_at + _SAVE_CHECKS * node.options.election_seconds
         is_due |= (durable.marks, peers[0]) != (old_history.history.marks, old_peers[0])
+        is_due |= self._lags_snapshot()
         has_log, is_replaced = True, False
 
         def look() -> None:
@@ -190,6 +191,21 @@ class Monitor:
         if not has_log and cluster.others() and not node.damage.cause:
             node.damage.found(f"the log in {self._config.wal_path} was deleted while the member ran")
         return Directory.CHANGED if is_replaced else Directory.SAME
+
+    def close(self) -> None:
+        """Save the history if the next start could not derive its end from the log. Raises OSError."""
+        if self._lags_snapshot() and self._records.has_log and not self.is_replaced():
+            self._records.save_history(history := self._durable_history())
+            self._saved = history, self._saved[1]
+
+    def _lags_snapshot(self) -> bool:
+        raft = self.parts.raft
+        return self._saved[0].history.end < min(raft.core.log.snapshot.metadata.index, raft.durable_index)
+
+    def _durable_history(self) -> SavedHistory:
+        cluster, durable = self.node.cluster, self._history.committed().until(self.parts.raft.durable_index)
+        stays_learner = cluster.local is not None and is_permanent_learner(cluster.local)
+        return SavedHistory(cluster.local_id, cluster.id, durable, stays_learner)
 
     def is_replaced(self) -> bool:
         """Return whether the path of the member's folder now leads to other files. Raises OSError."""

@@ -254,11 +254,36 @@ def _with_files(state: RepairState, seen: Observation, evidence: Evidence) -> De
         return _recover(seen, evidence)
     if own.files is FileState.OUTDATED:
         return _replace(state, seen, evidence)
+    if quorum is not None and (why := _not_expected(seen, evidence, quorum.head)):
+        return _to(RepairState.UNCONFIRMED, Wait(why))
     # A leader knows what its followers have acknowledged, and its quorum has all earlier commits. So if it
     # has no objection, a copy is as good as the original.
     if seen.age < SUCCESSOR_AGE and evidence.awaits_successor:
         return _to(state)
     return _to(RepairState.RUNNING, Start())
+
+
+def _not_expected(seen: Observation, evidence: Evidence, head: PeerStatus) -> Explanation | None:
+    """Return why sound files must not start beside a quorum of their own history."""
+    own, listed = seen.own, head.member(seen.own.member_id)
+    outsiders = [one for one in (own, *evidence.allies) if head.member(one.member_id) is None]
+    if head.has_removed_asker and len(outsiders) > 1 and majority_among(outsiders):
+        cause = f"{head.name} has removed it and others, which would continue as a second cluster"
+        return Explanation(cause, (remedy(RemedyKind.EMPTY, own.name),))
+    # The original of a clone may only be restarting, so it gets as much time as before a replacement.
+    if (
+        own.files is FileState.COPY
+        and seen.age < limits.REPLACE_AFTER_CHECKS
+        and (cause := _elsewhere(own, listed))
+    ):
+        return Explanation(cause)
+    return None
+
+
+def _elsewhere(own: PeerStatus, listed: MemberInfo | None) -> str:
+    if listed is None or not set(listed.peer_urls).isdisjoint(own.peer_urls):
+        return ""
+    return f"it may be a clone, because the member's address is {listed.peer_urls[0]}"
 
 
 def _keep_waiting(seen: Observation, evidence: Evidence) -> Wait | None:
@@ -289,11 +314,10 @@ def _recover(seen: Observation, evidence: Evidence) -> Decision:
     heard = [own, *(one for one in evidence.allies if not (one.is_stranger or one.is_removed))]
     newest = max(heard, key=lambda one: (bool(one.members), one.committed))
     voters, listed = set(newest.voters), newest.member(own.member_id)
-    if listed is not None and voters != {own.member_id} and set(listed.peer_urls).isdisjoint(own.peer_urls):
+    if voters != {own.member_id} and (doubt := _elsewhere(own, listed)):
         # A copy at another address does not respond for its original, which may have more.
         why = _no_quorum(seen, evidence).why
-        cause = f"it may be a clone, because the member's address is {listed.peer_urls[0]}; {why.cause}"
-        return _to(RepairState.UNCONFIRMED, Wait(why._replace(cause=cause)))
+        return _to(RepairState.UNCONFIRMED, Wait(why._replace(cause=f"{doubt}; {why.cause}")))
     trusted = [
         one for one in heard if one.can_vote and one.files is FileState.INTACT and one.state != FOREIGN
     ]

@@ -113,7 +113,7 @@ class _Reading:
 
 @final
 class SelfRepair:
-    """Call ``enter`` if ``decides_start`` and ``adopt`` otherwise, then ``begin``, and at last ``stop``.
+    """Call ``enter`` if ``decides_start`` and ``adopt`` otherwise, then ``begin``, ``stop`` and ``close``.
 
     A member without the flags only answers the others' questions about it.
     """
@@ -256,6 +256,12 @@ class SelfRepair:
         if self.admission is not None:
             self.admission.stop()
 
+    def close(self) -> None:
+        """Save what the next start should know. Call it after the node has stopped."""
+        if self._task is not None:
+            with suppress(OSError):  # the history then has a gap, as after a crash
+                self._running.close()
+
     def failed(self, error: BaseException) -> None:
         """Prepare a repair if a member that has opened its files cannot continue because of damage."""
         parts, monitor = self._read.parts, self._monitor
@@ -285,6 +291,7 @@ class SelfRepair:
             status,
             state=states.announced(self.state, read.condition.files, has_raft=monitor is not None),
             joins_as=self._joins_as,
+            peer_urls=(*status.peer_urls, *(self.exchange.aliases if status.member_id else ())),
             waits_for=" ".join(f"{one.cause}. {one.advice}" if one.remedies else one.cause for one in told),
             may_found=self.state is RepairState.FOUNDING,
             files=read.condition.files,

@@ -116,6 +116,8 @@ class PeerStatus:
     """The term of the entry ``promise.committed``."""
     last_term: int = 0
     last_index: int = 0
+    last_write: tuple[int, ...] = ()
+    """The term and index after which its log has no write of a client, if it knows them."""
     marks: Marks = ()
     is_restored: bool = False
     """With ``marks`` and ``last_index``, the ``LogHistory`` of its whole log."""

@@ -37,7 +37,7 @@ class ModelLog:
         self.number: Final = next(_NUMBERS)
         self.items: tuple[Item, ...] = ()
         self.prefixes: tuple[ModelLog, ...] = (self,)
-        self.end = (0, 0)
+        self.end = self.last_write = (0, 0)
         self.members: dict[int, MemberInfo] = {}
         self.voters: frozenset[int] = frozenset()
         self.addresses: frozenset[str] = frozenset()
@@ -75,6 +75,7 @@ class ModelLog:
             begins = item.term == FIRST_TERM or (item.change is not None and item.change.fork is not None)
             log.lineage = log.number if begins else self.lineage
             log.writes = self.writes | {item.tag} if item.kind == "write" else self.writes
+            log.last_write = log.end if item.kind == "write" else self.last_write
             log._apply(item)
         return log
 

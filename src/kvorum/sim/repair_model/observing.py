@@ -49,6 +49,7 @@ def status_of(
         committed_term=disk.committed.end[0],
         last_term=log.end[0],
         last_index=log.end[1],
+        last_write=log.last_write,
         marks=log.history.marks,
         is_restored=log.history.is_restored,
         leader=host.leader,
