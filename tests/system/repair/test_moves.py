@@ -140,6 +140,16 @@ def test_real_data_outlasts_an_empty_cluster_that_was_founded_in_its_place(form)
     assert not has_set_aside(cluster)
 
 
+def test_a_single_member_moves_to_another_address(form):
+    cluster, _ = started(form, 1)
+    original, moved = cluster.members[0], cluster.make(process.kvorum())
+    cluster.gone.append(moved)
+    original.stop()
+    mount(moved, copy_of(original))
+    doubt(moved)
+    assert read(cluster, moved.start(), b"account") == b"amount=1000"
+
+
 def test_a_copy_at_another_address_waits_for_member_update(form):
     cluster, before = started(form)
     first, _, original = cluster.members
