@@ -127,6 +127,8 @@ def test_a_member_that_was_forced_in_isolation_yields_to_the_quorum(form):
 def test_a_survivor_with_new_writes_does_not_yield_to_a_quorum_without_any(form):
     cluster, _ = started(form)
     survivor, *others = cluster.members
+    lease = cluster.client(survivor).grant(600).ID
+    cluster.wait_level()
     cluster.kill_all()
     survivor.flags += ("--force-new-cluster",)
     cluster.client(survivor.start()).put(b"later", b"write")
@@ -134,6 +136,8 @@ def test_a_survivor_with_new_writes_does_not_yield_to_a_quorum_without_any(form)
     for member in others:
         member.start(wait=False)
     wait_voters(cluster, others[0], 3)
+    cluster.client(others[0]).revoke(lease)  # as their timers would
+    cluster.client(others[0]).compact(2)
     survivor.start()
     for member in others:
         member.wait_log("2 histories exist")

@@ -86,6 +86,7 @@ class Monitor:
         self._place: Final = records.place()
         self._saved = records.history(), records.peers()
         self._saved_at = -math.inf
+        self._described: PeerStatus | None = None
         self._tracker: HistoryTracker | None = None
 
     @property
@@ -112,13 +113,13 @@ class Monitor:
                 )
         promise = Promise(synced.term, synced.vote, 0, min(raft.commit, raft.durable_index))
         is_connected = self.services.connections.active_since
-        return replace(
+        self._described = replace(
             with_log(at_start, history.extended(raft.entries_after(history.end)), promise),
             member_id=cluster.local_id,
             cluster_id=cluster.id,
             term=current.term,
             vote=current.vote,
-            last_write=last_write(raft),
+            last_write=last_write(raft, self._described or at_start),
             # A restored cluster is in the first term, too, but its log begins after a snapshot.
             is_pristine=raft.term == FIRST_TERM and raft.first_index == 1 and node.store.revision == 1,
             founds=request_ids.cluster_id(cluster.members),
@@ -130,6 +131,7 @@ class Monitor:
             connected=tuple(one.id for one in cluster.others() if is_connected(one.id) is not None),
             returning={**at_start.returning, **cluster.returning},
         )
+        return self._described
 
     def _note(self, member_id: int, promise: Promise) -> None:
         self._seen[member_id] = self._seen.get(member_id, promise).merged(promise)
