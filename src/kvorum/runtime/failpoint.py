@@ -94,6 +94,8 @@ NAMES: Final = {
     "raftBeforeApplySnap": "a received snapshot is in the log, the database is the old one",
     "raftAfterApplySnap": "a received snapshot has replaced the database",
     "raftAfterWALRelease": "the segments of the log before a received snapshot are released",
+    "snapDBRenameBeforeDirSync": "as received_after_rename; a link gives the database etcd's name meanwhile",
+    "snapDBDirSyncError": "a received database's directory is about to be synced; the term return fails that",
     "raftDropHeartbeat": "a message from another member has arrived; the term return drops it",
     "peerUnreachable": "data for or from another member; the term return lists the addresses to cut off",
     "beforeApplyOneEntryNormal": "one request is about to be applied",

@@ -654,6 +654,14 @@ def _rename(source: str, target: str) -> None:
     os.rename(source, target)
     if failpoint.enabled:
         failpoint.hit("received_after_rename")
+        if failpoint.status("snapDBRenameBeforeDirSync"):
+            link = os.path.splitext(target)[0] + ".db"  # etcd's tests wait for a file with this name
+            os.symlink(os.path.basename(target), link)
+            try:
+                failpoint.hit("snapDBRenameBeforeDirSync")
+            finally:
+                _remove(link)
+        failpoint.hit_or_fail("snapDBDirSyncError")
     sync_path(os.path.dirname(target))
 
 
