@@ -82,7 +82,7 @@ RPC_RULES: Final[dict[str, str]] = {
     "/etcdserverpb.Watch/Watch": STREAM_KEYS,
     _LEASE + "LeaseGrant": USER,
     _LEASE + "LeaseRevoke": KEYS,
-    _LEASE + "LeaseKeepAlive": USER,
+    _LEASE + "LeaseKeepAlive": STREAM_KEYS,
     _LEASE + "LeaseTimeToLive": USER,
     _LEASE + "LeaseLeases": USER,
     _CLUSTER + "MemberAdd": ROOT,
@@ -427,7 +427,7 @@ class Gate:
         refused = self.users.refuses_admin(user)
         if refused is None:
             return None
-        if not user.revision:  # the call began before authentication was enabled
+        if not user.revision:
             raise refused
         lessor = self._lessor
         for lease_id in dict.fromkeys(lease_ids):

@@ -175,12 +175,11 @@ class Ports:
         assert self._clients is not None, "bound before"
         self._security.log_client_tls()
         for url in self.client_urls:
-            if url.secure:
-                self._log.info("serving client traffic securely", address=url.address)
-            else:
-                self._log.info(
-                    "serving client traffic insecurely; this is strongly discouraged!", address=url.address
-                )
+            traffic = (
+                "grpc+http" if self._http_clients is None else "http" if url in self.http_urls else "grpc"
+            )
+            how = "securely" if url.secure else "insecurely; this is strongly discouraged!"
+            self._log.info(f"serving client traffic {how}", traffic=traffic, address=url.address)
         self._clients.start()
         if self._http_clients is not None:
             self._http_clients.start()

@@ -129,12 +129,12 @@ NONE = "cardinality violation: received no request message from non-client-strea
         (
             prefixed(b"abc", 1),
             {"grpc-encoding": "gzip"},
-            (13, "grpc: failed to decompress the received message: gzip: invalid header"),
+            (13, "grpc: failed to decompress the message: unexpected EOF"),
         ),
         (
             prefixed(GZIPPED[:-1], 1),
             {"grpc-encoding": "gzip"},
-            (13, "grpc: failed to decompress the received message: unexpected EOF"),
+            (13, "grpc: failed to read decompressed data: unexpected EOF"),
         ),
         (
             prefixed(gzip.compress(b"ab", mtime=0) + gzip.compress(b"c", mtime=0), 1),

@@ -16,11 +16,11 @@ from weakref import WeakValueDictionary
 
 from kvorum import errors
 from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
-from kvorum.api.v3.election_observer import UNSURE, KeptValues, Leadership, Subscription
+from kvorum.api.v3.election_observer import UNSURE, VACANT, KeptValues, Leadership, Subscription
 from kvorum.api.v3.local_client import created_at, get, put
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.queues import QueueEntry, Queues, queue_key
-from kvorum.api.v3.service import Methods, Responder, parse
+from kvorum.api.v3.service import Methods, Responder, only_request, parse, parse_streamed
 from kvorum.api.v3.stepped_response import SteppedResponse
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError, known_error
@@ -37,7 +37,7 @@ from kvorum.proto.v3election_pb2 import (
 from kvorum.proto.wire import delimited, varint
 from kvorum.runtime.tasks import checkpoint, lanes
 from kvorum.server.reads.reader import Reader
-from kvorum.state.apply.range import mod_revision_of
+from kvorum.state.apply.range import key_of, mod_revision_of
 
 ELECTION_OBSERVER_QUEUE_BYTES: Final = 4 * 1024 * 1024
 """Values queued for an observer that does not read. Beyond it, only the newest is kept (etcd: no bound)."""
@@ -184,10 +184,8 @@ class ElectionService:
         Raises:
             EtcdError: ERR_REQUEST_TOO_MANY_REQUESTS, ERR_NO_LEADER, ERR_STOPPED.
         """
-        body = await call.read()
-        if body is None:
-            raise EtcdError(errors.INTERNAL, "grpc: client closed the stream without a request")
-        prefix = parse(LeaderRequest, body).name + b"/"
+        body = await only_request(call)
+        prefix = parse_streamed(LeaderRequest, body).name + b"/"
         del body  # thousands of calls may wait, and each may have a long name
         with self.streams.track(call), self.blocking_calls.track(call, len(prefix)):
             woken = asyncio.Event()
@@ -214,11 +212,14 @@ class ElectionService:
         subscription: Subscription,
         woken: asyncio.Event,
     ) -> None:
+        was_vacant = False
         while True:
             if leadership.queued:
-                await self._send_queued(call, leadership)
+                await self._send_queued(call, leadership, is_unchecked=was_vacant)
+                was_vacant = False
             elif leadership.state == UNSURE:
                 shared = await self._read_leader(call, prefix, leadership, subscription)
+                was_vacant = leadership.state == VACANT
                 await self._send_queued(call, leadership)
                 del shared
             else:
@@ -243,8 +244,14 @@ class ElectionService:
         leadership.store_read(revision, leader.kv)
         return leader
 
-    async def _send_queued(self, call: StreamCall, leadership: Leadership) -> None:
-        """Send all queued values. None of them is kept afterwards."""
+    async def _send_queued(
+        self, call: StreamCall, leadership: Leadership, *, is_unchecked: bool = False
+    ) -> None:
+        """Send all queued values. None of them is kept afterwards.
+
+        ``is_unchecked``: the first one came without a read. To follow that leader is a new watch in etcd,
+        for which the user's token and permission must still be valid.
+        """
         while led := leadership.take():
             revision, kv = led
             # All observers share the value, which may be long.
@@ -253,6 +260,9 @@ class ElectionService:
                 if self.kept.pool.is_full:
                     raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
                 await call.drained()
+            if is_unchecked and self.queues.client.gate.users.enabled:
+                self.queues.client.gate.check_range(call, key_of(kv), b"")
+            is_unchecked = False
             if leadership.queued:  # thousands of observers may have as many values
                 await checkpoint(lanes().events, call.connection)
 

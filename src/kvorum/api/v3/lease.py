@@ -13,7 +13,7 @@ from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
-from kvorum.api.v3.service import Methods, Responder, Writes, parse
+from kvorum.api.v3.service import Methods, Responder, Writes, parse, parse_streamed
 from kvorum.api.v3.stepped_response import SteppedResponse
 from kvorum.base.keyset import number_of
 from kvorum.base.steps import Steps
@@ -249,7 +249,7 @@ def _parse_all(bodies: list[bytes]) -> tuple[list[int], EtcdError | None]:
     """Return the lease IDs of the requests before the first unreadable one, and the error for that one."""
     lease_ids: list[int] = []
     try:
-        lease_ids.extend(parse(LeaseKeepAliveRequest, body).ID for body in bodies)
+        lease_ids.extend(parse_streamed(LeaseKeepAliveRequest, body).ID for body in bodies)
     except EtcdError as error:
         return lease_ids, error.with_traceback(None)  # its frames refer to the requests
     return lease_ids, None

@@ -13,7 +13,7 @@ from kvorum import ETCD_VERSION, errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.request_checks import SNAPSHOT
-from kvorum.api.v3.service import Methods, Responder, Writes, parse
+from kvorum.api.v3.service import Methods, Responder, Writes, only_request, parse, parse_streamed
 from kvorum.base import limits
 from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.cluster.membership import Cluster
@@ -125,7 +125,7 @@ class StatusService:
         if not position.leader:
             response.errors.append("etcdserver: no leader")
         response.errors.extend(
-            f"memberID:{raised.memberID} alarm:{name_of(raised.alarm)} " for raised in quota.alarms.of(NONE)
+            f"memberID:{raised.memberID} alarm:{name_of(raised.alarm)}" for raised in quota.alarms.of(NONE)
         )
         self.responder.reply(call, self.responder.revision, response.SerializeToString())
 
@@ -197,7 +197,7 @@ class MaintenanceService:
 
     async def snapshot(self, snapshots: SnapshotSource, call: StreamCall) -> None:
         """Send the database as a bbolt file, followed by its SHA-256 in the last blob, as etcd does."""
-        parse(SnapshotRequest, await call.read() or b"")
+        parse_streamed(SnapshotRequest, await only_request(call))
         if snapshots.is_full:
             await self._end_slow_downloads()
         self.gate.check_root(call)  # the client may have sent its request long after it opened the stream

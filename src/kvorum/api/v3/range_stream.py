@@ -8,7 +8,7 @@ from typing import Final, TypeVar, final
 from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_checks
-from kvorum.api.v3.service import Responder, parse
+from kvorum.api.v3.service import Responder, only_request, parse_streamed
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import StreamCall
@@ -48,10 +48,8 @@ class RangeStreams:
         Raises:
             EtcdError: as for Range; UNIMPLEMENTED for sort orders and revision bounds.
         """
-        body = await call.read()
-        if body is None:
-            raise EtcdError(errors.INTERNAL, "grpc: client closed the stream without a request")
-        request = range_of(parse(RangeRequest, body))
+        body = await only_request(call)
+        request = range_of(parse_streamed(RangeRequest, body))
         kv_checks.check_range(request)
         if request.sort_order != RangeRequest.SortOrder.NONE and not (
             request.sort_target == RangeRequest.SortTarget.KEY

@@ -14,7 +14,7 @@ from kvorum.base.pieces import Piece
 from kvorum.errors import EtcdError, KnownError
 from kvorum.net.grpc.call_counters import BIDI_STREAM
 from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
-from kvorum.net.grpc.server import UnaryCall, unreadable_message
+from kvorum.net.grpc.server import StreamCall, UnaryCall, unreadable_message
 from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proto.rpc_pb2 import TxnRequest
 from kvorum.server.header import Header
@@ -190,6 +190,30 @@ def known_fields(request: Message) -> bytes:
     """
     request.DiscardUnknownFields()
     return request.SerializeToString()
+
+
+async def only_request(call: StreamCall) -> bytes:
+    """Return the request of a method that streams only its responses. Raises EtcdError if there is none."""
+    body = await call.read()
+    if body is None:
+        raise EtcdError(
+            errors.INTERNAL,
+            "cardinality violation: received no request message from non-client-streaming RPC",
+        )
+    return body
+
+
+def parse_streamed(kind: type[M], body: bytes) -> M:
+    """Parse a request like ``parse``, but with the error that grpc-go has for streaming methods."""
+    try:
+        return parse(kind, body)
+    except EtcdError as error:
+        if error.code != errors.INTERNAL:
+            raise
+    raise EtcdError(
+        errors.INTERNAL,
+        "grpc: failed to unmarshal the received message: proto: cannot parse invalid wire-format data",
+    )
 
 
 def parse(

@@ -19,7 +19,7 @@ from typing import Final, final
 
 from kvorum.api.gate import Gate
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
-from kvorum.api.v3.service import Methods, parse
+from kvorum.api.v3.service import Methods, parse_streamed
 from kvorum.base import limits
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, INTERNAL, UNAVAILABLE
 from kvorum.net.grpc.server import StreamCall
@@ -132,7 +132,7 @@ class WatchService:
         call, stream = feed.call, feed.stream
         while (body := await call.read()) is not None:
             began = time.perf_counter()
-            self._handle(call, stream, parse(WatchRequest, body))
+            self._handle(call, stream, parse_streamed(WatchRequest, body))
             self._times.control.observe(time.perf_counter() - began)
             del body  # it may be long, and the next request may never come
             while stream.backlogged:

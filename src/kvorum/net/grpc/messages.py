@@ -140,12 +140,19 @@ def decompress(data: bytes | bytearray | memoryview, max_size: int, cpu_time: Ca
                     raise StatusError(RESOURCE_EXHAUSTED, "grpc: received message has too many gzip members")
                 rest = member.unused_data
     except zlib.error:
-        raise StatusError(
-            INTERNAL, "grpc: failed to decompress the received message: gzip: invalid header"
-        ) from None
+        raise _not_gzip(data, "flate: corrupt input") from None
     if not member.eof:
-        raise StatusError(INTERNAL, "grpc: failed to decompress the received message: unexpected EOF")
+        raise _not_gzip(data, "unexpected EOF")
     return b"".join(parts)
+
+
+def _not_gzip(data: bytes | bytearray | memoryview, reason: str) -> StatusError:
+    """Return grpc-go's error for a bad gzip header, which has ten bytes, or else for ``reason``."""
+    if len(data) < 10:
+        return StatusError(INTERNAL, "grpc: failed to decompress the message: unexpected EOF")
+    if bytes(data[:3]) != b"\x1f\x8b\x08":
+        return StatusError(INTERNAL, "grpc: failed to decompress the message: gzip: invalid header")
+    return StatusError(INTERNAL, f"grpc: failed to read decompressed data: {reason}")
 
 
 def check_prefix(flag: int, length: int, encoding: str, max_size: int) -> None:
