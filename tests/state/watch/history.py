@@ -91,9 +91,6 @@ class MemoryHistory:
             self.reads += 1
             yield self.packed[at], self.stored[at]
 
-    def check_gap(self, revision: int) -> None:
-        assert revision <= max(1, self.compact_revision), "an intact history would count as damaged"
-
     def kv_at(self, key: bytes, revision: int) -> bytes | None:
         assert revision >= self.intact_revision, "compacted"
         found = self._at(key, revision)

@@ -22,13 +22,13 @@ class History(Protocol):
         """Revisions below it may have been removed. It follows ``compact_revision``, often at once."""
 
     def records(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Iterate over (packed revision, KeyValue as stored) from a packed revision on."""
+        """Iterate over (packed revision, KeyValue as stored) from a packed revision on.
+
+        It raises DamagedDatabaseError in place of a record that is damaged or missing.
+        """
 
     def kv_at(self, key: bytes, revision: int) -> bytes | None:
         """Return the KeyValue of a key as of an intact revision, or None."""
-
-    def check_gap(self, revision: int) -> None:
-        """Raise DamagedDatabaseError if a revision for which ``records`` had no record must have one."""
 
 
 def read_changes(
@@ -53,8 +53,6 @@ def read_changes(
             if main != revision:
                 if main >= until:
                     break
-                if main > (revision + 1 if revision else start):
-                    history.check_gap(main - 1)
                 if len(changes) >= limit or size >= WATCH_CATCH_UP_BYTES:
                     return changes, main
                 revision, whole, whole_size = main, len(changes), size
@@ -63,8 +61,6 @@ def read_changes(
                 return changes, main
             size += len(kv)
             changes.append(_change(main, packed, kv))
-        if revision < until - 1:
-            history.check_gap(until - 1)
     except DamagedDatabaseError:
         if not whole:
             raise

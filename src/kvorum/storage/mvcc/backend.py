@@ -453,7 +453,9 @@ class Backend:
         other.file.path, other.file.on_damage = self.path, self.file.on_damage
         self.file, other.file = other.file, self.file
         self._page_bytes, other._page_bytes = other._page_bytes, self._page_bytes
-        self.keys = self.file.tables[KEY_TABLE]
+        listed, self.keys = self.keys.listed, self.file.tables[KEY_TABLE]
+        if self.keys.listed is None:  # a defragmented copy has the same records
+            self.keys.listed = listed
         try:
             self.syncs.use(self._env, self._record)
             self._begin()
@@ -461,6 +463,16 @@ class Backend:
                 table.rebind(self._records_of(table.name))
         except (lmdb.Error, OSError) as error:
             raise self.fail("begin a transaction", error) from error
+
+    def check_copy(self, copy: Backend) -> None:
+        """Raise DamagedDatabaseError unless a complete and verified copy has all that was written here.
+
+        After a lost write, the file may show a whole earlier commit, whose own digests are right.
+        """
+        for name, table in self.file.tables.items():
+            copied = copy.file.tables.get(name)
+            if table.digest != (0 if copied is None else copied.digest):
+                raise self.file.damaged(f"its table {name.decode()} has other records than were written")
 
     def count_records(self) -> int:
         """Return how many revisions the key table holds, including uncommitted ones."""
@@ -476,7 +488,7 @@ class Backend:
         explained = self.file.explain(error)
         if isinstance(explained, DamagedDatabaseError):
             self._failure = explained
-        else:
+        elif not isinstance(self._failure, DamagedDatabaseError):  # later errors only follow from damage
             self._failure = BackendError(f"the database failed to {what}: {cause_of(error, self.path)}")
         return self._failure
 
@@ -599,7 +611,7 @@ class Backend:
             self.commit()
         if self._failure is not None:
             raise self._failure
-        snapshot = BackendSnapshot(self, self._env.begin(), dict(self.file.tables))
+        snapshot = BackendSnapshot(self, self._env.begin(), self.file.committed_tables())
         self.snapshots[snapshot] = None
         return snapshot
 
@@ -675,6 +687,8 @@ class BackendSnapshot:
         self._txn: lmdb.Transaction[bytes] | None = txn
         self._tables = tables
         self._lock = Lock()
+        self._begun: Final[dict[tuple[bytes, bytes], Iterator[tuple[bytes, bytes]]]] = {}
+        """The reads that began with a table's first record, by the table and the last key returned."""
 
     @property
     def tables(self) -> list[bytes]:
@@ -687,17 +701,26 @@ class BackendSnapshot:
         They begin after the key ``after``, or with the first record if it is empty.
 
         Raises:
+            DamagedDatabaseError: also at the end of a table that was read whole, if its digest is wrong.
             SnapshotExpiredError: the snapshot was closed, possibly because the map had to grow.
         """
         with self._lock:
             if self._txn is None:
                 raise SnapshotExpiredError
-            return read_chunk(self._txn, self._tables[table], after, limit)
+            records = self._begun.pop((table, after), None)
+            if records is None:
+                if after:
+                    return read_chunk(self._txn, self._tables[table], after, limit)
+                records = self._tables[table].iterate(self._txn, is_whole=True)
+            if chunk := take_batch(records, limit)[0]:
+                self._begun[table, chunk[-1][0]] = records
+            return chunk
 
     def close(self) -> None:
         """End the read transaction; a second call does nothing."""
         with self._lock:
             if self._txn is not None:
+                self._begun.clear()
                 self._txn.abort()
                 self._txn = None
         self._backend.snapshots.pop(self, None)

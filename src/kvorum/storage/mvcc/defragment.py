@@ -151,6 +151,7 @@ class Defragmentation:
             copy.write(changes)
         copy.commit()
         copy.suspend()
+        self._store.backend.check_copy(copy.backend)
 
     def replace(self, copy: DatabaseCopy) -> None:
         """Put the complete copy in the place of the database. ``copy.backend`` then has the old file.

@@ -26,11 +26,16 @@ def explain_crashes(
             if number == signal.SIGBUS and mapped_file(address) == os.path.realpath(path):
                 end(DamagedDatabaseError(path, "it is truncated, or the disk cannot read one of its pages"))
         pause()
-        # A commit during the walk can look like damage, but not twice like the same damage.
-        if (first := _damage(path)) is not None and str(first) == str(_damage(path)):
-            end(first)
+        if (damage := proven_damage(path)) is not None:
+            end(damage)
 
     on_crash(explain)
+
+
+def proven_damage(path: str) -> DamagedDatabaseError | None:
+    """Walk a file that is in use. A commit meanwhile can look like damage, but not twice like the same."""
+    first = _damage(path)
+    return first if first is not None and str(first) == str(_damage(path)) else None
 
 
 def _damage(path: str) -> DamagedDatabaseError | None:

@@ -5,6 +5,7 @@ table (``file_format.py``). A read raises DamagedDatabaseError in these cases:
 
 - A record has a wrong checksum, or records are not in order.
 - A record that the index names is missing.
+- The history of a store has other revisions than were written (``revision_list.py``).
 - A search finds no record, and ends next to a damaged one, which may be the wanted record with a changed key.
 - A whole table was read, and its count or its digest is wrong.
 - LMDB finds a damaged page. It then refuses the whole transaction, so all later calls fail as well.
@@ -14,6 +15,8 @@ Tools also read files of older formats. Of their records, only the order and the
 
 from __future__ import annotations
 
+import errno
+import os
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Final, final
@@ -38,8 +41,10 @@ from kvorum.storage.mvcc.file_format import (
     printable,
     read_digests,
 )
+from kvorum.storage.mvcc.lmdb_crash import proven_damage
 from kvorum.storage.mvcc.lmdb_library import stored_table_names
 from kvorum.storage.mvcc.revision import REVISION_BYTES, main_of, sub_of
+from kvorum.storage.mvcc.revision_list import RevisionList
 
 if TYPE_CHECKING:
     from lmdb import _Database
@@ -50,6 +55,13 @@ _BATCH_BYTES: Final = 16 * 1024
 because its caller may stop early."""
 _COPIED_BYTES: Final = 2048
 """Up to this size, it is cheaper to append a value to its key than to call the CRC for each of the two."""
+_SUSPECT_TEXTS: Final = (
+    "MDB_",
+    os.strerror(errno.EINVAL),
+    os.strerror(errno.EFAULT),
+    os.strerror(errno.EFBIG),
+)
+"""Errors that LMDB may get from wrong numbers in a page. They count as damage if a walk finds that page."""
 
 
 @final
@@ -91,6 +103,16 @@ class RecordFile:
             for key, stored in file_records(digests):
                 txn.put(key, stored, db=self.tables[META_TABLE].db)
             self._written = digests
+        keys = self.tables.get(KEY_TABLE)
+        if keys is not None and keys.listed is not None and len(keys.listed.appended) >= _BATCH_RECORDS:
+            keys.listed.pack()
+
+    def committed_tables(self) -> dict[bytes, TableRecords]:
+        """Return the tables for a read transaction on the last commit, which later changes do not affect."""
+        return {
+            name: TableRecords(self, name, table.db, self._written.get(name, 0))
+            for name, table in self.tables.items()
+        }
 
     def damaged(self, fault: str) -> DamagedDatabaseError:
         """Report a fault to ``on_damage``, and return the error to raise."""
@@ -104,7 +126,11 @@ class RecordFile:
         if isinstance(error, STRUCTURE_ERRORS):
             self.fatal_fault = f"LMDB has found an invalid page ({error})"
         elif not (self.fatal_fault and isinstance(error, lmdb.BadTxnError)):
-            return error
+            is_suspect = isinstance(error, lmdb.Error) and any(text in str(error) for text in _SUSPECT_TEXTS)
+            damage = proven_damage(self.path) if is_suspect else None
+            if damage is None:
+                return error
+            self.fatal_fault = damage.fault
         return self.damaged(self.fatal_fault)
 
 
@@ -112,7 +138,7 @@ class RecordFile:
 class TableRecords:
     """The records of one table, in any transaction. The methods raise DamagedDatabaseError and lmdb.Error."""
 
-    __slots__ = ("_file", "_is_checked", "_start", "db", "digest", "name")
+    __slots__ = ("_file", "_is_checked", "_start", "db", "digest", "listed", "name")
 
     def __init__(self, file: RecordFile, name: bytes, db: _Database, digest: int) -> None:
         self._file: Final = file
@@ -121,6 +147,8 @@ class TableRecords:
         self.name: Final = name
         self.db: Final = db
         self.digest = digest
+        self.listed: RevisionList | None = None
+        """The keys that the open write transaction must have, for the key table of a loaded store."""
 
     # --- single records -----------------------------------------------------------------------------------
 
@@ -232,6 +260,8 @@ class TableRecords:
         # An append fills the pages of revisions that a tool copies in order. It fails unless the key is last.
         if self.name != KEY_TABLE or not txn.put(key, sealed, True, True, True, self.db):
             txn.put(key, sealed, True, True, False, self.db)
+        if self.listed is not None:
+            self.listed.add(key)
 
     def delete(self, txn: lmdb.Transaction[bytes], key: bytes) -> bool:
         """Remove a key, unless its record is damaged; return False if it did not exist."""
@@ -249,7 +279,11 @@ class TableRecords:
     def _forget(self, key: bytes, stored: bytes) -> int:
         size = len(self._value(key, stored))
         if self._is_checked:
+            if checksum_in(stored) > self.digest:
+                raise self._damaged(key, "is outdated")
             self.digest -= checksum_in(stored)
+        if self.listed is not None:
+            self.listed.remove(key)
         return size
 
     # --- many records -------------------------------------------------------------------------------------
@@ -298,11 +332,17 @@ class TableRecords:
         return self._is_checked and self.name == KEY_TABLE and crc32c(b"".join(parts), RESIDUE) == RESIDUE
 
     def iterate(
-        self, txn: lmdb.Transaction[bytes], start: bytes = b"", *, is_whole: bool = False
+        self,
+        txn: lmdb.Transaction[bytes],
+        start: bytes = b"",
+        *,
+        is_whole: bool = False,
+        into: RevisionList | None = None,
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the records from a key on, in order, up to the first damaged one.
+        """Yield the records from a key on, in order, up to the first damaged or missing one.
 
         With ``is_whole``, the count and the digest of the table are verified after its last record.
+        ``into`` receives the keys.
         """
         count = digest = 0
         last = b""
@@ -311,7 +351,12 @@ class TableRecords:
             source: Iterator[tuple[bytes, bytes]] = iter(()) if cursor is None else cursor.iternext()
             while parts := _take(source, min(3 * count + 1, _BATCH_RECORDS)):
                 count += len(parts) >> 1
-                are_intact = self._are_intact(parts)
+                are_intact, keys = self._are_intact(parts), b"".join(parts[::2])
+                listed = keys if self.listed is None else self.listed.following(start, len(parts) >> 1)
+                are_listed, start = keys == listed, parts[-2] + b"\0"
+                if into is not None:
+                    into.appended.append(keys)
+                    into.pack()
                 for at in range(0, len(parts), 2):
                     key, stored = parts[at], parts[at + 1]
                     if not are_intact and self._describes_file(key):
@@ -320,14 +365,22 @@ class TableRecords:
                     value = stored[:-CHECKSUM_BYTES] if are_intact else self._value(key, stored)
                     if key <= last:
                         raise self._damaged(key, "is out of order")
+                    if not are_listed:
+                        self._check_is(key, listed[(at >> 1) * REVISION_BYTES :][:REVISION_BYTES])
                     last = key
                     yield key, value
                 if is_whole and self._is_checked:
                     digest += _sum_of_checksums(parts)
+            if self.listed is not None and (lacking := self.listed.following(start, 1)):
+                raise self.missing(lacking)
             if is_whole:
                 self._check_totals(count, int(txn.stat(self.db)["entries"]), digest)
         except lmdb.Error as error:
             raise self._file.explain(error) from None
+
+    def _check_is(self, key: bytes, listed: bytes) -> None:
+        if key != listed:
+            raise self.missing(listed) if b"" < listed < key else self._damaged(key, "should not exist")
 
     def _check_totals(self, count: int, expected: int, digest: int) -> None:
         name = printable(self.name)

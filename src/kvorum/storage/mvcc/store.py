@@ -59,6 +59,7 @@ from kvorum.storage.mvcc.index import KeyIndex
 from kvorum.storage.mvcc.install import PreparedStore, put_in_place
 from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.revision import etcd_key, from_etcd_key, main_of, pack_revision, revision
+from kvorum.storage.mvcc.revision_list import RevisionList
 from kvorum.storage.mvcc.scan import CompactedError as CompactedError
 from kvorum.storage.mvcc.scan import FutureRevisionError as FutureRevisionError
 from kvorum.storage.mvcc.sync_record import Sync
@@ -81,7 +82,6 @@ class Store:
         "_consistent_written",
         "_freeze_above",
         "_has_part",
-        "_loaded_revision",
         "_meta",
         "_restored_keys",
         "_writing",
@@ -153,7 +153,7 @@ class Store:
         nothing can be committed, and other readers see the revision before it."""
         self.is_awaited = False
         """Whether a job has found the store paused, and waits. ``ApplyQueue`` resets it."""
-        self._freeze_above = self._loaded_revision = 0
+        self._freeze_above = 0
         self._compactions: list[Compaction] = []
         self.consistent_index = 0
         """Index of the last applied Raft entry."""
@@ -177,13 +177,15 @@ class Store:
         """Load the keys, or only the last record. Returns its packed revision."""
         backend = self.backend
         start = b"" if with_keys else backend.keys.last_key(backend.txn)
-        records = backend.keys.iterate(backend.txn, start, is_whole=with_keys)
+        listed = RevisionList() if with_keys else None
+        records = backend.keys.iterate(backend.txn, start, is_whole=with_keys, into=listed)
         try:
             last, backend.key_value_bytes = self.index.load(records, self.restored_leases)
         except (ValueError, IndexError) as error:  # the damage is older than the checksum
             raise DamagedDatabaseError(
                 backend.path, f"a record in the table key is invalid: {error}"
             ) from error
+        backend.keys.listed = listed
         return last
 
     @classmethod
@@ -255,7 +257,7 @@ class Store:
         scheduled = self._marker(SCHEDULED_COMPACT)
         self.compact_revision = self.intact_revision = max(self.finished_compact_revision, scheduled)
         # The newest records may all have been tombstones that a compaction removed.
-        self.revision = self._loaded_revision = max(1, self.compact_revision, newest_revision)
+        self.revision = max(1, self.compact_revision, newest_revision)
         if scheduled > self.finished_compact_revision:
             self._compactions.append(Compaction(self, scheduled, None))
 
@@ -486,17 +488,9 @@ class Store:
     def records(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over the revision tree from a packed revision on, as (packed revision, KeyValue bytes).
 
-        Unsynced watchers use it to catch up. Do not write or commit during the iteration.
+        A missing record raises DamagedDatabaseError. Do not write or commit during the iteration.
         """
         return self.backend.keys.iterate(self.backend.txn, start)
-
-    def check_gap(self, main: int) -> None:
-        """Raise DamagedDatabaseError if a revision for which ``records`` had no record must have one.
-
-        The loaded history may have gaps, because it may come from a tool. Its digest was verified instead.
-        """
-        if main > max(self._loaded_revision, self.compact_revision):
-            raise self.backend.keys.missing(pack_revision(main, 0))
 
     def first_change(self, main: int) -> bytes:
         """Return the first KeyValue that is stored for a revision, or b"" if there is none."""

@@ -111,6 +111,8 @@ class WriteTxn:
             records = self._records
             if not self._lmdb.put(packed, records.seal(packed, kv), True, True, True, records.db):
                 raise self._backend.file.damaged(f"its table key has a record after revision {self.main - 1}")
+            if records.listed is not None:
+                records.listed.appended.append(packed)
             size = len(kv)
             self.size_bytes += size + RECORD_OVERHEAD_BYTES
             self._backend.key_value_bytes += size
