@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import timedelta
-from functools import partial
+from functools import cache, partial
 from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar, final
@@ -37,6 +37,8 @@ _BUCKET: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _FORMS: Final = "s3://BUCKET/PREFIX or file:///PATH"
 _RETRIES: Final = 2
 """The library's own retries of a request. A member tries again later, and a tool has ``RetryingStore``."""
+_NO_TIMEOUT: Final = timedelta(days=365)
+"""obstore's limit for a whole request cannot be switched off."""
 _FIRST_PAUSE_SECONDS: Final = 0.25
 _LONGEST_PAUSE_SECONDS: Final = 5.0
 _NETWORK_DISK_ERRORS: Final = (errno.EAGAIN, errno.EHOSTDOWN, errno.ENOTCONN, errno.ESTALE, errno.ETIMEDOUT)
@@ -203,7 +205,7 @@ class ObjectStore:
     one that has it. So an invalid request is repeated in the other form, and the form that works is kept.
     """
 
-    def __init__(self, bucket: str, prefix: str) -> None:
+    def __init__(self, bucket: str, prefix: str, stall_seconds: float = limits.ARCHIVE_STALL_SECONDS) -> None:
         try:
             from obstore.exceptions import BaseError
             from obstore.store import S3Store
@@ -211,19 +213,23 @@ class ObjectStore:
             raise ArchiveError("s3:// needs the extra s3: pip install 'kvorum[s3]'") from None
         self.url = f"s3://{bucket}/{prefix}".rstrip("/")
         self._failures: Final = (BaseError, OSError, ValueError)
-        timeout = timedelta(seconds=limits.ARCHIVE_REQUEST_SECONDS)
-        client = partial(
-            S3Store,
-            bucket,
-            prefix=prefix or None,
-            client_options={**_client_options(), "timeout": timeout},
-            retry_config={"max_retries": _RETRIES, "retry_timeout": timeout},
-        )
-        with self._errors(""):
-            self._store: Final = client()
-            self._with_checksum: Final = client(
-                checksum_algorithm=os.environ.get("AWS_CHECKSUM_ALGORITHM", "SHA256")
+        stall, options = timedelta(seconds=stall_seconds), _client_options()
+        algorithm = os.environ.get("AWS_CHECKSUM_ALGORITHM", "SHA256")
+
+        @cache
+        def client(with_checksum: bool, patience: int) -> S3Store:
+            return S3Store(
+                bucket,
+                prefix=prefix or None,
+                config={"checksum_algorithm": algorithm} if with_checksum else None,
+                client_options={**options, "timeout": _NO_TIMEOUT, "read_timeout": patience * stall},
+                retry_config={"max_retries": _RETRIES, "retry_timeout": stall},
             )
+
+        self._client: Final = client
+        with self._errors(""):
+            self._store: Final = client(False, 1)
+            client(True, 1)  # refuses an unknown algorithm now
         self._sends_checksum = True
 
     def create(self) -> None:
@@ -241,8 +247,11 @@ class ObjectStore:
             raise self._error(cause)
 
     def _put(self, name: str, data: bytes, with_checksum: bool) -> Cause | None:
+        # The read timeout also runs while the body is sent, so it must grow with the size; powers of two keep
+        # the clients few. On Linux, obstore's TCP_USER_TIMEOUT ends an upload that stalls for 30 s.
+        patience = 1 << (len(data) // limits.ARCHIVE_UPLOAD_BYTES).bit_length()
         try:
-            (self._with_checksum if with_checksum else self._store).put(name, data, use_multipart=False)
+            self._client(with_checksum, patience).put(name, data, use_multipart=False)
         except self._failures as error:
             return cause_of(str(error), "s3:PutObject")
         return None

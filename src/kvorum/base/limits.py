@@ -91,6 +91,8 @@ HTTP1_BODY_BYTES: Final = 4 * 1024 * 1024
 HTTP1_REQUEST_SECONDS: Final = 30.0
 """Longest time from a request's first byte to its last; for a streamed body, between two pieces (etcd: five
 minutes for peers, no bound for clients)."""
+HTTP1_PROGRESS_BYTES: Final = 256 * 1024
+"""That time begins again after each such part of a body. Single bytes must not keep a request in memory."""
 HTTP1_IDLE_SECONDS: Final = 300.0
 """Longest time a kept-alive connection stays open without a request (etcd: no bound; Go's client: 90 s)."""
 HTTP1_STALL_SECONDS: Final = 60.0
@@ -395,8 +397,10 @@ MAX_RETURNING_MEMBERS: Final = 256
 # --- archive ------------------------------------------------------------------------------------------------
 ARCHIVE_FILE_BYTES: Final = 8 * 1024 * 1024
 """A file of the archive ends with the batch or piece that reaches this size. A member holds it in memory."""
-ARCHIVE_REQUEST_SECONDS: Final = 60.0
-"""Longest time of a request to an object store. So a link must carry 140 kB a second."""
+ARCHIVE_STALL_SECONDS: Final = 60.0
+"""How long an object store may send nothing. A download that makes progress may take any time."""
+ARCHIVE_UPLOAD_BYTES: Final = 600_000
+"""An upload gets that time for each part of this size, because obstore does not show its progress."""
 ARCHIVE_RETRY_SECONDS: Final = 120.0
 """How long a tool repeats one request while the store is unavailable. That outlasts a store's restart."""
 ARCHIVE_SPARE_BYTES: Final = 256 * 1024 * 1024
