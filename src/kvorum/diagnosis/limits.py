@@ -53,6 +53,8 @@ STATUS_SECONDS: Final = 2.0
 """How long a member may take to send its status. A question to all members waits for the slowest one."""
 HTTP_BYTES: Final = 10 * 1024 * 1024
 """The part of a member's HTTP response that is read. Each v2 value fits, or about 100,000 short entries."""
+HTTP_PROGRESS_BYTES: Final = 16 * 1024
+"""The timeout begins again after each such part of it. Single bytes must not hold up a diagnosis."""
 CLIENT_URLS: Final = 3
 """Advertised URLs at which one member is asked. Each may take ``STATUS_SECONDS``."""
 USUAL_JOIN_SECONDS: Final = 60.0

@@ -15,7 +15,7 @@ from kvorum.client.security import context_for, server_name_of
 from kvorum.client.session import MORE_FIELDS
 from kvorum.diagnosis import limits
 from kvorum.net import forward_proxy
-from kvorum.net.http1.client import HttpClient
+from kvorum.net.http1.client import HttpClient, renewal
 from kvorum.net.http1.client_connection import Headers, ResponseHead
 from kvorum.net.http1.forms import FORM_TYPE
 from kvorum.net.http2.frames import encode_fields
@@ -71,7 +71,8 @@ async def request(
         headers = (*headers, ("Content-Type", FORM_TYPE))
     client = None
     try:
-        async with asyncio.timeout(timeout_seconds):
+        async with asyncio.timeout(timeout_seconds) as deadline:
+            progress = renewal(deadline, timeout_seconds)
             security = await _security(address, tls)
             scheme = ("unix" if address.path else "http") + ("s" if security else "")
             url = Url(scheme, address.path or address.authority)
@@ -84,6 +85,8 @@ async def request(
                 body = bytearray()
                 while len(body) <= limits.HTTP_BYTES and (piece := await response.read()):
                     body += piece
+                    if len(body) % limits.HTTP_PROGRESS_BYTES < len(piece):
+                        progress()
     except (OSError, ValueError) as error:
         is_uncertain = bool(client and client.has_connected and method != "GET")
         message = f"no response over HTTP ({str(error) or 'timeout'})"

@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import Final, final
 from urllib.parse import urlencode
 
-from kvorum.net.http1.client import SAFE_METHODS, HttpClient, Response
+from kvorum.net.http1.client import SAFE_METHODS, HttpClient, Response, renewal
 from kvorum.net.http1.client_connection import NotSentError
 from kvorum.net.http1.router import path_of_absolute
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
@@ -138,8 +138,8 @@ class Forwarder:
             self._log.info("marked endpoint unavailable", endpoint=str(endpoint.url))
 
     async def _whole(self, answer: Response, size: int) -> bytes:
-        async with asyncio.timeout(self._read_seconds):
-            return await answer.read_all(size)
+        async with asyncio.timeout(self._read_seconds) as deadline:
+            return await answer.read_all(size, renewal(deadline, self._read_seconds))
 
     async def _read(self, answer: Response) -> bytes:
         async with asyncio.timeout(self._read_seconds):

@@ -8,6 +8,7 @@ import socket
 import threading
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -94,6 +95,42 @@ def test_requests_of_every_kind(run: Run) -> None:
             assert answer.body == b"POST /echo None 0,1,2,"
             assert (await client.get(url, "/none")).status == 404
             assert len(http.connections) == 4  # one connection for the GETs, and one for each POST
+
+    run(talk())
+
+
+@pytest.mark.long
+def test_a_transfer_may_take_any_time_but_must_not_stall(run: Run) -> None:
+    piece = bytes(limits.HTTP1_PROGRESS_BYTES)
+
+    async def slowly(pause_seconds: float = 0.1) -> AsyncIterator[bytes]:
+        for _ in range(25):
+            yield piece
+            await asyncio.sleep(pause_seconds)
+
+    async def read_slowly(request: HttpRequest) -> HttpResponse:
+        while data := await request.read():  # noqa: ASYNC110 - a slow link
+            await asyncio.sleep(len(data) / 25e6)
+        return HttpResponse(200, b"")
+
+    async def talk() -> None:
+        async with serving() as (url, http), asking() as client:
+            http.request_seconds = 1.5
+            http.route("GET", "/slow", lambda _: HttpResponse(200, slowly()))
+            http.route("GET", "/stalled", lambda _: HttpResponse(200, slowly(60)))
+            http.route("POST", "/slow-reader", read_slowly, stream_body=True, max_body_bytes=1 << 30)
+            http.route("POST", "/whole", echo, max_body_bytes=1 << 30)
+            transfer = partial(client.request, timeout_seconds=1.5, is_transfer=True)
+            *whole, stalled, call = await asyncio.gather(
+                transfer("GET", url, "/slow"),
+                transfer("POST", url, "/slow-reader", body=bytes(50_000_000)),
+                client.post(url, "/whole", slowly(), timeout_seconds=60),
+                transfer("GET", url, "/stalled"),
+                client.get(url, "/slow", timeout_seconds=1.5),
+                return_exceptions=True,
+            )
+            assert [getattr(each, "status", each) for each in whole] == [200] * 3
+            assert all("deadline exceeded" in str(each) for each in (stalled, call))
 
     run(talk())
 

@@ -22,7 +22,7 @@ PEER_PIPELINE_QUEUE: Final = 64
 PEER_PIPELINE_CONNECTIONS: Final = 4
 """Concurrent POSTs to one peer (etcd ``pipeline.go``: ``connPerPipeline``)."""
 PEER_POST_SECONDS: Final = 10.0
-"""Longest wait for the response to such a POST (etcd: only TCP's timeout, so a worker would hang with its
+"""Longest time without progress of such a POST (etcd: only TCP's timeout, so a worker would hang with its
 peer)."""
 
 RAFT_PATH: Final = "/raft"
@@ -77,13 +77,15 @@ class Pipeline:
             url = link.picker.pick()
             began = perf_counter()
             try:
-                response = await link.posts.post(
+                response = await link.posts.request(
+                    "POST",
                     url,
                     RAFT_PATH,
-                    data,
+                    body=data,
                     headers=self._headers,
                     timeout_seconds=PEER_POST_SECONDS,
                     repeatable=message.type not in _AT_MOST_ONCE,
+                    is_transfer=True,
                 )
                 check_post(link, response, f"{url}{RAFT_PATH}")
             except (OSError, MemberRemovedError) as error:

@@ -18,7 +18,7 @@ import os
 import ssl
 import sys
 from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
@@ -43,6 +43,8 @@ Body: TypeAlias = bytes | AsyncIterator[bytes]
 
 SAFE_METHODS: Final = frozenset(("GET", "HEAD", "OPTIONS"))
 """Methods that change nothing at the peer (RFC 9110 section 9.2.1)."""
+_PIECE_BYTES: Final = 64 * 1024
+"""A longer body of a transfer is sent in such pieces, so that its progress shows."""
 _EARLY_BYTES: Final = 4096
 """Bytes of a body that are kept before its first use. `Response.into` passes all of them on in one turn."""
 
@@ -117,11 +119,12 @@ class Response:
             self._resume()
         return piece
 
-    async def read_all(self, max_bytes: int) -> bytes:
+    async def read_all(self, max_bytes: int, progress: Callable[[], None] = lambda: None) -> bytes:
         """Return the rest of the body. Raises OSError if it does not come or is longer than ``max_bytes``."""
         pieces: list[bytes] = []
         size = 0
         while piece := await self.read():
+            progress()
             size += len(piece)
             if size > max_bytes:
                 raise RequestError(f"response body is longer than {max_bytes} bytes")
@@ -257,6 +260,7 @@ class HttpClient:
         timeout_seconds: float = 5.0,
         max_bytes: int = limits.PEER_RESPONSE_BYTES,
         repeatable: bool = False,
+        is_transfer: bool = False,
     ) -> ClientResponse:
         """Send a request and wait for the complete answer.
 
@@ -270,17 +274,21 @@ class HttpClient:
             timeout_seconds: limit for the whole exchange.
             max_bytes: longest accepted answer.
             repeatable: whether the peer may carry out the request twice.
+            is_transfer: whether a body may be large. The time then begins again with each piece.
 
         Raises:
             NotSentError: there was no connection; the peer has not received the request.
             OSError: no complete answer arrived in time. The text is one line.
         """
         try:
-            async with asyncio.timeout(timeout_seconds):
+            async with asyncio.timeout(timeout_seconds) as deadline:
+                progress = renewal(deadline, timeout_seconds) if is_transfer else lambda: None
+                if is_transfer and isinstance(body, bytes) and len(body) > _PIECE_BYTES:
+                    body, size = _in_pieces(body, progress), len(body)
                 async with await self.open(
                     method, url, path, headers=headers, body=body, size=size, repeatable=repeatable
                 ) as response:
-                    whole = await response.read_all(max_bytes)
+                    whole = await response.read_all(max_bytes, progress)
                     return ClientResponse(response.head, whole)
         except TimeoutError as error:
             raise RequestError(f"{method} {url}{path}: context deadline exceeded") from error
@@ -485,6 +493,22 @@ def _reason(error: OSError) -> str:
     if error.errno is not None and error.errno in errno.errorcode:
         return f"connect: {os.strerror(error.errno).lower()}"
     return error.strerror or str(error)
+
+
+def renewal(deadline: asyncio.Timeout, seconds: float | None) -> Callable[[], None]:
+    """Return a function that starts a timeout again, so that it limits only the time without progress."""
+
+    def renew() -> None:
+        if seconds is not None and not deadline.expired():
+            deadline.reschedule(asyncio.get_running_loop().time() + seconds)
+
+    return renew
+
+
+async def _in_pieces(body: bytes, progress: Callable[[], None]) -> AsyncIterator[bytes]:
+    for at in range(0, len(body), _PIECE_BYTES):
+        yield body[at : at + _PIECE_BYTES]
+        progress()
 
 
 async def _send(connection: ClientConnection, body: Body, size: int | None, stall_seconds: float) -> None:

@@ -253,6 +253,8 @@ class RequestParser:
             self._owner.start_request_timer()
             self._reader.feed(piece)
         elif request.early_answer is None:
+            if self._body_bytes % limits.HTTP1_PROGRESS_BYTES < len(piece):
+                self._owner.start_request_timer()
             request.received += piece
             self._buffered += len(piece)
             self._server.buffered.used += len(piece)

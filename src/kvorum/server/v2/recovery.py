@@ -42,7 +42,7 @@ from kvorum.storage.v2.store import V2Store
 from kvorum.telemetry.logging import Logger, hex_id
 
 V2_TREE_SECONDS: Final = 60.0
-"""Longest time for its export and transfer. A tree of 200,000 nodes takes four seconds."""
+"""Longest time for its export, and between two pieces of it. 200,000 nodes take four seconds in all."""
 V2_TREE_RETRY_SECONDS: Final = 1.0
 """Pause before a member without a complete tree asks the others again."""
 
@@ -196,18 +196,23 @@ class TreeRecovery:
 
     async def _copy_tree(self, member: MemberInfo) -> bool:
         """Get a member's tree and put it in place. Returns whether the own tree is complete then."""
+        fetched = await self.fetch(member)
+        return fetched is not None and await self._replace(*fetched)
+
+    async def fetch(self, member: MemberInfo) -> tuple[V2Store, int] | None:
+        """Return a member's complete tree with its log index, or None if it sends none that is recent."""
         response = await self._get_tree(member)
         if response is None or response.status != 200:
-            return False
+            return None
         try:
             index = int(response.header(_INDEX))
             if index < self._v2.store.changed_at:
-                return False
+                return None
             tree = await asyncio.to_thread(self._load, response.body)
         except Exception as error:
             self._log.warn("invalid v2 tree", remote_peer_id=hex_id(member.id), error=repr(error))
-            return False
-        return tree.lacks_after is None and await self._replace(tree, index)
+            return None
+        return (tree, index) if tree.lacks_after is None else None
 
     async def _get_tree(self, member: MemberInfo) -> PeerResponse | None:
         """Get a member's tree. Returns None if the transfer fails, or if the member stops answering.
@@ -240,6 +245,7 @@ class TreeRecovery:
                     headers=self._headers,
                     timeout_seconds=timeout_seconds,
                     max_bytes=max_bytes,
+                    is_transfer=path == TREE_PATH,
                 )
             except (OSError, ValueError) as error:
                 self._log.debug(
@@ -257,7 +263,7 @@ class TreeRecovery:
             if store.lacks_after is not None and store.is_newest(tree, index):
                 yield from store.replace_in_steps(tree)
 
-        return await self._between_entries(replace)
+        return await self.between_entries(replace)
 
     async def _declare_complete(self, lacks_after: int, others: Sequence[MemberInfo]) -> bool:
         """Declare the own tree complete, unless it lacks more now or some members were not asked."""
@@ -268,9 +274,9 @@ class TreeRecovery:
                 store.declare_complete()
             yield
 
-        return await self._between_entries(declare)
+        return await self.between_entries(declare)
 
-    async def _between_entries(self, begin: Callable[[], Steps[None]]) -> bool:
+    async def between_entries(self, begin: Callable[[], Steps[None]]) -> bool:
         """Run steps that change the tree between two log entries. Returns whether it is complete then."""
         applied: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
