@@ -39,6 +39,7 @@ _OF_FORMER_MEMBER: Final = (
     "snap/*.snap",
     "snap/*.snap.db",
     layout.REVISION_TIMES_FILE,
+    layout.ARCHIVE_BEHIND_FILE,
     layout.ARCHIVE_HISTORY_FILE,
     layout.ARCHIVE_EMPTY_START_FILE,
 )
