@@ -453,9 +453,7 @@ class Backend:
         other.file.path, other.file.on_damage = self.path, self.file.on_damage
         self.file, other.file = other.file, self.file
         self._page_bytes, other._page_bytes = other._page_bytes, self._page_bytes
-        listed, self.keys = self.keys.listed, self.file.tables[KEY_TABLE]
-        if self.keys.listed is None:  # a defragmented copy has the same records
-            self.keys.listed = listed
+        self.keys = self.file.tables[KEY_TABLE]
         try:
             self.syncs.use(self._env, self._record)
             self._begin()
@@ -467,12 +465,15 @@ class Backend:
     def check_copy(self, copy: Backend) -> None:
         """Raise DamagedDatabaseError unless a complete and verified copy has all that was written here.
 
-        After a lost write, the file may show a whole earlier commit, whose own digests are right.
+        After a lost write, the file may show a whole earlier commit, whose own digests are right. A copy that
+        passes gets what this backend remembers about the records.
         """
         for name, table in self.file.tables.items():
             copied = copy.file.tables.get(name)
             if table.digest != (0 if copied is None else copied.digest):
                 raise self.file.damaged(f"its table {name.decode()} has other records than were written")
+            if copied is not None:
+                copied.inherit(table)
 
     def count_records(self) -> int:
         """Return how many revisions the key table holds, including uncommitted ones."""

@@ -6,6 +6,7 @@ table (``file_format.py``). A read raises DamagedDatabaseError in these cases:
 - A record has a wrong checksum, or records are not in order.
 - A record that the index names is missing.
 - The history of a store has other revisions than were written (``revision_list.py``).
+- A user or a role is not the one that was last written.
 - A search finds no record, and ends next to a damaged one, which may be the wanted record with a changed key.
 - A whole table was read, and its count or its digest is wrong.
 - LMDB finds a damaged page. It then refuses the whole transaction, so all later calls fail as well.
@@ -31,6 +32,7 @@ from kvorum.storage.mvcc.checksum import (
     RESIDUE,
     checksum_in,
     pack_checksum,
+    seal,
     start_of,
 )
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
@@ -55,6 +57,8 @@ _BATCH_BYTES: Final = 16 * 1024
 because its caller may stop early."""
 _COPIED_BYTES: Final = 2048
 """Up to this size, it is cheaper to append a value to its key than to call the CRC for each of the two."""
+_REMEMBERED_TABLES: Final = (b"authUsers", b"authRoles")
+"""A running member reads these small tables by key, and an outdated page would restore revoked rights."""
 _SUSPECT_TEXTS: Final = (
     "MDB_",
     os.strerror(errno.EINVAL),
@@ -94,6 +98,7 @@ class RecordFile:
         """Return a table; create it if it does not exist. Raises lmdb.Error."""
         if name not in self.tables:
             self.tables[name] = TableRecords(self, name, env.open_db(name, txn), 0)
+            self.tables[name].remember(txn)
         return self.tables[name]
 
     def write_digests(self, txn: lmdb.Transaction[bytes]) -> None:
@@ -138,7 +143,7 @@ class RecordFile:
 class TableRecords:
     """The records of one table, in any transaction. The methods raise DamagedDatabaseError and lmdb.Error."""
 
-    __slots__ = ("_file", "_is_checked", "_start", "db", "digest", "listed", "name")
+    __slots__ = ("_checksums", "_file", "_is_checked", "_start", "db", "digest", "listed", "name")
 
     def __init__(self, file: RecordFile, name: bytes, db: _Database, digest: int) -> None:
         self._file: Final = file
@@ -149,6 +154,18 @@ class TableRecords:
         self.digest = digest
         self.listed: RevisionList | None = None
         """The keys that the open write transaction must have, for the key table of a loaded store."""
+        self._checksums: dict[bytes, bytes] | None = None
+        """The checksum of each record in the open write transaction, after ``remember``."""
+
+    def remember(self, txn: lmdb.Transaction[bytes]) -> None:
+        """Make later reads of users and roles notice an outdated record. Does nothing for other tables."""
+        if self.name in _REMEMBERED_TABLES and self._is_checked and self._checksums is None:
+            records = self.iterate(txn, is_whole=True)
+            self._checksums = {key: seal(self.name, key, value)[-CHECKSUM_BYTES:] for key, value in records}
+
+    def inherit(self, original: TableRecords) -> None:
+        """Take what is remembered about the table of which this one is an exact copy."""
+        self.listed, self._checksums = original.listed, original._checksums
 
     # --- single records -----------------------------------------------------------------------------------
 
@@ -183,6 +200,9 @@ class TableRecords:
                 self._check_gap(txn.cursor(self.db), key)
         except lmdb.Error as error:
             raise self._file.explain(error) from None
+        known = self._checksums
+        if known is not None and known.get(key) != (stored and stored[-CHECKSUM_BYTES:]):
+            raise self._damaged(key, "is not the one that was last written")
         return stored
 
     def _seek(self, txn: lmdb.Transaction[bytes], key: bytes) -> lmdb.Cursor[bytes] | None:
@@ -243,6 +263,8 @@ class TableRecords:
             crc = crc32c(value, crc32c(key, self._start))
         self.digest += crc
         checksum: bytes = pack_checksum(crc)
+        if self._checksums is not None:
+            self._checksums[key] = checksum
         return value + checksum
 
     def sealed(self, records: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
@@ -284,6 +306,8 @@ class TableRecords:
             self.digest -= checksum_in(stored)
         if self.listed is not None:
             self.listed.remove(key)
+        if self._checksums is not None:
+            self._checksums.pop(key, None)
         return size
 
     # --- many records -------------------------------------------------------------------------------------
@@ -346,6 +370,7 @@ class TableRecords:
         """
         count = digest = 0
         last = b""
+        is_whole = is_whole or (self._checksums is not None and not start)
         try:
             cursor = self._seek(txn, start)
             source: Iterator[tuple[bytes, bytes]] = iter(()) if cursor is None else cursor.iternext()

@@ -168,6 +168,7 @@ class Store:
         for table in backend.file.tables.values():
             if table is not backend.keys:
                 deque(interruptible(table.iterate(backend.txn, is_whole=True)), 0)
+                table.remember(backend.txn)
         last = self._load_index(with_keys)
         self.index.load_finished()
         self._restored_keys = group_keys(self.restored_leases)
