@@ -90,6 +90,11 @@ def test_a_clone(kinds: tuple[str, ...]) -> None:
 
 
 @pytest.mark.long
+def test_a_forced_member_does_not_displace_a_restored_quorum_with_a_shorter_log() -> None:
+    searched(SearchBound(3, kinds=("restore: begins, with the old", "cut: host 3", "force: host 3")))
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("name", BUGS)
 def test_a_planted_bug_is_found(name: str) -> None:
     bug = BUGS[name]

@@ -171,9 +171,17 @@ def _supersedes(side: Sequence[PeerStatus], other: Sequence[PeerStatus]) -> bool
     """
     for one in filter(_is_in_place, side):
         fork = max((one.returning.get(member.member_id, ()) for member in other), default=())
-        if fork and one.last_write > fork and all((it.last_write or it.log_end) <= fork for it in other):
+        if fork and one.last_write > fork and all(_has_writes_of(one, it, fork) for it in other):
             return True
     return False
+
+
+def _has_writes_of(forced: PeerStatus, other: PeerStatus, fork: tuple[int, ...]) -> bool:
+    """Return whether another member's writes all lie in what both logs had in common before a fork."""
+    last = other.last_write or other.log_end
+    is_contradicted = 0 < first_conflict(forced, other) <= last[-1]
+    is_related = not other.last_index or history.share_a_leader(forced.marks, other.marks)
+    return last <= fork and is_related and not is_contradicted
 
 
 def _prevails(side: Sequence[PeerStatus], other: Sequence[PeerStatus]) -> bool:

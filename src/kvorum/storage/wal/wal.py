@@ -628,7 +628,7 @@ class Wal:
                 if segment.handle >= 0:
                     self._disk.close(segment.handle)
                     segment.handle = -1
-            if spare is not None:
+            if spare is not None and self._disk.exists(spare.path):  # the folder may have been replaced
                 self._disk.unlink(spare.path)
         return end
 
