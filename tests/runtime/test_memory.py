@@ -13,7 +13,6 @@ from kvorum.proto.v3election_pb2 import LeaderRequest
 from kvorum.runtime.memory import SHARES, ConnectionPool, MemoryBudget
 from kvorum.runtime.system.memory_limit import memory_limit
 from kvorum.server.reads.long_reads import LongReads
-from kvorum.sim.loop import SimulatedLoop
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.net.http1.serving import serving
 from tests.support import process
@@ -108,35 +107,6 @@ def test_a_client_that_hangs_is_closed_before_those_that_read(start_member, conn
         wait_until(lambda: pool_metric(member.url, "used_bytes")["responses"])
         assert len(client.get(b"whole")) == 6_000_000
         assert '"pool":"responses"' in member.wait_log("--memory-budget-bytes is too small")
-
-
-def test_a_large_range_waits_while_the_response_before_it_is_sent():
-    memory, steps = budget_with(partial_responses=20, responses=100), []
-
-    def read():
-        for step in range(60):  # each step fetches one byte
-            steps.append(step)
-            yield
-
-    async def run():
-        loop = asyncio.get_running_loop()
-        reads = LongReads(loop, memory, lambda: len(steps))
-        for seconds in (0.1, None):
-            await reads.finish("first", read)
-            memory.responses.used = 60
-            second = loop.create_task(reads.finish("second", read))
-            await asyncio.wait([second], timeout=seconds)
-            assert second.done() == (seconds is None), "it waits, but not for ever"
-            memory.responses.used = 0
-            await second
-        third = loop.create_task(reads.finish("third", read))
-        for memory.responses.used in (100, 90, 80, 70, 60):
-            await asyncio.sleep(0.9)
-            assert not third.done(), "it waits while the client reads"
-        await third
-
-    with asyncio.Runner(loop_factory=lambda: SimulatedLoop(pytest.fail)) as runner:
-        runner.run(run())
 
 
 @pytest.mark.long

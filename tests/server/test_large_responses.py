@@ -1,4 +1,4 @@
-"""A large response is read from the store as its client takes it, so it needs little memory."""
+"""A large response waits in the spool, so it needs little memory, and nothing waits for its client."""
 
 import json
 import re
@@ -7,7 +7,6 @@ from base64 import b64decode
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from http.client import IncompleteRead
 from pathlib import Path
 from typing import Final
 
@@ -31,6 +30,7 @@ pytestmark = pytest.mark.long
 MIB: Final = 1 << 20
 SMALL: Final = f"--memory-budget-bytes={32 * MIB}"
 RANGE: Final = "/etcdserverpb.KV/Range"
+STREAM: Final = "/etcdserverpb.KV/RangeStream"
 EVERYTHING: Final = pb.RangeRequest(key=b"k", range_end=b"l")
 AS_JSON: Final = {"key": b64(b"k"), "range_end": b64(b"l")}
 
@@ -45,7 +45,7 @@ def inside(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inside]:
 def client(inside: Inside) -> Iterator[Client]:
     with Client(inside.endpoint) as connected:
         yield connected
-    wait_until(lambda: not pins(inside), "the release of all revisions")
+    wait_until(lambda: not spooled(inside), "an empty spool")
     wait_until(lambda: not inside.call(lambda: inside.node.memory.responses.used), "an empty pool")
 
 
@@ -58,8 +58,9 @@ def fill(client: Client, count: int = 20, size: int = 120_000) -> list[bytes]:
     return values
 
 
-def pins(inside: Inside) -> int:
-    return inside.call(lambda: len(inside.node.store.pinned_revisions))
+def spooled(inside: Inside) -> int:
+    spool = inside.node.reader.spool
+    return inside.call(lambda: spool.used_bytes + spool.reserved_bytes)
 
 
 def begun(inside: Inside, method: str = RANGE, request: bytes = b"", **fields: str) -> tuple[RawClient, int]:
@@ -68,7 +69,7 @@ def begun(inside: Inside, method: str = RANGE, request: bytes = b"", **fields: s
     stream = raw.request(method, prefixed(request or EVERYTHING.SerializeToString()), fields)
     while stream not in raw.headers:
         raw.pump()
-    assert pins(inside), "the rest of the response is in the store"
+    assert spooled(inside), "the rest of the response is in the spool"
     return raw, stream
 
 
@@ -83,73 +84,114 @@ def values_of(raw: RawClient, stream: int) -> list[bytes]:
     return [kv.value for kv in pb.RangeResponse.FromString(message_of(raw, stream)).kvs]
 
 
-def is_compacting(inside: Inside) -> bool:
-    return inside.call(lambda: inside.node.store.compacting)
+def streamed_values_of(raw: RawClient, stream: int) -> list[bytes]:
+    assert raw.finish(stream)["grpc-status"] == "0"
+    body, merged = raw.bodies[stream], pb.RangeStreamResponse()
+    while body:
+        end = 5 + int.from_bytes(body[:5])
+        merged.MergeFromString(body[5:end])
+        body = body[end:]
+    return [kv.value for kv in merged.range_response.kvs]
 
 
-def test_a_slow_client_gets_its_revision_in_spite_of_writes_compaction_and_defragmentation(
-    inside: Inside, client: Client
-) -> None:
+both_methods = pytest.mark.parametrize(("method", "read"), [(RANGE, values_of), (STREAM, streamed_values_of)])
+
+
+def erase(client: Client) -> None:
+    """Return when the database has no trace of the keys."""
+    client.delete(b"k", b"l")
+    compaction = pb.CompactionRequest(revision=client.put(b"other", b"").header.revision, physical=True)
+    client.call("etcdserverpb.KV/Compact", compaction, pb.CompactionResponse)
+
+
+@both_methods
+def test_compaction_and_defragmentation_neither_wait_for_a_response_nor_change_it(
+    inside, client, method, read
+):
     values = fill(client, 30)
-    raw, stream = begun(inside)
+    raw, stream = begun(inside, method)
     with raw:
-        client.put(b"k019", b"new")
+        erase(client)
         client.call("etcdserverpb.Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse)
-        client.compact(client.delete(b"k", b"k019").header.revision)
-        for _ in range(2):  # together longer than the limit for a client that does not read
-            received = len(raw.bodies.get(stream, b""))
-            while len(raw.bodies.get(stream, b"")) < received + 1_300_000:
-                raw.pump()
-            inside.skip(limits.STALLED_RESPONSE_SECONDS * 0.6)
-        assert is_compacting(inside)
-        assert values_of(raw, stream) == values
-    wait_until(lambda: not is_compacting(inside), "the compaction")
+        assert read(raw, stream) == values
 
 
-def test_a_compaction_that_waits_for_long_is_a_problem(inside, client, monkeypatch):
-    monkeypatch.setattr("kvorum.member.job_checks.HELD_COMPACTION_SECONDS", 0.5)
-
-    def is_reported():
-        return inside.call(
-            lambda: any(one.kind == "compaction-held" for one in inside.node.problems.current())
-        )
-
-    values = fill(client)
-    raw, stream = begun(inside)
+def test_puts_return_their_previous_values_from_the_spool(inside, client):
+    values = fill(client, 4, 1_200_000)
+    puts = [pb.PutRequest(key=b"k%03d" % number, prev_kv=True) for number in range(4)]
+    raw, stream = begun(inside, "/etcdserverpb.KV/Put", puts[0].SerializeToString())
     with raw:
-        client.compact(client.put(b"other", b"").header.revision)
-        wait_until(is_reported, "the problem")
-        assert values_of(raw, stream) == values
-    wait_until(lambda: not is_reported(), "the end of the problem")
-
-
-@pytest.mark.parametrize("is_removed", [False, True])
-def test_a_client_that_stops_reading_does_not_hold_back_compactions(
-    inside: Inside, client: Client, is_removed: bool
-) -> None:
-    """Its call fails only if the compaction removes a part of its response."""
-    values = fill(client)
-    raw, stream = begun(inside)
+        assert pb.PutResponse.FromString(message_of(raw, stream)).prev_kv.value == values[0]
+    request = pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts[1:]])
+    raw, stream = begun(inside, "/etcdserverpb.KV/Txn", request.SerializeToString())
     with raw:
-        client.compact(client.put(b"k015" if is_removed else b"other", b"").header.revision)
-        assert is_compacting(inside)
-        keepalive = inside.member._ports.grpc.options.keepalive_interval
-        assert keepalive > 10 * limits.STALLED_RESPONSE_SECONDS, "else the member closes the connection"
-        inside.skip(limits.STALLED_RESPONSE_SECONDS + 1)
-        wait_until(lambda: not is_compacting(inside), "the compaction")
-        if is_removed:
-            status, body = raw.finish(stream), raw.bodies[stream]
-            assert int(status["grpc-status"]) == errors.ERR_COMPACTED.code
-            assert status["grpc-message"] == errors.ERR_COMPACTED.message
-            assert int.from_bytes(body[:5]) > len(body) - 5, "no client can take it for a whole message"
-        else:
-            assert values_of(raw, stream) == values
+        erase(client)
+        responses = pb.TxnResponse.FromString(message_of(raw, stream)).responses
+    assert [one.response_put.prev_kv.value for one in responses] == values[1:]
 
 
+def test_the_keys_of_a_lease_wait_in_the_spool(inside, client):
+    client.grant(1000, 7)
+    keys = [b"k%03d" % number + bytes(100_000) for number in range(30)]
+    for key in keys:
+        client.put(key, b"", lease=7)
+    request = pb.LeaseTimeToLiveRequest(ID=7, keys=True).SerializeToString()
+    raw, stream = begun(inside, "/etcdserverpb.Lease/LeaseTimeToLive", request)
+    with raw:
+        erase(client)
+        assert pb.LeaseTimeToLiveResponse.FromString(message_of(raw, stream)).keys == keys
+
+
+@pytest.mark.parametrize(
+    ("limit", "size", "cause"),
+    [("SPOOL_BYTES", 3 * MIB, "unread responses"), ("LOW_DISK_BYTES", 1 << 60, "disk is nearly full")],
+)
+def test_without_space_a_call_is_refused_before_its_first_byte_and_its_effect(
+    inside, client, monkeypatch, limit, size, cause
+):
+    values = fill(client, 50)
+    monkeypatch.setattr(limits, "SPOOL_DATABASES", 0)
+    monkeypatch.setattr(limits, "LOW_DISK_SHARE", 1)
+    monkeypatch.setattr(limits, limit, size)
+    puts = [op_put(b"k%03d" % number, b"", prev_kv=True) for number in range(50)]
+    with RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:
+        for method, request in (
+            ("Range", EVERYTHING),
+            ("RangeStream", EVERYTHING),
+            ("DeleteRange", pb.DeleteRangeRequest(key=b"k", range_end=b"l", prev_kv=True)),
+            ("Txn", pb.TxnRequest(success=[op_range(b"k", b"l")])),
+            ("Txn", pb.TxnRequest(success=[op_put(b"k", b""), op_range(b"k", b"l")])),
+            ("Txn", pb.TxnRequest(success=[pb.RequestOp(request_txn=pb.TxnRequest(success=puts))])),
+        ):
+            stream = raw.request(f"/etcdserverpb.KV/{method}", prefixed(request.SerializeToString()))
+            status = raw.finish(stream)
+            assert int(status["grpc-status"]) == errors.RESOURCE_EXHAUSTED
+            assert cause in status["grpc-message"]
+            assert not raw.bodies.get(stream)
+            assert not spooled(inside)
+    assert cause in ask(inside.endpoint, "/v3/kv/deleterange", {**AS_JSON, "prev_kv": True})[1]["message"]
+    assert client.delete(b"k000", b"k001", prev_kv=True).prev_kvs[0].value == values[0]
+    monkeypatch.undo()
+    assert [kv.value for kv in client.range(b"k", b"l").kvs] == values[1:]
+
+
+def test_the_unread_streams_of_a_connection_leave_space_for_others(inside, client, monkeypatch):
+    values = fill(client, 30)
+    monkeypatch.setattr(limits, "MAX_UNSENT_BYTES", MIB)
+    monkeypatch.setattr(limits, "SPOOL_DATABASES", 0)
+    monkeypatch.setattr(limits, "SPOOL_BYTES", 12 * MIB)
+    raw, first = begun(inside, STREAM)
+    with raw:
+        streams = [first] + [raw.request(STREAM, prefixed(EVERYTHING.SerializeToString())) for _ in range(6)]
+        assert client.range(b"k", b"l").count == len(values)
+        assert all(streamed_values_of(raw, stream) == values for stream in streams)
+
+
+@pytest.mark.parametrize("method", [RANGE, STREAM])
 @pytest.mark.parametrize("end", ["reset", "deadline", "disconnect"])
-def test_a_call_that_ends_releases_its_revision(inside: Inside, client: Client, end: str) -> None:
+def test_a_call_that_ends_releases_its_space(inside: Inside, client: Client, method: str, end: str) -> None:
     fill(client)
-    raw, stream = begun(inside, **{"grpc-timeout": "40S"})
+    raw, stream = begun(inside, method, **{"grpc-timeout": "40S"})
     with raw:
         if end == "reset":
             raw.h2.reset_stream(stream)
@@ -158,7 +200,7 @@ def test_a_call_that_ends_releases_its_revision(inside: Inside, client: Client, 
             inside.skip(41)
         else:
             raw.socket.close()
-        wait_until(lambda: not pins(inside), "the release")
+        wait_until(lambda: not spooled(inside), "the release")
 
 
 def test_other_calls_and_events_of_the_connection_do_not_wait_for_it(inside: Inside, client: Client) -> None:
@@ -195,7 +237,7 @@ def test_a_transaction_keeps_the_older_revision_of_its_range(inside: Inside, cli
     request = pb.TxnRequest(success=[op_range(b"k", b"l", revision=old), *gets]).SerializeToString()
     raw, stream = begun(inside, "/etcdserverpb.KV/Txn", request)
     with raw:
-        client.compact(old + 1)
+        erase(client)
         responses = pb.TxnResponse.FromString(message_of(raw, stream)).responses
     assert [kv.value for one in responses for kv in one.response_range.kvs] == values * 2
 
@@ -207,7 +249,7 @@ def test_a_write_returns_the_values_that_it_has_deleted(inside: Inside, client: 
     request = pb.TxnRequest(success=[op_put(b"other", b""), nested]).SerializeToString()
     raw, stream = begun(inside, "/etcdserverpb.KV/Txn", request)
     with raw:
-        client.compact(client.range(b"other").header.revision)
+        erase(client)
         read, deleted = pb.TxnResponse.FromString(message_of(raw, stream)).responses[1].response_txn.responses
     assert [kv.value for kv in read.response_range.kvs] == values
     assert [kv.value for kv in deleted.response_delete_range.prev_kvs] == values
@@ -217,19 +259,20 @@ def test_a_write_returns_the_values_that_it_has_deleted(inside: Inside, client: 
 def test_the_gateway_sends_json_as_the_client_reads(inside: Inside, client: Client) -> None:
     values = fill(client, 12, 1_000_000)  # more than the sockets hold
     with ExitStack() as stack:
-        slow, stalled = (stack.enter_context(asked(inside.endpoint, "/v3/kv/range", AS_JSON)) for _ in "ab")
+        slow = stack.enter_context(asked(inside.endpoint, "/v3/kv/range", AS_JSON))
         with asked(inside.endpoint, "/v3/kv/range", AS_JSON):
             pass  # this client hangs up
-        client.compact(client.delete(b"k", b"l").header.revision)
+        delete = stack.enter_context(
+            asked(inside.endpoint, "/v3/kv/deleterange", {**AS_JSON, "prev_kv": True})
+        )
+        erase(client)
         answer = json.loads(slow.read())
         assert ([b64decode(kv["value"]) for kv in answer["kvs"]], answer["count"]) == (values, "12")
-        inside.skip(limits.STALLED_RESPONSE_SECONDS + 1)
-        wait_until(lambda: not is_compacting(inside), "the compaction")
-        with pytest.raises((IncompleteRead, ConnectionError)):
-            stalled.read()
+        assert [b64decode(kv["value"]) for kv in json.loads(delete.read())["prev_kvs"]] == values
 
 
-def test_a_permission_is_checked_when_the_read_begins(tmp_path: Path) -> None:
+@both_methods
+def test_a_permission_is_checked_when_the_read_begins(tmp_path: Path, method, read) -> None:
     """As in etcd, which has built the whole response by then."""
     with running_inside(tmp_path, [SMALL, "--bcrypt-cost=4"]) as inside, Client(inside.endpoint) as client:
         values = fill(client)
@@ -255,14 +298,17 @@ def test_a_permission_is_checked_when_the_read_begins(tmp_path: Path) -> None:
             ).token
             for name in ("root", "reader")
         )
-        raw, stream = begun(inside, token=reader)
+        raw, stream = begun(inside, method, token=reader)
         with raw:
             revoke = pb.AuthUserRevokeRoleRequest(name="reader", role="reader").SerializeToString()
             assert raw.status("/etcdserverpb.Auth/UserRevokeRole", prefixed(revoke), {"token": root})[0] == 0
-            assert stream not in raw.ended
-            assert values_of(raw, stream) == values
             again = raw.status(RANGE, prefixed(EVERYTHING.SerializeToString()), {"token": reader})
             assert again[0] == errors.PERMISSION_DENIED
+            assert stream not in raw.ended
+            inside.skip(2 * limits.SIMPLE_TOKEN_TTL_SECONDS)
+            assert read(raw, stream) == values
+            again = raw.status(RANGE, prefixed(EVERYTHING.SerializeToString()), {"token": reader})
+            assert again[0] == errors.UNAUTHENTICATED
 
 
 def anonymous_bytes(pid: int) -> int:

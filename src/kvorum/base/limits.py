@@ -57,11 +57,17 @@ HASH_POLL_SECONDS: Final = 0.01
 MAX_LONG_READS: Final = 8
 """Clients whose long reads run concurrently. Each read holds a part of its response (etcd: no bound)."""
 KEPT_RESPONSE_BYTES: Final = 16 * 1024 * 1024
-"""The most of a read's response that stays in memory until it is sent. The rest is read from the store a
-second time, which costs CPU time. A page of a Kubernetes list is smaller."""
+"""The most of a read's response that stays in memory until it is sent. The rest waits in the spool, a
+temporary file. A page of a Kubernetes list is smaller."""
 KEPT_WRITE_RESPONSE_BYTES: Final = 1024 * 1024
-"""The same for the ranges and deleted key-values in the response to a write, which no pool counts while it is
-applied."""
+"""The same for the response to a write, which no pool counts while it is applied."""
+KEPT_STREAM_BYTES: Final = 1024 * 1024
+"""The same for a RangeStream, because a client may leave many of them unread while it makes other calls."""
+SPOOL_BYTES: Final = 4 * 1024 * 1024 * 1024
+"""The size of the spool: two of the largest responses (etcd: all responses are in memory, without bound)."""
+SPOOL_DATABASES: Final = 8
+"""The spool may have this many times the size of the database, if that is more. One connection sends four
+ranges at once, so it leaves about half to the others."""
 
 # --------------------------------------------------
 RESERVED_FILE_DESCRIPTORS: Final = 150
@@ -145,11 +151,6 @@ calls."""
 MAX_UNSENT_BYTES: Final = 256 * 1024 * 1024
 """Response bytes of a connection that the client's flow-control windows hold back. A further response fails
 with RESOURCE_EXHAUSTED. One response alone may be larger."""
-STALLED_RESPONSE_SECONDS: Final = 60.0
-"""How long compactions wait for a client that has stopped reading a large response, whose rest is still in
-the store. (etcd: the whole response is in memory.)"""
-HELD_COMPACTION_SECONDS: Final = 120.0
-"""A member reports a problem when readers have kept a compaction waiting for this long."""
 RESET_CREDIT: Final = 4096
 """Streams that a client may reset (CVE-2023-44487), or cause the server to reset (CVE-2025-8671), before
 their responses, all at once."""

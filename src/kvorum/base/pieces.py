@@ -1,12 +1,14 @@
 """A large response is a list of pieces, so that it is never joined in memory.
 
-A piece is bytes, or *deferred*: then only its length is known, and its bytes are read from the store when the
-client is ready for them (``state/apply/stored_pieces.py``, ``runtime/piece_reader.py``).
+A piece is bytes, or *deferred*: then its bytes wait in a temporary file until the client is ready for them
+(``server/reads/spool.py``, ``runtime/piece_reader.py``).
 """
 
-import sys
-from collections.abc import Iterable
-from typing import Protocol, TypeAlias
+from collections.abc import Callable, Iterable
+from typing import Final, Protocol, TypeAlias, final
+
+_GATHERED_BYTES: Final = 240 * 1024
+"""Shorter parts of a response are joined into one piece."""
 
 
 class DeferredPiece(Protocol):
@@ -19,21 +21,54 @@ class DeferredPiece(Protocol):
     def __len__(self) -> int:
         """Return the number of bytes that have not been read."""
 
-    def read(self, wanted_bytes: int) -> bytes:
-        """Return the next bytes, at least one. Only a part of a very long value exceeds ``wanted_bytes``.
+    def read(self) -> bytes:
+        """Return the next bytes, at least one.
 
         Raises:
-            EtcdError: ERR_COMPACTED: the data has been removed from the store.
+            EtcdError: DATA_LOSS: the disk has failed.
         """
-
-    def pin(self) -> None:
-        """Make compactions that would remove the data wait until ``unpin``."""
-
-    def unpin(self) -> None:
-        """Undo one ``pin``."""
 
 
 Piece: TypeAlias = bytes | DeferredPiece
+Keep: TypeAlias = Callable[[bytes, int], Piece]
+"""Gets the next bytes of a response and its size with them, and returns their piece. May raise EtcdError."""
+
+
+def keep_in_memory(data: bytes, _size: int) -> Piece:
+    """Defer nothing."""
+    return data
+
+
+@final
+class PieceWriter:
+    """Collects the parts of a response that already has ``size`` bytes."""
+
+    __slots__ = ("_keep", "_parts", "_parts_bytes", "_pieces", "_size")
+
+    def __init__(self, keep: Keep, size: int = 0) -> None:
+        self._keep: Final = keep
+        self._size = size
+        self._pieces: Final[list[Piece]] = []
+        self._parts: Final[list[bytes]] = []
+        self._parts_bytes = 0
+
+    def add(self, part: bytes) -> int:
+        """Append bytes. Returns the change in the memory that the response needs."""
+        self._parts.append(part)
+        self._parts_bytes += len(part)
+        if self._parts_bytes < _GATHERED_BYTES:
+            return len(part)
+        piece = self.finish()[-1]
+        return len(part) - len(piece) + memory_of(piece)
+
+    def finish(self) -> list[Piece]:
+        """Return the pieces of everything that has been added."""
+        if self._parts_bytes:
+            self._size += self._parts_bytes
+            self._pieces.append(self._keep(b"".join(self._parts), self._size))
+            self._parts.clear()
+            self._parts_bytes = 0
+        return self._pieces
 
 
 def memory_of(piece: Piece) -> int:
@@ -54,5 +89,5 @@ def joined(pieces: list[Piece]) -> bytes:
             parts.append(piece)
         else:
             while len(piece):
-                parts.append(piece.read(sys.maxsize))
+                parts.append(piece.read())
     return b"".join(parts)

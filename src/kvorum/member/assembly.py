@@ -5,6 +5,7 @@ loop calls the driver, whose parts schedule its rounds; and a membership change 
 applies it. A third cycle, between the node and its connections, is closed in ``cluster_services.py``.
 """
 
+import os
 import random
 import time
 from collections.abc import Callable
@@ -36,6 +37,7 @@ from kvorum.server.propose import Proposals
 from kvorum.server.proposer import Proposer, Quota
 from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.reads.reader import Reader
+from kvorum.server.reads.spool import Spool
 from kvorum.server.ready import BatchWriter, DurableLog, MessageSender, ReadyLoop, StateMachine
 from kvorum.server.snapshots.local import Files, InBackground, SnapshotOptions, Snapshots
 from kvorum.server.stalls import Stalls
@@ -142,6 +144,7 @@ class _Parts:
             log=log,
             v2=self.v2.applier,
             is_awaited=self.proposer.proposals.is_awaited,
+            keep=self.reader.spool.keep_for_write,
         )
 
     def node(self, *, stop_after_removal: Callable[[], None]) -> Node:
@@ -281,10 +284,12 @@ class _Parts:
             run_batch=self.times.ranges.run,
             timeline=self.ready.timeline,
         )
+        backend = self._store.backend
         return Reader(
             store=self._store,
             linearizable=reads,
             long_reads=self.background_jobs.reads,
+            spool=Spool(os.path.dirname(backend.path), self._options.memory, lambda: backend.size, self._log),
             stalls=self.stalls,
             timers=self._host.timers,
             times=self.times.ranges,

@@ -2,7 +2,7 @@
 
 Log outputs and the audit log write in other threads. Certificates and keys are loaded before the node exists.
 Each of them keeps the cause of its last failure, and this module reads those once a second. It also
-watches the free space of the member's disks, the differences between the members' clocks, and compactions.
+watches the free space of the member's disks, and the differences between the members' clocks.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from typing import Final, final
 
 from kvorum.api.audit.file import AuditFile
 from kvorum.base.golang import human_bytes
-from kvorum.base.limits import HELD_COMPACTION_SECONDS, LOW_DISK_BYTES, LOW_DISK_SHARE
+from kvorum.base.limits import LOW_DISK_BYTES, LOW_DISK_SHARE
 from kvorum.member.security import Security
 from kvorum.member.tokens import Tokens
 from kvorum.runtime.system.own_thread import in_own_thread
@@ -75,12 +75,6 @@ _TEXTS: Final = {
         " may choose the wrong revision.",
         False,
     ),
-    "compaction-held": (
-        "A compaction waits for a reader, so the database grows",
-        "Wait for a running hash, or stop the client that reads a large response slowly. `kvorumctl slow` "
-        "lists it as Unread, unless it uses JSON or a stream. Defragmentation waits as well.",
-        False,
-    ),
     "v2-tree": (
         "The member has missed v2 writes, so it refuses requests for v2 keys",
         "Start the members that are down. etcd 3.5 and older cannot send their v2 tree, so if no member of"
@@ -115,7 +109,6 @@ class JobChecks:
         self._ignores_v3_auth: Final = ignores_v3_auth
         self._clock_drifts: Final = clock_drifts
         self._full_disks: list[str] = []
-        self._compaction_free_at = node.timers.time()
         self._was_exposed: bool | None = None
         ports = [tls for tls in (security.clients, security.peers) if tls is not None]
         self._contexts: Final = [tls.context for tls in ports]
@@ -175,7 +168,6 @@ class JobChecks:
             for member_id, seconds in self._clock_drifts().items()
         )
         return {
-            "compaction-held": [self._held_compaction()],
             "disk-space": self._full_disks,
             "clock-drift": ["; ".join(drifts)],
             "audit-log": [audit.failure for audit in audits],
@@ -186,15 +178,6 @@ class JobChecks:
             "jwt-keys": [self._tokens.failure],
             "v2-tree": [] if self._ignores_v3_auth is None else [v2_cause],
         }
-
-    def _held_compaction(self) -> str:
-        """Return the cause if readers have kept a compaction waiting for long, or else ""."""
-        store, now = self._node.store, self._node.timers.time()
-        oldest = min(store.pinned_revisions, default=store.revision)
-        if not store.compacting or oldest >= store.compact_revision:
-            self._compaction_free_at = now
-        is_long = now - self._compaction_free_at >= HELD_COMPACTION_SECONDS
-        return f"a read of revision {oldest} has not finished" if is_long else ""
 
     def _warn_of_open_v2(self) -> None:
         """Warn at the start, and whenever authentication begins to protect only the v3 API."""

@@ -11,8 +11,8 @@ from unittest.mock import patch
 
 from kvorum.base import limits
 from kvorum.runtime import scheduler
-from kvorum.server.reads import long_reads
-from kvorum.state.apply import applier, decode, kv, stored_pieces, txn
+from kvorum.server.reads import long_reads, spool
+from kvorum.state.apply import applier, decode, kv, txn
 from kvorum.state.apply import range as ranges
 from kvorum.storage.mvcc import scan, store, view, write
 from kvorum.storage.v2 import store as v2_store
@@ -24,7 +24,7 @@ _MODULES: Final = (
     kv,
     txn,
     long_reads,
-    stored_pieces,
+    spool,
     ranges,
     scan,
     store,
@@ -42,7 +42,7 @@ _SIZES: Final[dict[str, float]] = {
     "KEPT_RESPONSE_BYTES": 0,
     "KEPT_WRITE_RESPONSE_BYTES": 0,
     "_ALWAYS_KEPT_BYTES": 0,
-    "_OBJECT_BYTES": 0,
+    "_SHORT_PIECE_BYTES": 0,
     "_STEP_WORK": 1,
     "_STEP_REMOVED": 1,
     "_STEP_FREED": 1,

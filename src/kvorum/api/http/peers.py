@@ -16,6 +16,7 @@ from google.protobuf.message import DecodeError
 
 from kvorum.base import limits
 from kvorum.base.golang import MAX_UINT64, json_text
+from kvorum.base.pieces import Piece, joined
 from kvorum.base.steps import Steps
 from kvorum.cluster.forward import (
     LEASE_NOT_FOUND,
@@ -68,9 +69,9 @@ _FEW_PIECES: Final = 8
 """The keys of a lease in so few pieces, of a megabyte each, are sent at once."""
 
 
-async def _each(pieces: list[bytes]) -> AsyncIterator[bytes]:
+async def _each(pieces: list[Piece]) -> AsyncIterator[bytes]:
     for piece in pieces:
-        yield piece
+        yield joined([piece])
 
 
 @final
@@ -250,13 +251,13 @@ class PeerApi:
         pieces.insert(0, _RESPONSE_TAG + varint(sum(map(len, pieces))))
         # Joining hundreds of megabytes would take long.
         return HttpResponse(
-            200, b"".join(pieces) if len(pieces) <= _FEW_PIECES else _each(pieces), (PROTOBUF_CONTENT,)
+            200, joined(pieces) if len(pieces) <= _FEW_PIECES else _each(pieces), (PROTOBUF_CONTENT,)
         )
 
-    def _describe_in_steps(self, lease_id: int) -> Steps[list[bytes]]:
+    def _describe_in_steps(self, lease_id: int) -> Steps[list[Piece]]:
         """Return a lease's TTL and keys, once the leases have the keys of the store's revision."""
         yield from self.reader.wait_for_lease_keys()
-        return (yield from self.leases.describe_in_steps(lease_id))
+        return (yield from self.leases.describe_in_steps(lease_id, self.reader.spool.keep))
 
     async def _caught_up(self) -> bool:
         """Wait a moment until this member has applied what is committed now. Returns whether it has."""

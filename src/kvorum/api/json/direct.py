@@ -65,7 +65,7 @@ class _Answers(ConnectionControl):
             self.respond_in_pieces(stream, [message], len(message))
 
     def respond_in_pieces(self, stream: Stream, pieces: Sequence[Piece], length: int) -> None:
-        answer = joined(list(pieces)) if length <= STEP_BYTES else PieceReader(pieces, self.shared)
+        answer = joined(list(pieces)) if length <= STEP_BYTES else PieceReader(pieces)
         _connection_of(stream).ended(OK, "", answer)
 
     def send_trailers(self, stream: Stream, block: bytes) -> None:
@@ -94,7 +94,6 @@ class DirectConnection(CallConnection):
         self.peer = format_remote_address(client_info("peername"))
         self.flush_pending = True  # there is nothing to flush
         self.engine = _Answers(_UNUSED_TEMPLATE, 0.0, 0.0)
-        self.engine.shared = server.memory.responses
         self._answer: PieceReader | None = None
         self._server: Final = server
         self._client_info: Final = client_info

@@ -14,8 +14,9 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_checks, kv_requests
 from kvorum.api.v3.kept_values import ValueKeepingPuts
 from kvorum.api.v3.range_stream import RangeStreams
-from kvorum.api.v3.service import Methods, Reply, Responder, Writes, parse
+from kvorum.api.v3.service import Methods, Propose, Reply, Responder, Writes, parse
 from kvorum.api.v3.stepped_response import SteppedResponse
+from kvorum.base import limits
 from kvorum.base.pieces import Piece
 from kvorum.base.steps import Steps
 from kvorum.cluster.membership import Cluster
@@ -23,14 +24,17 @@ from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
+from kvorum.server.propose import Done
 from kvorum.server.reads.reader import Reader
+from kvorum.server.reads.response_size import expected_bytes
+from kvorum.server.reads.spool import Spool
 from kvorum.server.timed_out import TimedOutProposals
 from kvorum.state import request_numbers
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply import txn
 from kvorum.state.apply.applier import Result
 from kvorum.state.apply.older_members import for_lenient_members
-from kvorum.state.apply.operations import RangeOp, TxnOp
+from kvorum.state.apply.operations import MANY_KEYS, DeleteOp, RangeOp, TxnOp
 from kvorum.state.auth.store import LENIENT_VERSIONS
 
 
@@ -98,8 +102,9 @@ class KvService:
         """Delete the keys of a range."""
         request, body = self._requests.delete(call, body)
         kv_checks.check_delete(request)
+        through = self._with_space(call, request, None) if request.prev_kv and request.range_end else None
         self._writes.propose_body(
-            call, request_numbers.DELETE_RANGE, body, Reply(self._responder, call), request
+            call, request_numbers.DELETE_RANGE, body, Reply(self._responder, call), request, through
         )
 
     def txn(self, call: UnaryCall, body: bytes) -> None:
@@ -118,10 +123,27 @@ class KvService:
             parsed = call.parsed = body  # thousands may wait for one, so they are decoded again later
         if self._cluster.version in LENIENT_VERSIONS:
             body = for_lenient_members(body, request)
-        through = partial(self._kept_values.propose, kept_values) if kept_values else None
+        through: Propose | None = partial(self._kept_values.propose, kept_values) if kept_values else None
+        if request.returned >= MANY_KEYS:
+            through = self._with_space(call, request, through)
         self._writes.propose_body(
             call, request_numbers.TXN, body, Reply(self._responder, call), parsed, through
         )
+
+    def _with_space(
+        self, call: UnaryCall, request: DeleteOp | TxnOp, through: Propose | None
+    ) -> Propose | None:
+        """Return what proposes a write, so that it is refused if its response would find no space."""
+        size = expected_bytes(self._reader.store, request)
+        if size <= limits.KEPT_WRITE_RESPONSE_BYTES:
+            return through
+        try:
+            if self._users.enabled:
+                self._gate.check_request(call, request)
+        except EtcdError as refused:  # the log decides, but such a user must not take the space of others
+            errors.drop_frames(refused)
+            return through
+        return _Reservation(self._reader.spool, size, through or self._writes.proposer.propose).propose
 
     def _read(self, call: UnaryCall, request: RangeOp | TxnOp, size: int) -> None:
         """Answer a read of ``size`` bytes, after a majority has confirmed it unless it is serializable."""
@@ -157,10 +179,10 @@ class KvService:
     def _read_in_steps(self, call: UnaryCall, request: RangeOp | TxnOp) -> Steps[tuple[int, list[Piece]]]:
         if self._users.enabled:  # permissions may have changed while the read waited for its turn
             self._gate.check_request(call, request)
-        keeps = self._reader.long_reads.keeps
+        keep = self._reader.spool.keep
         if isinstance(request, RangeOp):
-            return ranges.execute_in_steps(self._reader.view(), request, keeps)
-        return txn.read_in_steps(self._reader.view(), request, keeps)
+            return ranges.execute_in_steps(self._reader.view(), request, keep)
+        return txn.read_in_steps(self._reader.view(), request, keep)
 
     def compact(self, call: UnaryCall, body: bytes) -> None:
         """Compact the history of keys. With ``physical``, answer after the revisions are deleted."""
@@ -174,6 +196,29 @@ class KvService:
         else:
             answer = partial(self._responder.answer, call, result)
             self._background_jobs.when_compacted(partial(call.run_deferred, answer))
+
+
+@final
+class _Reservation:
+    """Space for the response to a write, from its proposal until its result."""
+
+    def __init__(self, spool: Spool, size: int, through: Propose) -> None:
+        self._spool: Final = spool
+        self._size = size
+        self._through: Final = through
+
+    def propose(self, number: int, body: bytes, done: Done, parsed: object, user: bytes) -> None:
+        self._spool.reserve(self._size)
+        try:
+            self._through(number, body, partial(self._ended, done), parsed, user)
+        except BaseException:
+            self._spool.unreserve(self._size)
+            raise
+
+    def _ended(self, done: Done, result: Result) -> None:
+        self._spool.unreserve(self._size)
+        self._size = 0  # this is called again if ``done`` raises
+        done(result)
 
 
 @final

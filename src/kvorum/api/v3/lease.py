@@ -16,6 +16,7 @@ from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods, Responder, Writes, parse, parse_streamed
 from kvorum.api.v3.stepped_response import SteppedResponse
 from kvorum.base.keyset import number_of
+from kvorum.base.pieces import Piece, PieceWriter
 from kvorum.base.steps import Steps
 from kvorum.cluster.remote_lease_renewal import LEASE_NOT_FOUND_TTL
 from kvorum.errors import EtcdError
@@ -162,7 +163,7 @@ class LeaseService:
             begin = partial(self._ttl_steps, call, lease_id)
             SteppedResponse(call, begin, self.responder.reply_in_pieces, self.reader.long_reads).start()
 
-    def _ttl_steps(self, call: UnaryCall, lease_id: int) -> Steps[tuple[int, list[bytes]]]:
+    def _ttl_steps(self, call: UnaryCall, lease_id: int) -> Steps[tuple[int, list[Piece]]]:
         """Return the remaining TTL of a lease, and its keys in order.
 
         Raises:
@@ -174,7 +175,7 @@ class LeaseService:
         if self.gate.users.enabled:
             self.gate.check_lease_keys(call, [lease_id])
         revision = self.reader.revision
-        return revision, (yield from self.leases.describe_in_steps(lease_id))
+        return revision, (yield from self.leases.describe_in_steps(lease_id, self.reader.spool.keep))
 
     async def _ttl_from_leader(self, call: UnaryCall, request: LeaseTimeToLiveRequest) -> bytes:
         """Return the leader's answer, without header and keys. Raises EtcdError."""
@@ -194,7 +195,7 @@ class LeaseService:
 
     def _key_steps(
         self, call: UnaryCall, lease_id: int, users_revision: int, described: bytes
-    ) -> Steps[tuple[int, list[bytes]]]:
+    ) -> Steps[tuple[int, list[Piece]]]:
         """Add the keys of a lease to the leader's answer.
 
         Raises:
@@ -210,7 +211,10 @@ class LeaseService:
             # The lease did not exist at some moment of the call. The TTL and the keys may not fit together.
             missing = LeaseTimeToLiveResponse(ID=lease_id, TTL=LEASE_NOT_FOUND_TTL)
             return revision, [missing.SerializeToString()]
-        return revision, [described, *(yield from self.leases.keys_in_steps(lease_id))]
+        return revision, [
+            described,
+            *(yield from self.leases.keys_in_steps(lease_id, self.reader.spool.keep)),
+        ]
 
     def list_leases(self, call: UnaryCall, body: bytes) -> None:
         """Answer with the IDs of all leases, in order of expiry."""
@@ -219,7 +223,7 @@ class LeaseService:
             call, partial(self._list_steps, call), self.responder.reply_in_pieces, self.reader.long_reads
         ).start()
 
-    def _list_steps(self, call: UnaryCall) -> Steps[tuple[int, list[bytes]]]:
+    def _list_steps(self, call: UnaryCall) -> Steps[tuple[int, list[Piece]]]:
         revision, lessor = self.reader.revision, self.leases.lessor
         names = lessor.names()
         sorter: Sorter[tuple[float, int]] = Sorter(tuple, descending=False, limit=0)
@@ -231,13 +235,13 @@ class LeaseService:
             if self.gate.users.enabled:
                 self.gate.check_lease_keys(call, some)
             sorter.add(lessor.expiries(some))
-        pieces: list[bytes] = []
-        for part in sorter.parts():
-            if pieces:
+        writer = PieceWriter(self.reader.spool.keep)
+        for number, part in enumerate(sorter.parts()):
+            if number:
                 yield
             statuses = [delimited(_LEASES_TAG, _STATUS_ID_TAG + varint(lease_id)) for _, lease_id in part]
-            pieces.append(b"".join(statuses))
-        return revision, pieces
+            writer.add(b"".join(statuses))
+        return revision, writer.finish()
 
 
 async def _write(call: StreamCall, answers: list[bytes]) -> None:

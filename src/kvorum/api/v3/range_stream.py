@@ -1,26 +1,33 @@
-"""The method RangeStream of the KV service. Source: etcd ``server/etcdserver/v3_server.go``."""
+"""The method RangeStream of the KV service. Source: etcd ``server/etcdserver/v3_server.go``.
 
-from collections.abc import Callable
-from dataclasses import dataclass
+etcd reads each chunk when it has sent the last one, so a compaction ends its stream. Here all chunks are read
+first, and wait in the spool.
+"""
+
+import asyncio
+from collections import deque
+from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_checks
 from kvorum.api.v3.service import Responder, only_request, parse_streamed
+from kvorum.base import limits
+from kvorum.base.pieces import Keep, Piece, joined, memory_of
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import StreamCall
 from kvorum.proto.rpc_pb2 import RangeRequest
 from kvorum.proto.wire import varint
 from kvorum.runtime import failpoint
+from kvorum.runtime.scheduler import scheduler_of
+from kvorum.runtime.tasks import checkpoint
 from kvorum.server.reads.reader import Reader
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.decode import range_of
 from kvorum.state.apply.operations import RangeOp
-
-T = TypeVar("T")
 
 INITIAL_STREAM_CHUNK_LIMIT: Final = 10
 """Keys in the first chunk of a RangeStream. Later ones grow towards max-request-bytes (``v3_server.go``)."""
@@ -28,6 +35,64 @@ MAX_STREAM_CHUNK_LIMIT: Final = 8192
 """Keys in the largest chunk, which is built in one turn of the event loop. etcd only limits its bytes."""
 
 _RANGE_RESPONSE_TAG: Final = b"\x0a"
+
+
+@final
+class _Chunks:
+    """Cuts key-values into messages. Their number of keys doubles until they come near ``chunk_bytes``."""
+
+    def __init__(self, keep: Keep, chunk_bytes: int) -> None:
+        self.messages: Final[deque[Piece]] = deque()
+        self._keep: Final = keep
+        self._chunk_bytes: Final = chunk_bytes
+        self._limit = INITIAL_STREAM_CHUNK_LIMIT
+        self._kvs: list[bytes] = []
+        self._kvs_bytes = self._size = self._memory_bytes = 0
+
+    def add(self, kvs: list[bytes]) -> int:
+        """Take the next key-values. Returns the change in memory."""
+        before = self._memory_bytes + self._kvs_bytes
+        while kvs:
+            if len(self._kvs) == self._limit or self._kvs_bytes >= self._chunk_bytes:
+                self.end_chunk()
+            room = self._limit - len(self._kvs)
+            some, kvs = kvs[:room], kvs[room:]
+            self._kvs += some
+            self._kvs_bytes += sum(map(len, some))
+        return self._memory_bytes + self._kvs_bytes - before
+
+    def end_chunk(self, header: bytes = b"", count: int = 0, more: bool = False) -> None:
+        """Make a message of the key-values that are in none yet."""
+        body = ranges.encode(self._kvs, count, more)
+        message = b"".join((_RANGE_RESPONSE_TAG, varint(len(header) + len(body)), header, body))
+        self._size += len(message)
+        self.messages.append(self._keep(message, self._size))
+        self._memory_bytes += memory_of(self.messages[-1])
+        self._kvs, self._kvs_bytes = [], 0
+        if len(body) < self._chunk_bytes // 2:
+            self._limit = min(self._limit * 2, MAX_STREAM_CHUNK_LIMIT)
+
+
+@final
+@dataclass
+class _Backlog:
+    """The streams of one connection. A further one begins only while few of their chunks are unsent."""
+
+    streams: int = 0
+    unsent_bytes: int = 0
+    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    shrunk: asyncio.Event = field(default_factory=asyncio.Event)
+
+    async def wait_for_room(self) -> None:
+        """Wait until a further stream may be read."""
+        while self.unsent_bytes >= limits.MAX_UNSENT_BYTES:
+            self.shrunk.clear()
+            await self.shrunk.wait()
+
+    def subtract(self, size: int) -> None:
+        """Note that chunks are sent or dropped."""
+        self.unsent_bytes -= size
+        self.shrunk.set()
 
 
 @final
@@ -39,6 +104,7 @@ class RangeStreams:
     responder: Responder
     reader: Reader
     chunk_bytes: int
+    _backlogs: dict[object, _Backlog] = field(default_factory=dict)
 
     async def range_stream(self, call: StreamCall) -> None:
         """Stream a range in chunks, all at the revision of the first chunk.
@@ -66,71 +132,55 @@ class RangeStreams:
 
     async def _stream_range(self, call: StreamCall, request: RangeOp) -> None:
         """Send the whole answer of a RangeStream."""
-        if request.range_end and (request.count_only or not ranges.is_by_key(request)):
-            # One chunk has all sorted keys. etcd sorts each chunk alone, and then misses some keys.
-            execute = partial(ranges.execute_in_steps, keeps=self.reader.long_reads.keeps)
-            revision, pieces = await self._read(call, request, execute)
-            pieces = [self.responder.header(revision), *pieces]
-            head = _RANGE_RESPONSE_TAG + varint(sum(map(len, pieces)))
-            call.queue_pieces([head, *pieces])
-            return
-        await self._stream(call, request)
+        backlog = self._backlogs.setdefault(call.connection, _Backlog())
+        backlog.streams += 1
+        rest: deque[Piece] = deque()
+        try:
+            read = partial(self._read, call, request, backlog, rest)
+            while True:
+                async with backlog.turn:  # so that a sent chunk wakes only one of the waiting streams
+                    await backlog.wait_for_room()
+                await call.caught_up()
+                if await self.reader.long_reads.finish(call.connection, read):
+                    break
+            while rest:
+                await checkpoint(scheduler_of(self.reader.timers).long, call.connection)
+                await call.caught_up()
+                backlog.subtract(len(rest[0]))
+                _send(call, rest.popleft())
+        finally:
+            backlog.subtract(sum(map(len, rest)))
+            rest.clear()
+            backlog.streams -= 1
+            if not backlog.streams:
+                del self._backlogs[call.connection]
 
-    async def _read(
-        self,
-        call: StreamCall,
-        request: RangeOp,
-        read: Callable[[ranges.Readable, RangeOp], Steps[T]],
-    ) -> T:
-        """Read one chunk in steps, so that other requests are answered meanwhile.
+    def _read(self, call: StreamCall, request: RangeOp, backlog: _Backlog, rest: deque[Piece]) -> Steps[bool]:
+        """Read the range, send the chunks that are in memory, and leave the others in ``rest``.
 
-        A client that doesn't read makes the member hold some chunks for each connection, not for each stream.
+        Returns False if other responses have filled the connection while this read waited for its turn.
         """
-
-        def begin() -> Steps[T | None]:
-            if call.is_congested:  # by the chunks of other streams, since this read waits
-                return _not_yet()
-            self.gate.check_range(call, request.key, request.range_end)  # the read may have waited for long
-            return read(self.reader.view(), request)
-
-        while True:
-            await call.caught_up()
-            chunk = await self.reader.long_reads.finish(call.connection, begin)
-            if chunk is not None:
-                return chunk
-
-    async def _stream(self, call: StreamCall, request: RangeOp) -> None:
-        """Send the chunks. Double or halve their number of keys to keep their size near max-request-bytes."""
-        total_limit = request.limit
-        sent = 0
-        head_revision = 0
-        chunk = INITIAL_STREAM_CHUNK_LIMIT
-        request.sort_order = RangeRequest.SortOrder.NONE
-        request.sort_target = RangeRequest.SortTarget.KEY
-        select = partial(ranges.select_in_steps, max_bytes=self.chunk_bytes)
-        while True:
-            request.limit = min(chunk, total_limit - sent) if total_limit > 0 else chunk
-            if failpoint.enabled:
-                failpoint.hit("beforeRangeStreamChunk")
-            revision, kvs, count, more = await self._read(call, request, select)
-            if not head_revision:
-                head_revision = revision
-                request.revision = request.revision if request.revision > 0 else revision
-            done = not more or sent + len(kvs) == total_limit
-            out = ranges.encode(kvs, sent + count if done else 0, more and done)
-            if done:
-                out = self.responder.header(head_revision) + out
-            call.queue_pieces([_RANGE_RESPONSE_TAG + varint(len(out)), out])
-            if done:
-                return
-            sent += len(kvs)
-            request.key = ranges.key_of(kvs[-1]) + b"\0"
-            if len(out) < self.chunk_bytes // 2:
-                chunk = min(request.limit * 2, MAX_STREAM_CHUNK_LIMIT)
-            elif len(out) > self.chunk_bytes * 2:
-                chunk = max(1, request.limit // 2)
-            del kvs, out  # the client may never read on
+        if call.is_congested or backlog.unsent_bytes >= limits.MAX_UNSENT_BYTES:
+            return False
+        self.gate.check_range(call, request.key, request.range_end)
+        view, keep = self.reader.view(), self.reader.spool.keep
+        if not ranges.is_by_key(request):
+            # One chunk has all sorted keys. etcd sorts each chunk alone, and then misses some keys.
+            revision, pieces = yield from ranges.execute_in_steps(view, request, keep)
+            pieces.insert(0, self.responder.header(revision))
+            call.queue_pieces([_RANGE_RESPONSE_TAG + varint(sum(map(len, pieces))), *pieces])
+            return True
+        chunks = _Chunks(partial(keep, most_bytes=limits.KEPT_STREAM_BYTES), self.chunk_bytes)
+        revision, count, more = yield from ranges.find_in_steps(view, request, chunks.add)
+        chunks.end_chunk(self.responder.header(revision), count, more)
+        while chunks.messages and isinstance(chunks.messages[0], bytes):
+            _send(call, chunks.messages.popleft())  # the connection counts its memory
+        rest += chunks.messages
+        backlog.unsent_bytes += sum(map(len, rest))
+        return True
 
 
-def _not_yet() -> Steps[None]:
-    yield from ()
+def _send(call: StreamCall, message: Piece) -> None:
+    if failpoint.enabled:
+        failpoint.hit("beforeRangeStreamChunk")
+    call.queue_pieces([joined([message])])

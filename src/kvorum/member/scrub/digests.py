@@ -28,7 +28,7 @@ NO_KEYS: Final = -1
 
 _CATCH_UP_SECONDS: Final = 10.0
 _STEP_RECORDS: Final = 500
-_PATIENCE_SECONDS: Final = limits.HELD_COMPACTION_SECONDS / 4
+_PATIENCE_SECONDS: Final = 30.0
 """How long a hash keeps a compaction waiting before it takes more of the member's time."""
 
 T = TypeVar("T")

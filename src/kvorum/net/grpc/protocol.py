@@ -393,7 +393,7 @@ class GrpcProtocol(CallConnection):
         self._note_calls()
 
     def _load(self) -> bool:
-        """Read the next part of a large response from the store. Returns whether more can be sent now."""
+        """Read the next part of a large response from the spool. Returns whether more can be sent now."""
         stream = self._engine.next_to_load()
         if stream is None:
             return False

@@ -123,7 +123,7 @@ class UnaryCall(GrpcCall):
     def reply_in_pieces(self, pieces: list[Piece]) -> None:
         """Answer as ``reply`` does, with the pieces of a message that may be too large to join.
 
-        Deferred pieces are read from the store later, so the interceptors get only their length.
+        Deferred pieces are read from the spool later, so the interceptors get only their length.
         """
         length = sum(map(len, pieces))
         if length <= DEFAULT_MAX_FRAME_SIZE:

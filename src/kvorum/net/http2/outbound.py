@@ -206,7 +206,7 @@ class Outbound:
             outgoing.chunks.extend(ready)
             self._queue(stream, outgoing, length + _MESSAGE_PREFIX)
         else:
-            rest = self.loading[stream] = PieceReader(pieces, self.shared)
+            rest = self.loading[stream] = PieceReader(pieces)
             self.unsent += rest.memory_bytes
             self._queue(stream, outgoing, _MESSAGE_PREFIX)
 

@@ -21,6 +21,7 @@ from typing import Any, Final, TypeVar, final
 
 from kvorum import errors
 from kvorum.base import limits
+from kvorum.base.pieces import Keep, Piece, PieceWriter, keep_in_memory
 from kvorum.base.steps import Steps
 from kvorum.cluster.remote_lease_renewal import LEASE_NOT_FOUND_TTL, RENEW_SINGLY, LeaderLeases
 from kvorum.errors import EtcdError
@@ -482,7 +483,7 @@ class Leases:
         attached = self.lessor.attached(lease_id)
         return len(attached) > STEP_KEYS or sum(map(len, attached)) > STEP_BYTES
 
-    def describe_in_steps(self, lease_id: int) -> Steps[list[bytes]]:
+    def describe_in_steps(self, lease_id: int, keep: Keep = keep_in_memory) -> Steps[list[Piece]]:
         """Return the response of ``describe`` with the keys, serialized, as a list of pieces.
 
         Raises:
@@ -491,24 +492,23 @@ class Leases:
         if not self.lessor.primary:
             raise NotPrimaryError
         described = self.describe(lease_id, keys=False).SerializeToString()
-        return [described, *(yield from self.keys_in_steps(lease_id))]
+        return [described, *(yield from self.keys_in_steps(lease_id, keep))]
 
-    def keys_in_steps(self, lease_id: int) -> Steps[list[bytes]]:
+    def keys_in_steps(self, lease_id: int, keep: Keep = keep_in_memory) -> Steps[list[Piece]]:
         """Return the keys of a lease as a part of that response, serialized, in pieces.
 
         Raises:
             StoreReplacedError: a snapshot has replaced the leases; begin again.
         """
         generation = self.lessor.generation
-        pieces: list[bytes] = []
+        writer = PieceWriter(keep)
         with closing(self.lessor.key_pages(lease_id, STEP_KEYS)) as pages:
             for page in pages:
-                if page:
-                    pieces.append(b"".join([delimited(_KEYS_TAG, key) for key in page]))
+                writer.add(b"".join([delimited(_KEYS_TAG, key) for key in page]))
                 yield
                 if self.lessor.generation != generation:
                     raise StoreReplacedError
-        return pieces
+        return writer.finish()
 
     async def time_to_live(self, lease_id: int, keys: bool, client: object = None) -> LeaseTimeToLiveResponse:
         """Return ``describe``'s response from whichever member leads, once a majority has confirmed it.

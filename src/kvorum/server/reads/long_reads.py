@@ -12,7 +12,6 @@ half of the steps. While the pool of partial responses is full, only the largest
 import asyncio
 import sys
 from collections.abc import Callable
-from functools import partial
 from typing import Final, Generic, Protocol, TypeVar, final
 
 from kvorum.base import limits
@@ -29,9 +28,6 @@ SHORT_READ_STEPS: Final = 16
 
 T = TypeVar("T")
 
-_ALWAYS_KEPT_BYTES: Final = 64 * 1024
-_SENDING_SECONDS: Final = 1.0
-"""How long large reads wait for progress with the last response, if theirs would not fit beside it."""
 _CLIENT_SHARES: Final = 4
 """A client may use one of this many shares of the room for long requests, because its reads can wait long."""
 
@@ -172,11 +168,6 @@ class LongReads:
         self._lanes: Final = scheduler_of(timers)
         self._requests: Final = memory.long_requests
         self._partial: Final = memory.partial_responses
-        self._responses: Final = memory.responses
-        self._timers: Final = timers
-        self._sending_until = 0.0
-        self._progress_at = 0
-        """When the unsent responses have shrunk to this size, the wait for them begins again."""
         self._taken_bytes: Final = taken_bytes
         self._new: Final[RoundRobin[LongRead]] = RoundRobin()
         """The reads that wait for their first step."""
@@ -208,15 +199,6 @@ class LongReads:
         else:
             self._new.add(read.client, read)
             self._lanes.requests.later(self, self._begin_next)
-
-    def keeps(self, size: int) -> bool:
-        """Return whether a response that has grown to ``size`` bytes may keep its last piece in memory.
-
-        Kept pieces use only a quarter of the pool of responses, so they never make it close a connection.
-        """
-        used = self._responses.used + max(self._partial.used, size)
-        fits = size <= limits.KEPT_RESPONSE_BYTES and used <= self._responses.limit // 4
-        return fits or size <= _ALWAYS_KEPT_BYTES
 
     def cancel(self, read: LongRead) -> None:
         """Drop a read that waits for its turn. One that has a slot ends at its next step."""
@@ -261,37 +243,16 @@ class LongReads:
 
     def _run_slot(self) -> bool:
         """Run the next step of a read with a slot. Returns whether more are left."""
-        if self._waits_for_sending():
-            self._timers.call_later(
-                _SENDING_SECONDS / 100, partial(self._lanes.long.later, self, self._run_slot)
-            )
-            return False
         first, second = self._next
         if first or second:
             self._next = second, first
             (first or second).run(self._step)
         return bool(first or second)
 
-    def _waits_for_sending(self) -> bool:
-        """Return whether the responses being built would crowd out others, whose clients are reading."""
-        responses = self._responses
-        if (
-            responses.used <= responses.limit // 4
-            or responses.used + self._partial.used <= responses.limit * 3 // 4
-        ):
-            self._progress_at = sys.maxsize
-            return False
-        if responses.used <= self._progress_at:
-            self._progress_at = responses.used - responses.limit // 16
-            self._sending_until = self._timers.time() + _SENDING_SECONDS
-        return self._timers.time() < self._sending_until
-
     def _step(self, read: LongRead) -> bool:
         before = self._taken_bytes()
         done = read.step()
         if done:
-            if self._partial.owners.get(read, 0) > self._responses.limit // 16:
-                self._progress_at = sys.maxsize
             self._forget_read(read)
         else:
             self._partial.add(self._taken_bytes() - before, read)

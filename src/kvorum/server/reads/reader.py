@@ -14,6 +14,7 @@ from kvorum.runtime.timers import Timers
 from kvorum.server.observe.durations import RangeTimes
 from kvorum.server.reads.linearizable import HealthCheck, LinearizableReads, Read
 from kvorum.server.reads.long_reads import LongReads
+from kvorum.server.reads.spool import Spool
 from kvorum.server.stalls import Stalls
 from kvorum.storage.mvcc.store import ReadView, Store
 
@@ -26,6 +27,7 @@ class Reader:
     store: Store
     linearizable: LinearizableReads
     long_reads: LongReads
+    spool: Spool
     stalls: Stalls
     timers: Timers
     times: RangeTimes

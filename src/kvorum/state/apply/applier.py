@@ -19,7 +19,7 @@ from collections.abc import Callable, Generator, Sequence
 from typing import Any, Final, Protocol, TypeVar, final
 
 from kvorum import errors
-from kvorum.base.pieces import Piece, joined
+from kvorum.base.pieces import Keep, Piece, joined, keep_in_memory
 from kvorum.base.steps import Steps, finish
 from kvorum.proto.go_messages import parse_from_go
 from kvorum.proto.go_strings import readable_text, with_bytes
@@ -154,9 +154,10 @@ def _in_pieces(answer: tuple[int, list[Piece]]) -> Result:
     return Result(revision, joined(pieces[:1]), rest=pieces[1:])
 
 
-def _answer_after(steps: Steps[None], answer: Answer) -> LongAnswer:
-    yield from steps
-    return answer[0], [answer[1]]
+def _answer_after(steps: Steps[None] | None, revision: int, pieces: list[Piece]) -> LongAnswer:
+    if steps is not None:
+        yield from steps
+    return revision, pieces
 
 
 def _without_response(_: None) -> Result:
@@ -231,6 +232,7 @@ class Applier:
         clock: tells the lessor when leases expire; no stored data depends on it.
         v2: applies v2 requests, which are unknown without it.
         is_awaited: returns whether a call waits for the response to the current request.
+        keep: keeps the pieces of large responses. It must not raise.
     """
 
     def __init__(
@@ -245,10 +247,12 @@ class Applier:
         log: Logger,
         v2: V2Applier | None = None,
         is_awaited: Callable[[], bool] = lambda: True,
+        keep: Keep = keep_in_memory,
     ) -> None:
         self.alarms: Final = Alarms(store.table(b"alarm"))
         self._request_bytes = 0
         self.is_awaited = is_awaited
+        self._keep: Final = keep
         self._store: Final = store
         self._lessor: Final = lessor
         self._notify: Final = notify
@@ -435,15 +439,18 @@ class Applier:
             finish(self._undo(transaction, error))
             raise
         publishing = self._end(transaction)
-        answer = transaction.main, response
-        return answer if publishing is None else _answer_after(publishing, answer)
+        main = transaction.main
+        if request.prev_kv and len(response) > _JOINED_BYTES and self.is_awaited():
+            return _answer_after(publishing, main, [b"", self._keep(response, len(response))])
+        return (main, response) if publishing is None else _answer_after(publishing, main, [response])
 
     def _delete_range(self, body: bytes, parsed: object, identity: bytes) -> LongAnswer:
         request = decode.delete_of_entry(body, parsed)
         if self._users.enabled:
             self._authorize(request, identity)
         self.alarms.refuse_corrupt()
-        return self._write(lambda transaction: kv.delete_range(transaction, request))
+        keep = self._keep if request.prev_kv and self.is_awaited() else None
+        return self._write(lambda transaction: kv.delete_range(transaction, request, keep))
 
     def _txn(self, body: bytes, parsed: object, identity: bytes) -> LongAnswer:
         decoding = decode.txn_of_entry(body, parsed)
@@ -454,7 +461,7 @@ class Applier:
             self.alarms.refuse_growth()
         else:
             self.alarms.refuse_corrupt()
-        execution = txn.TxnRun(self._store.read(), request, self._lessor, self.is_awaited)
+        execution = txn.TxnRun(self._store.read(), request, self._lessor, self.is_awaited, self._keep)
         transaction = None
         try:
             while not execution.decide():

@@ -7,11 +7,11 @@ header. Source: etcd ``server/etcdserver/txn/`` (put.go, delete.go).
 from typing import Final, Protocol
 
 from kvorum import errors
-from kvorum.base.pieces import Piece
+from kvorum.base.pieces import Keep, Piece, PieceWriter
 from kvorum.base.steps import Steps
 from kvorum.proto.wire import varint
 from kvorum.state.apply.operations import DeleteOp, PutOp
-from kvorum.state.apply.stored_pieces import defer, encode_fields, keeps_for_write
+from kvorum.state.apply.range import encode_fields
 from kvorum.storage.mvcc.keyvalue import parse, value_of
 from kvorum.storage.mvcc.scan import FETCHED_AT_ONCE, STEP_KEYS
 from kvorum.storage.mvcc.view import ReadView
@@ -75,27 +75,26 @@ def put(txn: WriteTxn, request: PutOp) -> bytes:
     return _PREV_KV_TAG + varint(len(previous)) + previous
 
 
-def delete_range(txn: WriteTxn, request: DeleteOp, size: int = 0) -> Steps[tuple[int, list[Piece]]]:
+def delete_range(
+    txn: WriteTxn, request: DeleteOp, keep: Keep | None, size: int = 0
+) -> Steps[tuple[int, list[Piece]]]:
     """Delete a range of keys. Returns the response in pieces. Without keys, the revision is unchanged.
 
-    ``size`` is that of the responses before this one in the same transaction.
+    ``size`` is that of the responses before this one in the same transaction. Without ``keep``, no call
+    waits for the previous values, so they are not read.
     """
-    key, range_end, fetch = request.key, request.range_end, request.prev_kv
+    writer = PieceWriter(keep, size) if request.prev_kv and keep is not None else None
+    key, range_end, fetch = request.key, request.range_end, writer is not None
     at_once = FETCHED_AT_ONCE if fetch else STEP_KEYS
     txn.deletes += 1
     deleted = 0
-    pieces: list[Piece] = [b""]
     while True:
-        count, previous, revisions, more = txn.delete_batch(key, range_end, at_once, fetch=fetch)
+        count, previous, more = txn.delete_batch(key, range_end, at_once, fetch=fetch)
         deleted += count
-        if previous:
-            piece = encode_fields(_PREV_KVS_TAG, previous)
-            size += len(piece)
-            is_kept = keeps_for_write(size)
-            pieces.append(piece if is_kept else defer(txn.store, txn.main, piece, revisions, keys_only=False))
+        if writer is not None:
+            writer.add(encode_fields(_PREV_KVS_TAG, previous))
         if not more:
             break
         yield
-    if deleted:
-        pieces[0] = _DELETED_TAG + varint(deleted)
-    return txn.revision, pieces
+    head = _DELETED_TAG + varint(deleted) if deleted else b""
+    return txn.revision, [head] if writer is None else [head, *writer.finish()]

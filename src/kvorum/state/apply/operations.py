@@ -9,6 +9,9 @@ from typing import Final, final
 
 from kvorum.state.apply.alarms import KEY_OVERHEAD_BYTES
 
+MANY_KEYS: Final = 8
+"""A write that may return this many key-values needs space for its response before it is proposed."""
+
 _OPERATION_MEMORY_BYTES: Final = 400
 """What a decoded operation needs, at most. In a request it may have seven bytes."""
 
@@ -136,20 +139,30 @@ class TxnOp(KvOp):
         cost_bytes: how much the larger branch may grow the database; 0 if there is no put (etcd ``costTxn``,
             which counts nested transactions since 3.5.33, 3.6.14 and 3.7.1).
         writes: the number of puts and deletes in all branches.
+        returned: the most key-values that all branches return. A range without a limit counts as MANY_KEYS.
         is_read_only: both branches contain only ranges, so the transaction needs no log entry. As in etcd,
             a nested transaction always counts as a write.
         serializable: it is read-only, and the client has asked for serializable ranges. One that only
             compares is linearizable. In etcd it is not, so an isolated member may answer it.
     """
 
-    __slots__ = ("compares", "cost_bytes", "failure", "is_read_only", "serializable", "success", "writes")
+    __slots__ = (
+        "compares",
+        "cost_bytes",
+        "failure",
+        "is_read_only",
+        "returned",
+        "serializable",
+        "success",
+        "writes",
+    )
 
     def __init__(self, compares: list[Condition], success: list[KvOp], failure: list[KvOp]) -> None:
         self.compares: Final = compares
         self.success: Final = success
         self.failure: Final = failure
         self.cost_bytes = 0
-        self.writes = 0
+        self.writes = self.returned = 0
         self.is_read_only = True
         self.serializable = len(success) + len(failure) > 0
         self._add(success)
@@ -160,11 +173,23 @@ class TxnOp(KvOp):
         for operation in branch:
             if isinstance(operation, RangeOp):
                 self.serializable = self.serializable and operation.serializable
+                if not operation.range_end:
+                    self.returned += 1
+                else:
+                    self.returned += operation.limit if operation.limit > 0 else MANY_KEYS
                 continue
             self.is_read_only = self.serializable = False
-            self.writes += operation.writes if isinstance(operation, TxnOp) else 1
-            if isinstance(operation, (PutOp, TxnOp)):
+            self.writes += 1
+            if isinstance(operation, PutOp):
                 cost += operation.cost_bytes
+                if operation.prev_kv:
+                    self.returned += 1
+            elif isinstance(operation, TxnOp):
+                cost += operation.cost_bytes
+                self.writes += operation.writes - 1
+                self.returned += operation.returned
+            elif isinstance(operation, DeleteOp) and operation.prev_kv:
+                self.returned += MANY_KEYS if operation.range_end else 1
         self.cost_bytes = max(self.cost_bytes, cost)
 
     @property

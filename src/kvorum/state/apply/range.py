@@ -7,15 +7,15 @@ of limit and bounds.
 
 import sys
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, TypeAlias, final
 
 from kvorum import errors
-from kvorum.base.pieces import Piece, memory_of
+from kvorum.base.pieces import Keep, Piece, PieceWriter, keep_in_memory
 from kvorum.base.steps import Steps
 from kvorum.proto.rpc_pb2 import RangeRequest
-from kvorum.proto.wire import varint
+from kvorum.proto.wire import SHORT_VARINTS, varint
 from kvorum.state.apply.operations import RangeOp
-from kvorum.state.apply.stored_pieces import Keeps, defer, encode_fields, keeps_for_write
 from kvorum.state.apply.value_order import ITEM_BYTES, SORTED_BYTES, sorted_by_value
 from kvorum.storage.mvcc.index import create_revision_in, version_in
 from kvorum.storage.mvcc.keyvalue import create_revision_of as create_revision_of
@@ -86,10 +86,8 @@ Selected = tuple[int, list[bytes], int, bool]
 """Store revision, serialized key-values, count, more."""
 
 
-def select_in_steps(view: Readable, r: RangeOp, max_bytes: int = sys.maxsize) -> Steps[Selected]:
+def select_in_steps(view: Readable, r: RangeOp) -> Steps[Selected]:
     """Return the key-values requested by ``r``, in steps. Writes are allowed between the steps.
-
-    A result in the order of keys ends soon after ``max_bytes``, as if the limit were reached.
 
     Raises:
         EtcdError: ERR_COMPACTED, ERR_FUTURE_REV.
@@ -97,41 +95,33 @@ def select_in_steps(view: Readable, r: RangeOp, max_bytes: int = sys.maxsize) ->
     """
     kvs: list[bytes] = []
 
-    def take(scan: Scan, found: list[bytes], _revisions: list[bytes]) -> None:
+    def take(found: list[bytes]) -> int:
         kvs.extend(found)
-        scan.count_memory(sum(map(len, found)))
+        return sum(map(len, found))
 
-    revision, count, more = yield from _find(view, r, take, max_bytes)
+    revision, count, more = yield from find_in_steps(view, r, take)
     return revision, kvs, count, more
 
 
 def execute_in_steps(
-    view: Readable, r: RangeOp, keeps: Keeps = keeps_for_write, size: int = 0
+    view: Readable, r: RangeOp, keep: Keep = keep_in_memory, size: int = 0
 ) -> Steps[tuple[int, list[Piece]]]:
     """Answer ``r`` in steps. Returns the revision for the header, and the rest of the response in pieces.
 
-    All data is read at the revision of the view. Writes are allowed between the steps. The pieces that
-    ``keeps`` refuses are deferred. ``size`` is that of the responses before this one in the same transaction.
+    All data is read at the revision of the view. Writes are allowed between the steps. ``size`` is that of
+    the responses before this one in the same transaction.
 
     Raises:
         EtcdError: ERR_COMPACTED, ERR_FUTURE_REV.
         StoreReplacedError: start again.
     """
-    pieces: list[Piece] = []
+    writer = PieceWriter(keep, size)
+    revision, count, more = yield from find_in_steps(view, r, partial(_write_kvs, writer))
+    return revision, [*writer.finish(), encode((), count, more)]
 
-    def take(scan: Scan, kvs: list[bytes], revisions: list[bytes]) -> None:
-        nonlocal size
-        encoded = encode_fields(_KVS_TAG, kvs)
-        size += len(encoded)
-        if keeps(size):
-            pieces.append(encoded)
-        else:
-            pieces.append(defer(scan.store, scan.main, encoded, revisions, keys_only=r.keys_only))
-        scan.count_memory(memory_of(pieces[-1]))
 
-    revision, count, more = yield from _find(view, r, take)
-    pieces.append(encode((), count, more))
-    return revision, pieces
+def _write_kvs(writer: PieceWriter, kvs: list[bytes]) -> int:
+    return writer.add(encode_fields(_KVS_TAG, kvs))
 
 
 def _one(view: Readable, r: RangeOp) -> bytes:
@@ -153,41 +143,37 @@ def _one(view: Readable, r: RangeOp) -> bytes:
     return b"".join((_KVS_TAG, varint(len(kv)), kv, _COUNT_ONE))
 
 
-Take: TypeAlias = Callable[[Scan, list[bytes], list[bytes]], None]
-"""Gets the next key-values of a response, and their packed revisions if these are known."""
+Take: TypeAlias = Callable[[list[bytes]], int]
+"""Gets the next key-values of a response. Returns the change in the memory that it needs."""
 
 
 @final
 class _Page:
     """Passes on the first key-values of a scan, up to the request's limit."""
 
-    __slots__ = ("_keys_only", "_scan", "_take", "bytes_left", "more", "room")
+    __slots__ = ("_keys_only", "_scan", "_take", "more", "room")
 
-    def __init__(self, scan: Scan, r: RangeOp, take: Take, max_bytes: int) -> None:
+    def __init__(self, scan: Scan, r: RangeOp, take: Take) -> None:
         self._scan: Final = scan
         self._take: Final = take
         self._keys_only: Final = r.keys_only
-        self.bytes_left = max_bytes
         self.room = r.limit if r.limit > 0 else sys.maxsize
         self.more = False
         """Whether there were more key-values than the limit."""
 
-    def add(self, kvs: list[bytes], revisions: list[bytes]) -> None:
+    def add(self, kvs: list[bytes]) -> None:
         """Pass on the next key-values."""
         if len(kvs) > self.room:
             self.more = True
-            del kvs[self.room :], revisions[self.room :]
+            del kvs[self.room :]
         self.room -= len(kvs)
         if self._keys_only:
             kvs = [without_value(kv) for kv in kvs]
         if kvs:
-            self.bytes_left -= sum(map(len, kvs))
-            self._take(self._scan, kvs, revisions)
+            self._scan.count_memory(self._take(kvs))
 
 
-def _find(
-    view: Readable, r: RangeOp, take: Take, max_bytes: int = sys.maxsize
-) -> Steps[tuple[int, int, bool]]:
+def find_in_steps(view: Readable, r: RangeOp, take: Take) -> Steps[tuple[int, int, bool]]:
     """Pass the key-values of a range to ``take`` in groups. Returns (revision, count, more)."""
     limit = max(r.limit, 0)
     backwards = is_by_key(r) and r.sort_order == _DESCEND
@@ -198,7 +184,7 @@ def _find(
     except FutureRevisionError:
         raise errors.ERR_FUTURE_REV from None
     with scan:
-        page = _Page(scan, r, take, max_bytes)
+        page = _Page(scan, r, take)
         count = yield from _find_in(scan, r, limit, page)
     return scan.current, count, page.more
 
@@ -223,11 +209,10 @@ def _find_in(scan: Scan, r: RangeOp, limit: int, page: _Page) -> Steps[int]:
     elif r.is_bounded or not is_by_key(r):
         yield from _read_chosen(scan, r, limit, wanted, page)
     else:
-        page.add(scan.read(min(page.room + 1, STEP_KEYS)), scan.fetched)
-        while not (scan.done or page.more or (page.bytes_left <= 0 and page.room)):
+        page.add(scan.read(min(page.room + 1, STEP_KEYS)))
+        while not (scan.done or page.more):
             yield
-            page.add(scan.read(min(page.room + 1, STEP_KEYS)), scan.fetched)
-        page.more = page.more or not scan.done
+            page.add(scan.read(min(page.room + 1, STEP_KEYS)))
     return scan.seen if count < 0 else count
 
 
@@ -264,7 +249,7 @@ def _fetch(scan: Scan, states: list[bytes], page: _Page) -> Steps[None]:
     while done < len(states) and not page.more:
         if done:
             yield
-        page.add(scan.fetch(states[done : done + min(page.room + 1, STEP_KEYS)]), scan.fetched)
+        page.add(scan.fetch(states[done : done + min(page.room + 1, STEP_KEYS)]))
         done += len(scan.fetched)
 
 
@@ -283,7 +268,7 @@ def _read_top_values(scan: Scan, r: RangeOp, limit: int, page: _Page) -> Steps[b
         if scan.done:
             break
         yield
-    page.add(top.result(), [])
+    page.add(top.result())
     return True
 
 
@@ -303,6 +288,18 @@ def _read_by_value(scan: Scan, r: RangeOp, wanted: int, page: _Page) -> Steps[No
         if page.more:
             break
         yield
+
+
+def encode_fields(tag: bytes, kvs: Sequence[bytes], tail: bytes = b"") -> bytes:
+    """Encode key-values as the repeated field with this tag. ``tail`` follows them."""
+    parts = [tag, b"", b""] * len(kvs)
+    try:
+        parts[1::3] = [SHORT_VARINTS[len(kv)] for kv in kvs]
+    except IndexError:
+        parts[1::3] = [varint(len(kv)) for kv in kvs]
+    parts[2::3] = kvs
+    parts.append(tail)
+    return b"".join(parts)
 
 
 def encode(kvs: Sequence[bytes], count: int, more: bool) -> bytes:

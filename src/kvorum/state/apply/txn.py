@@ -13,13 +13,12 @@ from typing import Final, final
 
 from kvorum import errors
 from kvorum.base import limits
-from kvorum.base.pieces import DeferredPiece, Piece, joined
+from kvorum.base.pieces import Keep, Piece, joined, keep_in_memory
 from kvorum.base.steps import Steps
 from kvorum.proto.wire import varint
 from kvorum.state.apply import compares, kv
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.operations import Condition, DeleteOp, KvOp, PutOp, RangeOp, TxnOp
-from kvorum.state.apply.stored_pieces import Keeps, keeps_for_write
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.view import ReadView
 from kvorum.storage.mvcc.write import WriteTxn
@@ -75,7 +74,7 @@ class TxnRun:
         view: the store before the transaction.
         is_awaited: ranges change nothing, and all other writes wait for them. So they are left out once this
             returns False: the call is another member's, or has timed out.
-        keeps: decides how much of the response stays in memory (``stored_pieces.py``).
+        keep: decides how much of the response stays in memory.
     """
 
     __slots__ = (
@@ -83,11 +82,10 @@ class TxnRun:
         "_compared",
         "_done",
         "_is_awaited",
-        "_keeps",
+        "_keep",
         "_leases",
         "_nested",
         "_pieces",
-        "_pinned",
         "_request",
         "_scan",
         "_size",
@@ -104,14 +102,13 @@ class TxnRun:
         request: TxnOp,
         leases: kv.LeaseSet,
         is_awaited: Callable[[], bool] = _always,
-        keeps: Keeps = keeps_for_write,
+        keep: Keep = keep_in_memory,
     ) -> None:
         self._view: Final = view
         self._request: Final = request
         self._leases: Final = leases
         self._is_awaited: Final = is_awaited
-        self._keeps: Final = keeps
-        self._pinned: tuple[DeferredPiece, ...] = ()
+        self._keep: Final = keep
         self._work = 0
         self._scan: Steps[None] | None = None
         self._undecided: Final[list[KvOp]] = [request]
@@ -143,9 +140,7 @@ class TxnRun:
         return False
 
     def close(self) -> None:
-        """Release the revisions that an unfinished scan and the finished ranges hold."""
-        for piece in self._pinned:
-            piece.unpin()
+        """Release the revisions that an unfinished scan holds."""
         if self._scan is not None:
             self._scan.close()
 
@@ -255,8 +250,7 @@ class TxnRun:
 
     def _range(self, store: ranges.Readable, request: RangeOp) -> None:
         try:
-            has_room = self._size <= _SHORT_BYTES or self._keeps(self._size)
-            response = ranges.execute_if_small(store, request) if has_room else None
+            response = ranges.execute_if_small(store, request)
         except Exception as error:
             _raise_fatal_if_writing(store, error)
             raise
@@ -270,39 +264,33 @@ class TxnRun:
     def _long_range(self, store: ranges.Readable, request: RangeOp) -> Steps[None]:
         """Run a range in steps, as long as a call waits for it."""
         try:
-            with closing(ranges.execute_in_steps(store, request, self._keeps, self._size)) as steps:
+            with closing(ranges.execute_in_steps(store, request, self._keep, self._size)) as steps:
                 while self._is_awaited():
                     next(steps)
                     yield
         except StopIteration as end:
             revision, pieces = end.value
             self._add_pieces(_RANGE_TAG, revision, pieces)
-            if store is self._view:  # no compaction runs during a write
-                self._pin(pieces)
             self._work += _STEP_WORK
         except Exception as error:
             _raise_fatal_if_writing(store, error)
             raise
 
-    def _pin(self, pieces: list[Piece]) -> None:
-        """Keep the revision of a range until ``close``. It may be older than that of the view."""
-        for piece in pieces:
-            if not isinstance(piece, bytes):
-                piece.pin()
-                self._pinned += (piece,)
-                return
-
     def _delete(self, transaction: WriteTxn, request: DeleteOp) -> Steps[None]:
         before = len(transaction.changes)
-        revision, pieces = yield from kv.delete_range(transaction, request, self._size)
+        keep = self._keep if request.prev_kv and self._is_awaited() else None
+        revision, pieces = yield from kv.delete_range(transaction, request, keep, self._size)
         self._add_pieces(_DELETE_RANGE_TAG, revision, pieces)
         self._work += len(transaction.changes) - before
 
     # --- the response ---------------------------------------------------------------------------------------
 
     def _add(self, piece: bytes) -> None:
-        self._pieces.append(piece)
         self._size += len(piece)
+        if self._size <= _SHORT_BYTES:
+            self._pieces.append(piece)
+        else:
+            self._pieces.append(self._keep(piece, self._size) if self._is_awaited() else b"")
         self._work += len(piece) // _BYTES_PER_OPERATION
 
     def _add_pieces(self, tag: bytes, revision: int, pieces: list[Piece]) -> None:
@@ -370,7 +358,7 @@ def read_if_small(view: ReadView, request: TxnOp) -> bytes | None:
 
 
 def read_in_steps(
-    view: ReadView, request: TxnOp, keeps: Keeps = keeps_for_write
+    view: ReadView, request: TxnOp, keep: Keep = keep_in_memory
 ) -> Steps[tuple[int, list[Piece]]]:
     """Run a read-only transaction at the view's revision. Writes are allowed between the steps.
 
@@ -378,7 +366,7 @@ def read_in_steps(
         EtcdError: ERR_COMPACTED, ERR_FUTURE_REV, ERR_RESPONSE_TOO_LARGE.
         StoreReplacedError: start again.
     """
-    with view, closing(TxnRun(view, request, (), keeps=keeps)) as execution:
+    with view, closing(TxnRun(view, request, (), keep=keep)) as execution:
         while not execution.decide():
             yield
         while not execution.run(view):

@@ -133,13 +133,12 @@ class WriteTxn:
 
     def delete_batch(
         self, key: bytes, range_end: bytes, limit: int, *, fetch: bool
-    ) -> tuple[int, list[bytes], list[bytes], bool]:
+    ) -> tuple[int, list[bytes], bool]:
         """Delete the first ``limit`` keys of a range, fewer if the keys are long.
 
         With ``fetch``, this holds for their KeyValues, too.
 
-        Returns the number of deleted keys, their KeyValues and the packed revisions of these (with
-        ``fetch``), and whether more keys may remain.
+        Returns the number of deleted keys, their KeyValues (with ``fetch``), and whether more may remain.
         """
         keys = self._keys(key, range_end, limit)
         more = len(keys) == limit
@@ -148,14 +147,12 @@ class WriteTxn:
             more = True
             del keys[fitting:]
         previous: list[bytes] = []
-        revisions: list[bytes] = []
         if fetch:
-            revisions = self._index.revisions(keys)
-            previous = fetch_batch(self.store, revisions)
+            previous = fetch_batch(self.store, self._index.revisions(keys))
             more = more or len(previous) < len(keys)
-            del keys[len(previous) :], revisions[len(previous) :]
+            del keys[len(previous) :]
         self._delete(keys)
-        return len(keys), previous, revisions, more
+        return len(keys), previous, more
 
     def delete_range_count(self, key: bytes, range_end: bytes = b"") -> int:
         """Delete keys and return only their number; cheaper than ``delete_range``."""
