@@ -10,7 +10,7 @@ SOURCE := pyproject.toml scripts/compile_modules.py $(shell find src -name '*.py
 .PHONY: help run install wheels \
 	dev peers check docs reference proto lock screenshot clean \
 	test test-long test-compiled test-guides test-portable test-lowest test-types test-browser \
-	slow sim differential soak power-cuts ecosystem test-kubernetes test-helm test-windows \
+	slow sim differential soak power-cuts damage ecosystem test-kubernetes test-helm test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
 
 ##@ Run and install
@@ -189,6 +189,9 @@ soak: $(VENV)/.run $(VENV)/.dev ## ten minutes of real clusters under load, kill
 
 power-cuts: $(VENV)/.run $(VENV)/.dev ## a quarter of an hour of power cuts on real file systems (needs root, FUSE and loop devices)
 	$(BIN)/python -m tests.system.power $(ARGS)
+
+damage: $(VENV)/.run $(VENV)/.dev ## 1,000 trials that each damage one place of a member's files, and follow the remedy
+	PYTHONPATH=$(CURDIR)/tests/system/damage/short_log $(BIN)/python -m tests.system.damage $(ARGS)
 
 ecosystem: $(VENV)/.run $(VENV)/.dev ## real programs that use etcd: clients in five languages, Kubernetes, Patroni and others
 	$(BIN)/python -m tests.system.ecosystem

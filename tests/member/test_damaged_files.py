@@ -203,11 +203,15 @@ def zero_first_page(path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "spoil", [cut_in_half, zero_pages, zero_first_page, lambda path: os.truncate(path, 0)]
+    "spoil", [cut_in_half, zero_pages, zero_first_page, lambda path: os.truncate(path, 0), Path.unlink]
 )
 def test_every_tool_names_the_file_and_the_remedy(root: Path, spoil: Callable[[Path], None], capfd) -> None:
     spoil(root / DATABASE)
-    before, out = (root / DATABASE).read_bytes(), root.parent / "out"
+
+    def content() -> bytes | None:
+        return (root / DATABASE).read_bytes() if (root / DATABASE).exists() else None
+
+    before, out = content(), root.parent / "out"
     for words in (
         ["verify", root],
         ["status", root],
@@ -222,7 +226,7 @@ def test_every_tool_names_the_file_and_the_remedy(root: Path, spoil: Callable[[P
         said = "".join(capfd.readouterr())
         assert str(root / DATABASE) in said, words
         assert REMEDY in said, words
-        assert (root / DATABASE).read_bytes() == before, words
+        assert content() == before, words
 
 
 @pytest.fixture

@@ -35,7 +35,7 @@ from kvorum.raft.types import EMPTY_SNAPSHOT, ConfState, Snapshot
 from kvorum.runtime import failpoint
 from kvorum.server.checks.log_check import OTHER_CLUSTER, find_mismatch
 from kvorum.server.checks.log_note import LogNote, place_of, read_note, update_note
-from kvorum.storage.damage import REMEDY, DamageError
+from kvorum.storage.damage import REMEDY, RESTORE_REMEDY, DamageError
 from kvorum.storage.mvcc.lmdb_files import check_format
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.sync_record import Sync, skip_sync, sync_data
@@ -68,6 +68,23 @@ class LostFilesError(BootstrapError, DamageError):
 
     def __init__(self, fault: str) -> None:
         super().__init__(f"{_without_remedy(fault)}; {REMEDY}")
+
+
+class OnlySnapshotsError(BootstrapError, DamageError):
+    """Only ``.snap`` files are left. They have no keys, but show that the member had some."""
+
+    def __init__(self, config: Config) -> None:
+        super().__init__(
+            f"the database {config.database_path} and the log in {config.wal_path} are missing, but .snap"
+            f" files show that the member had data; {RESTORE_REMEDY}, or delete {config.member_path} to start"
+            " empty"
+        )
+
+
+def has_snapshots(config: Config, disk: Disk) -> bool:
+    """Return whether a data directory has ``.snap`` files, even broken ones. Raises OSError."""
+    folder = str(config.snap_path)
+    return disk.exists(folder) and any(name.endswith((".snap", ".snap.broken")) for name in disk.list(folder))
 
 
 def _without_remedy(fault: str) -> str:
@@ -278,6 +295,8 @@ class Bootstrap:
         if config.database_path.exists():
             self._restore_copied_backup(may_restore=joined is None)
             return self._restart(lock)
+        if joined is None and has_snapshots(config, self._machine.disk):
+            raise OnlySnapshotsError(config)
         expect_members(config, () if joined is None else joined.remotes)
         members: list[MemberInfo] = []
         if joined is not None:

@@ -9,10 +9,16 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-REMEDY: Final = (
+_IN_A_CLUSTER: Final = (
     "in a cluster, start the member with --auto-repair, or remove it and add it again with an empty data"
-    " directory; without other members, run `kvorumutl repair`"
+    " directory"
 )
+REMEDY: Final = f"{_IN_A_CLUSTER}; without other members, run `kvorumutl repair`"
+RESTORE_REMEDY: Final = (
+    f"{_IN_A_CLUSTER}; without other members, restore a backup into a new directory with"
+    " `kvorumutl snapshot restore` or `kvorumutl archive restore`"
+)
+"""For files of which a repair can make nothing."""
 _BAD_SECTOR: Final = (errno.EIO, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO))
 """The disk's error, and those of file systems whose own checksums or structures are wrong."""
 

@@ -9,7 +9,9 @@ from kvorum.embed import LoopMember
 from tests.support import process
 from tests.support.waiting import wait_until
 from tests.system.repair.support import (
+    FAST,
     JOIN,
+    REPAIR,
     flip,
     meet_damage,
     read,
@@ -208,3 +210,32 @@ def test_a_member_in_the_loop_of_a_program_repairs_itself(form, tmp_path):
             failure.cancel()
 
     asyncio.run(scenario())
+
+
+def test_both_remedies_for_a_cluster_help_a_member_that_has_only_snap_files(form):
+    cluster, ids = started(form, flags=(*REPAIR, "--snapshot-count=3"))
+    member, client = cluster.members[2], cluster.client(cluster.members[0])
+
+    def check_refuses():
+        wait_until(lambda: list(member.data_dir.glob("member/snap/*.snap")), "it has a snapshot")
+        member.stop()
+        for path in list(member.data_dir.glob("member/**/*")):
+            if path.is_file() and path.suffix != ".snap":
+                path.unlink()
+        member.flags = (*JOIN, "--snapshot-count=3")
+        member.start(wait=False).wait_log("--auto-repair, or remove it and add it again")
+        assert member.wait_exit() == 1
+
+    check_refuses()
+    member.flags += ("--auto-repair",)
+    ids = wait_replaced(cluster, member.start(), ids)
+    assert list(member.data_dir.glob("set-aside/1/member/snap/*.snap"))
+
+    check_refuses()
+    wait_voters(cluster, cluster.members[0], 3)
+    client.member_remove(ids[member.name])
+    shutil.rmtree(member.data_dir)
+    wait_voters(cluster, cluster.members[0], 2)
+    client.member_add(member.peer_url)
+    member.flags, member.initial_cluster_state = FAST, "existing"
+    wait_replaced(cluster, member.start(), ids)

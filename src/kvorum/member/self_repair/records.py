@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, final
 
 from kvorum.config.settings import Config
+from kvorum.member.bootstrap import has_snapshots
 from kvorum.member.self_repair.history import LogHistory
 from kvorum.member.self_repair.status import (
     FileState,
@@ -109,8 +110,13 @@ class RepairRecords:
 
     @property
     def has_data(self) -> bool:
-        """Whether the directory has a log or a database."""
-        return self.has_log or layout.database_file(self._config.snap_path).exists()
+        """Whether the directory has a log, a database or ``.snap`` files."""
+        config = self._config
+        return (
+            self.has_log
+            or layout.database_file(config.snap_path).exists()
+            or has_snapshots(config, self.disk)
+        )
 
     @property
     def is_blank(self) -> bool:

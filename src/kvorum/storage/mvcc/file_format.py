@@ -4,7 +4,8 @@ The digest of a table is the sum of its records' checksums (``checksum.py``). Ea
 the digest of every table. A lost write leaves an old page whose records are intact, but changes that sum.
 
 Formats 1 to 4 have no checksums, so damage must never make a file pass as one of them. A file is older only
-if it has a table ``meta``, all records of that table can be counted, and neither of the two says otherwise.
+if it has a table ``meta``, all records of that table can be counted, neither of the two says otherwise, and
+no table begins with a record that has a checksum.
 """
 
 from __future__ import annotations
@@ -72,11 +73,21 @@ def read_digests(path: str, env: lmdb.Environment, txn: lmdb.Transaction[bytes])
     except (lmdb.NotFoundError, *STRUCTURE_ERRORS) as error:
         raise DamagedDatabaseError(path, f"its table meta cannot be read ({error})") from error
     digests = _digests_in(path, records.get(FORMAT_KEY), records.get(DIGESTS_KEY))
+    if digests is None and FORMAT_KEY not in records and any(_is_sealed(env, txn, name) for name in names):
+        raise DamagedDatabaseError(path, "its table meta has lost the records kvorumFormat and kvorumDigests")
     if digests is not None and sorted(digests) != names:
         raise DamagedDatabaseError(
             path, f"it should have the tables {_listed(sorted(digests))}, but has {_listed(names)}"
         )
     return digests
+
+
+def _is_sealed(env: lmdb.Environment, txn: lmdb.Transaction[bytes], table: bytes) -> bool:
+    try:
+        cursor = txn.cursor(env.open_db(table, txn, create=False))
+        return cursor.first() and unseal(table, cursor.key(), cursor.value()) is not None
+    except (lmdb.NotFoundError, *STRUCTURE_ERRORS):
+        return False  # the reader of that table reports it
 
 
 def _listed(names: list[bytes]) -> str:

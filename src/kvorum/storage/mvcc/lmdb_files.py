@@ -33,6 +33,7 @@ from kvorum.storage.mvcc.backend import (
     recover_file,
 )
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError, NewerFormatError
+from kvorum.storage.mvcc.lmdb_crash import proven_damage
 from kvorum.storage.mvcc.lmdb_library import cause_of, open_file
 from kvorum.storage.mvcc.lmdb_pages import PageFile
 from kvorum.storage.mvcc.lmdb_walk import check_in_steps, check_structure
@@ -65,7 +66,16 @@ class FileIdentity(NamedTuple):
         Raises:
             OSError: a file does not exist.
         """
-        return cls(os.stat(path).st_ino, os.stat(lock_path(path)).st_ino)
+        try:
+            return cls(os.stat(path).st_ino, os.stat(lock_path(path)).st_ino)
+        except FileNotFoundError as error:
+            if error.filename == lock_path(path):
+                raise FileNotFoundError(f"{error.filename} was deleted: restart the member") from None
+            raise FileNotFoundError(
+                f"the database {path} was deleted, and only the running member still has it: in a cluster,"
+                " replace the member; without other members, copy the keys out with `kvorumctl make-mirror`"
+                " BEFORE you stop it"
+            ) from None
 
 
 @final
@@ -109,6 +119,8 @@ class CommittedReader:
         except (lmdb.Error, OSError) as error:
             if expected is None and only is not None and isinstance(error, lmdb.Error):
                 check_structure(path, as_synced=True)  # LMDB also looks at the roots of the other trees
+            if expected is not None and isinstance(error, lmdb.Error) and (damage := proven_damage(path)):
+                raise damage from error
             raise BackendError(f"cannot read the database {path} beside its writer: {error}") from error
 
     @property

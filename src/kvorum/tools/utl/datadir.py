@@ -12,6 +12,7 @@ from typing import Final, final
 
 from kvorum.raft.codec import decode_entry
 from kvorum.storage import layout
+from kvorum.storage.damage import REMEDY
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
 from kvorum.storage.mvcc.lmdb_files import check_format
 from kvorum.storage.mvcc.store import Store
@@ -74,6 +75,13 @@ class DataDir:
         except (WalError, BackendError):
             return own
 
+    def require_database(self) -> Path:
+        """Return ``database``. Raises DataDirError if the file is missing."""
+        database = self.database
+        if not database.is_file():
+            raise DataDirError(f"there is no database {database}; {REMEDY}")
+        return database
+
     @contextmanager
     def locked(self) -> Iterator[None]:
         """Lock the directory, so that no member can start on it.
@@ -106,9 +114,7 @@ class DataDir:
             DataDirError: There is no database.
             BackendError: The database cannot be opened, or is inconsistent.
         """
-        database = self.database
-        if not database.is_file():
-            raise DataDirError(f"there is no database {database}")
+        database = self.require_database()
         if not database.stat().st_size:  # LMDB would create a database in it
             raise DamagedDatabaseError(str(database), "it is truncated to 0 bytes")
         store = Store.open(str(database), clock=time.monotonic, read_only=True)

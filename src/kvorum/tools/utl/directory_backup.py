@@ -93,7 +93,7 @@ def _copy_once(data: DataDir, copy: Path) -> tuple[Metadata, list[Entry]]:
     folders = MemberFolders(data.member, data.wal)
     with suppress(WalLockedError), data.locked():
         log = folders.read_log()
-        with CommittedReader(str(data.database), INITIAL_MAP_BYTES, None) as view:
+        with CommittedReader(str(data.require_database()), INITIAL_MAP_BYTES, None) as view:
             view.copy_to(str(copy))
         return log.metadata, _entries_after(_position_of(copy), log)
     try:

@@ -21,7 +21,7 @@ from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
 from kvorum.storage.snapshot.schema import SchemaError
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.utl.backup import BackupError, as_bbolt
-from kvorum.tools.utl.datadir import DataDir, DataDirError
+from kvorum.tools.utl.datadir import DataDir
 
 _OLDEST_MINOR: Final = 5
 
@@ -58,9 +58,7 @@ def defragment(data: DataDir) -> tuple[int, int]:
         BackendError, OSError: The disk failed or is full. The database is unchanged.
     """
     with data.locked():
-        path = str(data.database)
-        if not os.path.isfile(path):
-            raise DataDirError(f"there is no database {path}")
+        path = str(data.require_database())
         before = os.stat(path)
         with tempfile.TemporaryDirectory(prefix=TEMPORARY_PREFIX, dir=data.snap) as folder:
             copy = os.path.join(folder, "db")

@@ -30,6 +30,7 @@ from kvorum.tools.utl.datadir import DataDir, LogScan
 SNAP_REMEDY: Final = (
     "move the file away: the member starts from an older one if the log still reaches back to it"
 )
+_LOST_SNAP_REMEDY: Final = f"start the member, which tries an older file; if that fails, {REMEDY}"
 TOGETHER_REMEDY: Final = f"check --wal-dir, or restore the member's directory as a whole; otherwise, {REMEDY}"
 
 
@@ -142,7 +143,7 @@ def _together(data: DataDir, scan: LogScan) -> Iterator[Finding]:
         path = max(data.snap.glob(f"*-{newest:016x}.snap"), default=None)
         if path is None:
             problem = f"the log has a marker of a snapshot at index {newest}, but there is no such file"
-            yield Finding(str(data.snap), problem, SNAP_REMEDY)
+            yield Finding(str(data.snap), problem, _LOST_SNAP_REMEDY)
             return
         start = read_snap_file(str(path)).metadata
     try:

@@ -13,7 +13,7 @@ from kvorum.storage.mvcc import keyvalue
 from kvorum.storage.mvcc.backend import Backend
 from kvorum.storage.wal.expected import LogEnd
 from kvorum.telemetry.logging import Logger
-from tests.tools.utl.repair.conftest import contents, database_of, log_of
+from tests.tools.utl.repair.conftest import PAGE, contents, database_of, log_of
 
 pytestmark = pytest.mark.long
 
@@ -107,3 +107,13 @@ def test_a_missing_permission_is_no_damage(whole, kvorumutl, monkeypatch, suffix
     done = kvorumutl("verify", whole)
     assert (done.status, done.stdout) == (1, "")
     assert "permission denied" in done.stderr.lower()
+
+
+@pytest.mark.parametrize(("text", "kind"), [(b"consistent_index", "metadata"), (b"permitted-key", "role")])
+def test_a_lost_write_has_left_a_page_of_another_table(purged, repair, out, sample, text, kind):
+    data = bytearray(database_of(purged).read_bytes())
+    at, other = (data.index(each) // PAGE * PAGE for each in (text, b"<new 69>"))
+    data[at + 8 : at + PAGE] = data[other + 8 : other + PAGE]  # it has the right page number
+    database_of(purged).write_bytes(data)
+    assert kind in {loss["kind"] for loss in repair(purged)["losses"]}
+    assert contents(out).keys.keys() >= sample.contents.keys.keys()

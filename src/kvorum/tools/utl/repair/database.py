@@ -32,6 +32,7 @@ from kvorum.storage.snapshot.schema import BUCKETS
 from kvorum.storage.v2.tables import EVENT_TABLE, NODE_TABLE, STATE_TABLE
 
 TABLES: Final = (*BUCKETS, STATE_TABLE, NODE_TABLE, EVENT_TABLE)
+_FOREIGN_PAGE: Final = Lost(b"", None, "a page has the records of another table")
 
 
 class DamagedRecord(NamedTuple):
@@ -98,8 +99,7 @@ class Salvaged:
             self.damage[table].ranges.append(Lost(b"", None, fault))
 
     def _copy(self, file: DamagedFile) -> None:
-        meta = dict(each for each in file.records(META_TABLE) if not isinstance(each, Lost))
-        self.has_checksums = _has_checksums(file, meta)
+        self.has_checksums = _has_checksums(file)
         for table in TABLES:
             damage, has_records = self.damage[table], False
             for item in file.records(table):
@@ -108,8 +108,14 @@ class Salvaged:
                     damage.is_stale |= has_records and not item.start and item.end is None  # wrong counters
                     continue
                 has_records = True
-                if not self._take(table, *item):
+                if self._take(table, *item):
+                    continue
+                if not self.has_checksums or all(
+                    unseal(one, *item) is None for one in TABLES if one != table
+                ):
                     damage.records[DamagedRecord(*item)] = None
+                elif _FOREIGN_PAGE not in damage.ranges:  # its keys say nothing about those that are lost
+                    damage.ranges.append(_FOREIGN_PAGE)
         if not {KEY_TABLE, META_TABLE} <= {*file.tables} or {*file.tables} - {*TABLES}:
             for table in {*TABLES} - {*file.tables}:
                 self.damage[table].ranges.append(Lost(b"", None, "the table is missing"))
@@ -213,10 +219,8 @@ class Salvaged:
         self.backend.close()
 
 
-def _has_checksums(file: DamagedFile, meta: dict[bytes, bytes]) -> bool:
-    """Return whether a file has format 5 or later. Its record of the format has no checksum to trust."""
-    if len(meta) > 1:
-        return any(unseal(META_TABLE, *record) is not None for record in meta.items())
+def _has_checksums(file: DamagedFile) -> bool:
+    """Return whether a file has format 5 or later. Any one table may have a page of another one."""
     for table in file.tables:
         for count, item in enumerate(file.records(table)):
             if not isinstance(item, Lost) and unseal(table, *item) is not None:

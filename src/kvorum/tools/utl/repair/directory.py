@@ -27,6 +27,7 @@ from kvorum.runtime.system.file_sync import sync_path
 from kvorum.server.checks.log_note import place_of, read_note, update_note
 from kvorum.server.checks.replay import Replica
 from kvorum.storage import layout
+from kvorum.storage.damage import RESTORE_REMEDY
 from kvorum.storage.mvcc.errors import NewerFormatError
 from kvorum.storage.mvcc.lmdb_files import check_format
 from kvorum.storage.mvcc.revision import MAX_MAIN
@@ -102,6 +103,8 @@ class Repair:
         self._data: Final = data
         self._options: Final = options
         self._report: Final = RepairOutcome()
+        self._remedy = RESTORE_REMEDY
+        """What is left to do if the repair fails."""
 
     def run(self, confirm: Callable[[RepairOutcome], None]) -> RepairOutcome:
         """Write the new directory. If something is lost, ``confirm`` may first raise an error.
@@ -118,7 +121,13 @@ class Repair:
             new_directory(options.out, options.out_wal_dir) as target,
             creating(target) as folders,
         ):
-            self._build(folders)
+            try:
+                self._build(folders)
+            except (ValueError, LookupError, DecodeError) as error:  # damage that no checksum covers
+                raise DataDirError(
+                    f"cannot repair {self._data.root}, which has an invalid record ({error}):"
+                    f" {RESTORE_REMEDY}"
+                ) from error
             if self._report.losses:
                 confirm(self._report)
             self._hand_to_owner(folders)
@@ -134,13 +143,17 @@ class Repair:
         data, report, work = self._data, self._report, folders.member / "work"
         source, segments = data.database, MemberFolders(data.member, data.wal).segments()
         note = read_note(str(source))
+        copy = self._verify_copy(source, work)
+        if copy is not None:
+            self._remedy += (
+                f"; `kvorumutl snapshot restore --skip-hash-check {source}` saves the v3 data of the"
+                " database, which may lack the last writes"
+            )
         if not segments and (note.place != place_of(data.wal, data.member) or not note.end.metadata):
             raise DataDirError(
-                f"there is no log in {data.wal}: give the member's --wal-dir. If the whole log is lost, use"
-                " `kvorumutl archive restore`, or `kvorumutl snapshot restore --skip-hash-check` on the"
-                " database"
+                f"there is no log in {data.wal}: give the member's --wal-dir. If the whole log is lost:"
+                f" {self._remedy}"
             )
-        copy = self._verify_copy(source, work)
         with ProgressLine(f"Reading {data.wal}"):
             log = SalvagedLog(segments, note.end, had_peers=self._options.force_new_cluster)
         early = Doubts()
@@ -168,7 +181,8 @@ class Repair:
         with ProgressLine("Verifying the new directory"):
             result = verify_data_dir(_Unfinished(folders.member, str(folders.wal)))
         if result.findings:
-            raise DataDirError(f"the repaired directory fails its check: {result.findings[0].problem}")
+            problem = result.findings[0].problem
+            raise DataDirError(f"the repaired directory fails its check: {problem}; {self._remedy}")
         report.origin, report.keys, report.revision = base.origin, result.keys, result.revision
 
     def _verify_copy(self, source: Path, work: Path) -> Path | None:
@@ -221,11 +235,7 @@ class Repair:
                 return ids
         voters = _configuration_of(log).voters
         if not log.state.vote or voters not in ((), (log.state.vote,)):
-            raise DataDirError(
-                f"the log in {self._data.wal} has lost the member's ID: in a cluster, start the member with"
-                " --auto-repair; otherwise use `kvorumutl archive restore`, or `kvorumutl snapshot restore"
-                " --skip-hash-check` on the database"
-            )
+            raise DataDirError(f"the log in {self._data.wal} has lost the member's ID: {self._remedy}")
         cluster_id = cluster_of(self._report.noted_archive.rpartition("/")[2])
         if cluster_id is None:
             cluster_id = request_ids.cluster_id([log.state.vote])
