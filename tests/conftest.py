@@ -134,7 +134,7 @@ def kvorum(start_member: StartMember) -> Member:
 
 @pytest.fixture
 def etcd(start_member: StartMember) -> Member:
-    """A new etcd 3.5.1 member."""
+    """A new etcd 3.5.1 member, for tests with an old release. Answers are compared with ``etcd37``."""
     return start_member(process.etcd())
 
 

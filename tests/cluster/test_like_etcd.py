@@ -29,10 +29,6 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
-CODES_SINCE_3_6: Final = {"etcdserver: rpc not supported for learner"}
-"""Error texts whose code differed up to etcd 3.5; Kvorum uses the code from
-``tests/facts/grpc_errors.csv``."""
-
 
 @final
 class Pair:
@@ -112,8 +108,7 @@ def outcome(view: View, act: Callable[[View], Any]) -> Any:
         result = act(view)
     except grpc.RpcError as refusal:
         call = cast("grpc.Call", refusal)
-        text = call.details() or ""
-        return (None if text in CODES_SINCE_3_6 else call.code().name), text
+        return call.code().name, call.details() or ""
     return view.named(result) if hasattr(result, "ListFields") else result
 
 

@@ -11,11 +11,13 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, final
 
+from tests.support import peers
 from tests.support.ports import free_port
-from tests.support.process import Program, clean_environment, etcd, kvorum, spawn
+from tests.support.process import Program, clean_environment, etcd, etcd37, kvorum, spawn
 
 WAIT_SECONDS: Final = 30.0
-PROGRAMS: Final = (kvorum(), etcd())
+PROGRAMS: Final = (kvorum(), etcd37())
+V2_PROGRAMS: Final = (kvorum(), etcd())
 
 
 @final
@@ -72,6 +74,7 @@ class Proxy:
 
 @contextmanager
 def _running(program: Program, arguments: Sequence[str], directory: Path, ready: str) -> Iterator[Proxy]:
+    peers.program(program.command[0])
     proxy = Proxy([*program.command, *arguments], directory)
     try:
         proxy.wait_log(ready)

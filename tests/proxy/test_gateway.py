@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from kvorum.proxy.load_balancer import GatewayEndpoint, LoadBalancer
 from kvorum.proxy.tcp import Pair
 from tests.proxy.support import PROGRAMS, gateway
+from tests.support import peers
 from tests.support.client import Client
 from tests.support.cluster import Cluster
 from tests.support.etcdctl import Etcdctl
@@ -173,6 +174,7 @@ def test_a_client_without_an_endpoint_is_closed(tmp_path: Path) -> None:
 def test_a_gateway_refuses_itself_as_an_endpoint(tmp_path: Path) -> None:
     address = f"127.0.0.1:{free_port()}"
     for program in PROGRAMS:
+        peers.program(program.command[0])
         done = subprocess.run(
             [*program.command, "gateway", "start", f"--listen-addr={address}", f"--endpoints={address}"],
             capture_output=True, text=True, timeout=20, check=False, cwd=tmp_path,

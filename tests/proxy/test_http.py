@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.proxy.support import PROGRAMS, ask, http_proxy
+from tests.proxy.support import V2_PROGRAMS, ask, http_proxy
 from tests.support.cluster import Cluster
 from tests.support.process import Program, kvorum
 from tests.support.waiting import wait_until
@@ -53,7 +53,7 @@ def conversation(url: str, prefix: str) -> list[Any]:
 def test_both_proxies_answer_alike(behind: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
     cluster: Cluster = request.getfixturevalue(behind)
     seen = []
-    for program in PROGRAMS:
+    for program in V2_PROGRAMS:
         directory = tmp_path / program.name
         directory.mkdir()
         with http_proxy(program, directory, initial_cluster(cluster)) as url:
@@ -66,7 +66,7 @@ def test_both_proxies_answer_alike(behind: str, request: pytest.FixtureRequest, 
     assert seen[0] == seen[1]
 
 
-@pytest.mark.parametrize("program", PROGRAMS, ids=lambda program: program.name)
+@pytest.mark.parametrize("program", V2_PROGRAMS, ids=lambda program: program.name)
 def test_a_readonly_proxy_refuses_writes(kvorums: Cluster, tmp_path: Path, program: Program) -> None:
     with http_proxy(program, tmp_path, initial_cluster(kvorums), mode="readonly") as url:
         wait_until(functools.partial(serves, url), "members behind the proxy")
@@ -101,7 +101,7 @@ def test_without_members_requests_fail(tmp_path: Path) -> None:
 def test_a_proxy_finds_its_cluster_in_the_file_that_it_wrote(kvorums: Cluster, tmp_path: Path) -> None:
     """The proxies of Kvorum and etcd read each other's files."""
     first = initial_cluster(kvorums).split(",")[0]
-    for program in (*PROGRAMS, PROGRAMS[0]):
+    for program in (*V2_PROGRAMS, V2_PROGRAMS[0]):
         with http_proxy(program, tmp_path, first) as url:
             wait_until(functools.partial(serves, url), "members behind the proxy")
         first = "nobody=http://127.0.0.1:1"

@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from kvorum.proto import rpc_pb2 as pb
 from tests.proxy.support import PROGRAMS, ask, gateway, grpc_proxy, http_proxy
+from tests.support import peers
 from tests.support.certificates import Authority
 from tests.support.etcdctl import Etcdctl
 from tests.support.ports import free_port
@@ -181,6 +182,7 @@ def test_a_certificate_with_a_user_name_is_refused(authority: Authority, tmp_pat
     ]  # fmt: skip
     said = []
     for program in PROGRAMS:
+        peers.program(program.command[0])
         done = subprocess.run(
             [*program.command, *command],
             capture_output=True, text=True, timeout=20, check=False, cwd=tmp_path,

@@ -16,7 +16,7 @@ from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problems import Problems
 from tests.support.client import Client, refused_with
-from tests.support.process import Member, Program, etcd, kvorum
+from tests.support.process import Member, Program, etcd37, kvorum
 from tests.support.waiting import wait_until
 
 Compactions = list[tuple[int, int]]
@@ -155,4 +155,4 @@ def test_members_compact_and_log_like_etcd(tmp_path: Path) -> None:
 
             return wait_until(logged, "the last compaction is logged")
 
-    assert run(kvorum()) == run(etcd())
+    assert run(kvorum()) == run(etcd37())

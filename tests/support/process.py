@@ -1,4 +1,4 @@
-"""A real member in a process: etcd 3.5.1 or Kvorum, started with the same flags.
+"""A real member in a process: etcd or Kvorum, started with the same flags.
 
 A member is ready when it has logged certain lines, not after a pause. Every wait has a timeout, and its error
 shows the end of the log. Members are ended only by their process ID.
@@ -82,7 +82,7 @@ def etcd36() -> Program:
 
 
 def etcd37() -> Program:
-    """Return etcd 3.7, like ``etcd36``."""
+    """Return etcd 3.7, like ``etcd36``. It is the reference for all answers except those of the v2 API."""
     return Program("etcd-3.7", (peers.ETCD_3_7,))
 
 

@@ -31,7 +31,6 @@ from kvorum.telemetry.metrics.registry import number
 from tests.api.http.test_endpoints import ask
 from tests.support import process
 from tests.support.client import Client
-from tests.support.process import Member
 
 FACTS = Path(__file__).parents[3] / "tests" / "facts" / "metrics.csv"
 
@@ -71,7 +70,11 @@ def test_the_catalogue_is_that_of_the_facts() -> None:
     assert all(list(metric.labels) == sorted(metric.labels) for metric in CATALOGUE.values())
 
 
-def test_a_real_etcd_has_our_metrics(etcd: Member) -> None:
+NOT_IN_3_7 = {f"etcd_debugging_{name}_total" for name in ("mvcc_range", "store_reads", "store_writes")}
+
+
+def test_a_real_etcd_has_our_metrics(start_member) -> None:
+    etcd = start_member(process.etcd37())
     client = Client(etcd.endpoint)
     client.call("etcdserverpb.KV/Put", pb.PutRequest(key=b"k"), pb.PutResponse)
     client.close()
@@ -84,9 +87,9 @@ def test_a_real_etcd_has_our_metrics(etcd: Member) -> None:
         assert time.monotonic() < deadline, page
     theirs, ours = families(page), families(everything().render().decode())
     for name, family in ours.items():
-        if CATALOGUE[name].since != "3.5" or CATALOGUE[name].clustered:
+        if name not in theirs:
+            assert CATALOGUE[name].since != "3.5" or CATALOGUE[name].clustered or name in NOT_IN_3_7, name
             continue
-        assert name in theirs, name
         assert family.type == theirs[name].type, name
         assert labels_of(family) == labels_of(theirs[name]), name
         assert buckets_of(family) == buckets_of(theirs[name]), name

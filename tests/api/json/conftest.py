@@ -5,7 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.process import Member, etcd, kvorum
+from tests.support.process import Member, etcd37, kvorum
 
 
 @pytest.fixture(scope="package")
@@ -13,4 +13,4 @@ def members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Member]]:
     """etcd and Kvorum."""
     with ExitStack() as stack:
         place = tmp_path_factory.mktemp("gateway")
-        yield [stack.enter_context(Member(program(), place / program().name)) for program in (etcd, kvorum)]
+        yield [stack.enter_context(Member(program(), place / program().name)) for program in (etcd37, kvorum)]

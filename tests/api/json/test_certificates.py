@@ -7,10 +7,10 @@ import pytest
 
 from tests.api.v2.test_certificates import answer_of
 from tests.support.certificates import Authority
-from tests.support.process import Member, Program, etcd, kvorum
+from tests.support.process import Member, Program, etcd37, kvorum
 
 
-@pytest.mark.parametrize("program", [etcd(), kvorum()], ids=lambda program: program.name)
+@pytest.mark.parametrize("program", [etcd37(), kvorum()], ids=lambda program: program.name)
 def test_a_named_client_is_refused_while_users_are_enabled(tmp_path: Path, program: Program) -> None:
     authority = Authority(tmp_path)
     server, client = authority.issue("server"), authority.issue("root")

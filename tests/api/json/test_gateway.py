@@ -12,6 +12,7 @@ from typing import Any, Final
 import pytest
 
 from kvorum.base import limits
+from tests.state.auth.users import http_call
 from tests.support.client import Client, op_put
 from tests.support.inside import WAIT_SECONDS, running_inside
 from tests.support.process import Member
@@ -45,12 +46,13 @@ def ask(endpoint: str, path: str, body: object, **headers: str) -> Answer:
 
 
 def comparable(value: Any) -> Any:
-    """Remove what differs between two clusters, and the fields that only newer releases of etcd send."""
+    """Remove what differs between two clusters, and the fields of errors for older clients."""
     if isinstance(value, list):
         return [comparable(item) for item in value]
     if not isinstance(value, dict):
         return value
     ignored = {"cluster_id", "member_id", "raft_term", "details", "memberID", "leader", "ID"}
+    ignored |= {"error"} if "code" in value else set()
     found = {name: comparable(item) for name, item in value.items() if name not in ignored}
     if "TTL" in found:
         found["TTL"] = int(found["TTL"]) // 10  # some seconds may have passed
@@ -173,24 +175,30 @@ def test_errors_of_a_stream(members: list[Member]) -> None:
 
 
 def test_what_no_route_serves(members: list[Member]) -> None:
-    endpoint = members[1].endpoint
-    assert ask(endpoint, "/v3/nothing", {})[0] == 404
-    connection = http.client.HTTPConnection(endpoint, timeout=WAIT_SECONDS)
-    connection.request("GET", "/v3/kv/range")
-    assert connection.getresponse().status == 405
-    connection.close()
+    for method, path in (
+        ("POST", "/nothing"),
+        ("GET", "/kv/range"),
+        ("PUT", "/kv/put"),
+        ("DELETE", "/watch"),
+    ):
+        expected, found = (http_call(method, f"{member.url}/v3{path}", None, {}) for member in members)
+        assert found[0] == expected[0] >= 400
+        assert comparable(json.loads(found[1])) == json.loads(expected[1])
 
 
 def test_headers_that_http2_limits(members: list[Member]) -> None:
     """Large ones take several frames. Those that describe a connection are no metadata."""
-    for member in members:
-        for headers in (
-            {"Grpc_Metadata_Long": "a" * 40_000},
-            {"Grpc_Metadata_Connection": "close"},
-            {"Grpc_Metadata_Content_Length": "1"},
-            {"Grpc_Metadata_Transfer_Encoding": "chunked"},
-        ):
-            assert ask(member.endpoint, "/v3/kv/range", {"key": b64(b"a")}, **headers)[0] == 200
+    for headers, status in (
+        ({"Grpc_Metadata_Long": "a" * 40_000}, 200),
+        ({"Grpc_Metadata_Connection": "close"}, 500),
+        ({"Grpc_Metadata_Content_Length": "1"}, 200),
+        ({"Grpc_Metadata_Transfer_Encoding": "chunked"}, 200),
+    ):
+        expected, found = (
+            ask(one.endpoint, "/v3/kv/range", {"key": b64(b"a")}, **headers) for one in members
+        )
+        assert found[0] == expected[0] == status
+        assert found[1].get("message") == expected[1].get("message")
     assert ask(members[1].endpoint, "/v3/kv/range", {}, Grpc_Metadata_Long="a" * 70_000)[0] == 429
 
 

@@ -94,7 +94,8 @@ def test_keepalives_and_errors_are_the_same_as_with_etcd(members: list[Member]) 
         for wrong in ("{x}", "5", '"'):
             with dialled(member.endpoint, "/v3/lease/keepalive") as renewal:
                 renewal.send(wrong)
-                assert {"error", "code", "message"} <= hear(renewal).keys()
+                if member.program.name == "kvorum":  # etcd does not say why it closes
+                    assert {"error", "code", "message"} <= hear(renewal).keys()
                 with pytest.raises(ConnectionClosed):
                     renewal.recv(timeout=WAIT_SECONDS)
         with Client(member.endpoint) as client:
@@ -122,7 +123,9 @@ def test_a_handshake_is_refused_where_etcd_refuses_it(members: list[Member], hea
             client.sendall(f"GET /v3/watch HTTP/1.1\r\nHost: a\r\n{headers}\r\n".encode())
             with client.makefile("rb") as answer:
                 lines = [line.lower() for line in iter(answer.readline, b"\r\n")]
-        ignored = (b"date:", b"allow:")
+        ignored = (
+            (b"date:", b"content-length:") if b" 501 " in lines[0] else b"date:"
+        )  # errors have more fields
         heads.append(sorted(line for line in lines if not line.startswith(ignored)))
     assert heads[0] == heads[1]
 

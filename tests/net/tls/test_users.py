@@ -32,7 +32,7 @@ def members(authority: Authority, tmp_path_factory: pytest.TempPathFactory) -> I
             client_scheme="https",
         )
         for own in (["--client-cert-auth"], [])
-        for program in (process.etcd(), process.kvorum())
+        for program in (process.etcd37(), process.kvorum())
     ]
     with serving(made):
         yield made
@@ -78,10 +78,7 @@ def test_a_certificate_names_a_user(members: list[Member], authority: Authority)
         every.append(found)
     etcd, kvorum, etcd_unasked, kvorum_unasked = every
     assert kvorum == etcd
-    for ours, theirs in zip(kvorum_unasked, etcd_unasked, strict=True):
-        for own, other in zip(ours, theirs, strict=True):
-            # 3.5.1 allows this without a user name; later releases and Kvorum refuse it
-            assert own == other or other[:2] in (("member list", 0), ("lease grant 100", 0))
+    assert kvorum_unasked == etcd_unasked
     alice = {command: status for command, status, _ in kvorum[0]}
     assert (alice["put mine 1"], alice["put yours 1"], alice["user list"]) == (0, 1, 1)
     assert {status for _, status, _ in kvorum[1]} == {0}

@@ -1,13 +1,10 @@
-"""The same handshakes with etcd 3.5.1 and with Kvorum end in the same decisions and messages.
+"""The same handshakes with etcd 3.7 and with Kvorum end in the same decisions and messages.
 
 There are three members of each kind:
 
 * one with a revocation list in PEM on its client port, and a peer port for one common name;
 * one with the list in DER, a client port for one host name, and a peer port that checks the client's address;
 * one that does not require client certificates.
-
-etcd 3.5.1 supports TLS 1.2 at most, so the messages are compared there. In TLS 1.3, Kvorum's decisions are
-the same.
 """
 
 import contextlib
@@ -81,7 +78,7 @@ def keys(tmp_path_factory: pytest.TempPathFactory) -> Keys:
     return Keys(authority, authority.issue("server", hosts=["127.0.0.1"]), clients, lists)
 
 
-def flags(keys: Keys, kind: str) -> list[str]:
+def flags(keys: Keys, kind: str, program: Program) -> list[str]:
     common = [
         f"--{twin}{flag}"
         for twin in ("", "peer-")
@@ -90,8 +87,8 @@ def flags(keys: Keys, kind: str) -> list[str]:
     trusted = [f"--trusted-ca-file={keys.authority.path}", "--client-cert-auth"]
     trusted_peers = [f"--peer-trusted-ca-file={keys.authority.path}", "--peer-client-cert-auth"]
     if kind == "names":
-        crl, own = keys.revoked["PEM"], ["--peer-cert-allowed-cn=member"]
-        own.append("--experimental-peer-skip-client-san-verification")
+        crl = keys.revoked["PEM" if program.name == "kvorum" else "DER"]  # etcd 3.7 cannot read PEM
+        own = ["--peer-cert-allowed-cn=member", "--peer-skip-client-san-verification"]
     elif kind == "hosts":
         crl, own = keys.revoked["DER"], ["--client-cert-allowed-hostname=localhost"]
     else:
@@ -109,10 +106,12 @@ def members(keys: Keys, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Me
 
     def make(program: Program, kind: str) -> Member:
         directory = tmp_path_factory.mktemp(kind) / program.name
-        return Member(program, directory, flags=flags(keys, kind), client_scheme="https", peer_scheme="https")
+        return Member(
+            program, directory, flags=flags(keys, kind, program), client_scheme="https", peer_scheme="https"
+        )
 
     kinds = ("names", "hosts", "open")
-    made = {kind: (make(process.etcd(), kind), make(process.kvorum(), kind)) for kind in kinds}
+    made = {kind: (make(process.etcd37(), kind), make(process.kvorum(), kind)) for kind in kinds}
     with contextlib.ExitStack() as stack:
         for pair in made.values():
             for member in pair:
@@ -158,7 +157,6 @@ def said(member: Member, address: str, first: int) -> dict[str, object]:
     assert fields["level"] == "warn"
     names = ("msg", "server-name", "ip-addresses", "dns-names", "error")
     found = {name: fields[name] for name in names if name in fields}
-    found["msg"] = re.sub(r" on (client|peer) endpoint$", "", found["msg"])  # since etcd 3.6
     # Go logs the compared time; OpenSSL does not report which certificate has expired
     found["error"] = re.sub(r": current time .*", "", found["error"])
     found["error"] = re.sub(r"read tcp \S+: ", "", found["error"])
@@ -172,15 +170,11 @@ def said(member: Member, address: str, first: int) -> dict[str, object]:
 def test_the_same_decisions_and_messages_as_etcd(
     members: Members, keys: Keys, client: str, kind: str, port: str
 ) -> None:
-    verdicts = []
-    for member in members[kind]:
-        number = member.client_port if port == "client" else member.peer_port
-        first = len(member.log_lines)
-        let_in, address = knock(number, context_for(keys, client, ssl.TLSVersion.TLSv1_2))
-        verdicts.append((let_in, None if let_in else said(member, address, first)))
-    assert verdicts[0] == verdicts[1]
-    ours = members[kind][1]
-    first = len(ours.log_lines)
-    number = ours.client_port if port == "client" else ours.peer_port
-    let_in, address = knock(number, context_for(keys, client, ssl.TLSVersion.TLSv1_3))
-    assert (let_in, None if let_in else said(ours, address, first)) == verdicts[1]
+    for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
+        verdicts = []
+        for member in members[kind]:
+            number = member.client_port if port == "client" else member.peer_port
+            first = len(member.log_lines)
+            let_in, address = knock(number, context_for(keys, client, version))
+            verdicts.append((let_in, None if let_in else said(member, address, first)))
+        assert verdicts[0] == verdicts[1]

@@ -38,6 +38,7 @@ REQUESTS: Final[dict[str, Message]] = {
     "/etcdserverpb.KV/Compact": pb.CompactionRequest(revision=1),
     "/etcdserverpb.Watch/Watch": pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k")),
     "/etcdserverpb.Lease/LeaseRevoke": pb.LeaseRevokeRequest(ID=LEASE),
+    "/etcdserverpb.Lease/LeaseKeepAlive": pb.LeaseKeepAliveRequest(ID=LEASE),
     "/etcdserverpb.Lease/LeaseTimeToLive": pb.LeaseTimeToLiveRequest(ID=LEASE),
     "/v3lockpb.Lock/Lock": lock.LockRequest(name=b"k", lease=LEASE),
     "/v3lockpb.Lock/Unlock": lock.UnlockRequest(key=b"k"),
@@ -191,8 +192,6 @@ def test_methods_for_all_users_accept_any_user(users: Users, path: str) -> None:
     told = outcome(users.log_in("nothing"), path)
     if path.endswith(("/UserGet", "/RoleGet", "/LeaseLeases")):  # checked after decoding
         assert told[1] == errors.ERR_PERMISSION_DENIED.message
-    elif path.endswith("/LeaseKeepAlive"):
-        assert told == ("OK", "something")
     else:
         assert told[0] == "OK"
 

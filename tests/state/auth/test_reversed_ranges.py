@@ -58,7 +58,7 @@ def permitted(member: Member, seed: int) -> dict[tuple[str, bytes, bytes], bool]
 def test_reversed_ranges_are_permitted_as_in_etcd(start_member: StartMember, seed: int) -> None:
     """Members of both kinds in one cluster must agree about each transaction."""
     flags = ("--bcrypt-cost=4",)
-    expected = permitted(start_member(process.etcd(), flags=flags), seed)
+    expected = permitted(start_member(process.etcd37(), flags=flags), seed)
     assert {True, False} == set(expected.values())
     assert permitted(start_member(process.kvorum(), flags=flags), seed) == expected
 

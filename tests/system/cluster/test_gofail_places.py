@@ -10,11 +10,13 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import failpoint
 from tests.member.test_gofail import ask
 from tests.support.client import Client, op_put
-from tests.support.cluster import LOOSE, Cluster
+from tests.support.cluster import LOOSE, Cluster, forming
 from tests.support.ports import free_port
 from tests.support.process import kvorum
 from tests.support.streams import KeepAliveCall, WatchCall
+from tests.support.waiting import wait_until
 from tests.support.workload import everything, many
+from tests.system.cluster.test_catching_up import left_over
 
 pytestmark = pytest.mark.long
 
@@ -66,3 +68,29 @@ def test_every_place_is_reached(tmp_path: Path) -> None:
         counts = {name: [ask(port, "GET", f"{name}/count") for port in ports] for name in NAMES}
         assert not " ".join(name for name in NAMES if counts[name] == [(200, "0")] * 3)
         assert {status for answers in counts.values() for status, _ in answers} == {200}
+
+
+def test_a_snapshot_is_sent_again_unless_its_directory_was_synced(tmp_path: Path) -> None:
+    """The steps of etcd's TestSnapDBReceiveCrashWindow, then those of TestSnapDBDirSyncErrorRecovery."""
+    port = free_port()
+    flags = (*LOOSE, "--snapshot-count=10", "--snapshot-catchup-entries=10")
+    with forming(tmp_path, [kvorum()], flags) as cluster:
+        (leader,) = cluster.members
+        for number in range(50):
+            cluster.client(leader).put(b"k", b"%d" % number)
+        leader.restart()  # its log now begins after a snapshot
+        late = cluster.announce(kvorum(), learner=True)
+        late.env.update(
+            GOFAIL_HTTP=f"127.0.0.1:{port}", GOFAIL_FAILPOINTS='snapDBRenameBeforeDirSync=sleep("1h")'
+        )
+        late.start(wait=False).wait_log("failpoint snapDBRenameBeforeDirSync")
+        assert any(late.data_dir.glob("member/snap/*.snap.db"))
+        late.kill()
+
+        late.env["GOFAIL_FAILPOINTS"] = 'snapDBDirSyncError=return("no sync")'
+        assert "no sync" in late.start(wait=False).wait_log("failed to save incoming database snapshot")
+        assert not any("applied snapshot" in line for line in late.log_lines)
+        ask(port, "DELETE", "snapDBDirSyncError")
+        late.wait_ready()
+        assert cluster.client(late).get(b"k", serializable=True) == b"49"
+        wait_until(lambda: not left_over(late), "the removal of received files")

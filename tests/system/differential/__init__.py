@@ -1,1 +1,1 @@
-"""Run the same random programs against etcd 3.5.1 and Kvorum, and compare every response field by field."""
+"""Run the same random programs against etcd 3.7 and Kvorum, and compare every response field by field."""

@@ -26,10 +26,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     failed = 0
     for surface in surfaces:
         kind = surface if surface in KINDS else ""
-        servers = options.servers or ("etcd-3.7" if kind else "etcd", "kvorum")
         with (
             tempfile.TemporaryDirectory(prefix="kvorum-differential-") as folder,
-            closing(Members(Path(folder), tuple(servers), kind)) as members,
+            closing(Members(Path(folder), tuple(options.servers), kind)) as members,
             closing(Pair(members)) as pair,
         ):
             failed += _surface(pair, surface, options.seeds, options.steps)
@@ -69,10 +68,7 @@ def _options(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--steps", type=int, default=STEPS, help=f"calls of a program ({STEPS})")
     parser.add_argument("--surface", action="append", choices=list(SURFACES), help="may be repeated (all)")
     parser.add_argument(
-        "--servers",
-        nargs=2,
-        choices=list(PROGRAMS),
-        help="(etcd kvorum; with authentication etcd-3.7 kvorum)",
+        "--servers", nargs=2, choices=list(PROGRAMS), default=("etcd", "kvorum"), help="(etcd kvorum)"
     )
     return parser.parse_args(arguments)
 

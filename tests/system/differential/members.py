@@ -12,7 +12,7 @@ from tests.system.differential.sessions import Credentials, Sessions
 from tests.system.differential.side import Side
 
 PROGRAMS: Final[dict[str, Callable[[], Program]]] = {
-    "etcd": process.etcd,
+    "etcd": process.etcd37,
     "etcd-3.7": process.etcd37,
     "kvorum": process.kvorum,
 }
@@ -62,4 +62,4 @@ class Members:
     def _side(self, name: str, member: Member) -> Side:
         sessions = Sessions(self._credentials, member.endpoint) if self._credentials else None
         self._clients.append(sessions.root if sessions else Client(member.endpoint))
-        return Side(name, self._clients[-1], streams_ranges=name != "etcd", sessions=sessions)
+        return Side(name, self._clients[-1], sessions=sessions)

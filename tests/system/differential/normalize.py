@@ -1,8 +1,7 @@
 """Everything that the comparison ignores, with one function for each kind of difference.
 
-Kvorum's responses may differ from etcd's in four ways only: values that must differ between two clusters,
-results that etcd leaves to chance, the deliberate differences in ``docs/reference/differences.md``, and what
-etcd itself has changed between 3.5.1, which most of these tests run, and 3.7, which Kvorum follows.
+Kvorum's responses may differ from etcd's in three ways only: values that must differ between two clusters,
+results that etcd leaves to chance, and the deliberate differences in ``docs/reference/differences.md``.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -66,19 +65,6 @@ def of_faulty_transaction(answer: object) -> object:
     faults = ("is a future revision", "has been compacted", "key not found", "requested lease not found")
     if isinstance(answer, tuple) and answer[1].endswith(faults):
         return "REFUSED", "an operation of the branch is not possible"
-    return answer
-
-
-def without_hash_revision(message: Message) -> None:
-    """Clear the revision of a hash, which etcd reports since 3.6."""
-    if isinstance(message, pb.HashKVResponse):
-        message.ClearField("hash_revision")
-
-
-def of_compacted_hash(answer: object, revision: int, compacted: int) -> object:
-    """Return the refusal of etcd 3.5.1 for the hash of a compacted revision, else the answer."""
-    if isinstance(answer, pb.HashKVResponse) and 0 < revision <= compacted:
-        return "OUT_OF_RANGE", "etcdserver: mvcc: required revision has been compacted"
     return answer
 
 

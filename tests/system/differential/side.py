@@ -42,14 +42,11 @@ class Side:
     authentication is enabled (``sessions``).
     """
 
-    def __init__(
-        self, name: str, client: Client, *, streams_ranges: bool, sessions: Sessions | None = None
-    ) -> None:
+    def __init__(self, name: str, client: Client, *, sessions: Sessions | None = None) -> None:
         self.sessions: Final = sessions
         self.outcomes: Final[Counter[str]] = Counter()  # of unary calls: "OK", or the text of an error
         self.name: Final = name
         self.client: Final = client
-        self.streams_ranges: Final = streams_ranges
         self.watching: Final = Watching(client, lambda: self.user)
         self.waits: Final = Waits(client, self.comparable)
         self.leaders: Final[list[LeaderKey]] = []  # of the campaigns that were won
@@ -69,7 +66,7 @@ class Side:
         if self.sessions is not None and normalize.is_transaction_without_keys(request):
             return "left out: etcd answers it even without a user"
         answer = self.comparable(self.outcome(method, self.placed(request)))
-        if self.sessions is not None and isinstance(request, pb.TxnRequest):  # beside etcd 3.7
+        if isinstance(request, pb.TxnRequest):
             answer = normalize.of_faulty_transaction(answer)
         self.outcomes[answer[1] if isinstance(answer, tuple) else "OK"] += 1
         return answer
@@ -127,9 +124,7 @@ class Side:
         normalize.without_ids(outcome)
         normalize.without_order_among_equals(outcome)
         normalize.without_order_of_lease_keys(outcome)
-        normalize.without_hash_revision(outcome)
-        if self.sessions is not None:  # beside etcd 3.7
-            normalize.without_leases_of_bare_keys(outcome)
+        normalize.without_leases_of_bare_keys(outcome)
         if isinstance(outcome, pb.LeaseGrantResponse):
             self._ttls[outcome.ID] = outcome.TTL
         normalize.without_order_among_equal_ttls(outcome, self._ttls)

@@ -132,7 +132,7 @@ def kind(request: pytest.FixtureRequest) -> str:
 @pytest.fixture(scope="module")
 def pair(kind: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
     folder = tmp_path_factory.mktemp(kind)
-    with closing(Members(folder, ("etcd-3.7", "kvorum"), kind)) as members, closing(Pair(members)) as both:
+    with closing(Members(folder, kind=kind)) as members, closing(Pair(members)) as both:
         yield both
 
 

@@ -1,9 +1,8 @@
 """A program's watch streams on one server, and the way to know that all due events have arrived.
 
-The harness does not sleep. In etcd 3.5.1, a stream sends the responses of its synchronized watches in the
+The harness does not sleep. A stream sends the responses of its synchronized watches in the
 order of revisions. The harness therefore has its own watch on each stream, for a marker key that it writes.
-The marker's event shows that all earlier events were sent. (A progress response does not show that: etcd may
-send it before them.)
+The marker's event shows that all earlier events were sent.
 
 Watches that begin in the past catch up in passes over all of them. Once a later such watch has received its
 event, the earlier ones have had their turn, and the next write comes after their events.

@@ -12,7 +12,7 @@ from tests.support.process import Member, serving
 
 @dataclass(frozen=True, slots=True)
 class Both:
-    """etcd 3.5.1 and Kvorum, which reports the same release. Each is a cluster of its own."""
+    """etcd 3.7 and Kvorum. Each is a cluster of its own."""
 
     etcd: Member
     kvorum: Member
@@ -27,8 +27,8 @@ def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Both]:
     """Start both servers with default flags. They are empty when a module's tests begin."""
     folder: Path = tmp_path_factory.mktemp("both")
     pair = Both(
-        Member(process.etcd(), folder / "etcd.etcd"),
-        Member(process.kvorum_as("3.5.1"), folder / "kvorum.etcd"),
+        Member(process.etcd37(), folder / "etcd.etcd"),
+        Member(process.kvorum(), folder / "kvorum.etcd"),
     )
     with serving([*pair]):
         yield pair

@@ -147,7 +147,7 @@ FLOWS: Final[dict[str, Sequence[str]]] = {
 
 @pytest.fixture
 def both(tmp_path: Path) -> Iterator[list[Member]]:
-    programs = (process.etcd(), process.kvorum())
+    programs = (process.etcd37(), process.kvorum())
     members = [Member(program, tmp_path / program.name, flags=("--bcrypt-cost=4",)) for program in programs]
     with serving(members):
         yield members

@@ -1,4 +1,4 @@
-"""The Election service, compared with etcd 3.5.1, and the cases in which Kvorum is stricter."""
+"""The Election service, compared with etcd 3.7, and the cases in which Kvorum is stricter."""
 
 import signal
 import threading
@@ -195,7 +195,7 @@ def test_a_repeated_campaign_that_is_cancelled_keeps_the_leadership(both: Both) 
 
 
 def test_a_candidate_whose_lease_ended_does_not_lead(both: Both) -> None:
-    """etcd 3.5.1 answers both calls: the one whose key was deleted, and the next one."""
+    """etcd 3.7 answers both calls: the one whose key was deleted, and the next one."""
     outcomes = []
     for member in both:
         with party(member) as p:

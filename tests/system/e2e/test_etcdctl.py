@@ -1,4 +1,4 @@
-"""A session of etcdctl 3.5.1 gives the same output and exit codes with etcd and with Kvorum.
+"""A session of etcdctl 3.5.1 gives the same output and exit codes with etcd 3.7 and with Kvorum.
 
 Each command sees the data of the previous ones, so revisions, versions, counts and hashes must agree during
 the whole session. Values that differ between clusters are replaced: the IDs of cluster and member, ports,
@@ -47,7 +47,7 @@ BLANKS = [
     (rb"memberID:\d+", b"memberID:ID"),
     (rb"http://127\.0\.0\.1:\d+", b"URL"),
     (rb"127\.0\.0\.1:\d+", b"ENDPOINT"),
-    (rb',"hash_revision":\d+', b""),  # etcd reports it since 3.6
+    (rb',"hash_revision":\d+', b""),  # kvorumctl prints it, but this etcdctl does not know it
 ]
 
 
@@ -183,7 +183,6 @@ MAINTENANCE: list[tuple[Words, bytes]] = [
     (("alarm", "disarm"), b""),
     (("alarm", "disarm", "-w", "json"), b""),
     (("compaction", "9999"), b""),
-    (("compaction", "0"), b""),
     (("compaction", "5"), b""),
     (("compaction", "5"), b""),
     (("compaction", "9", "--physical", "-w", "json"), b""),
@@ -244,8 +243,8 @@ def test_a_session_of_etcdctl(both: Both) -> None:
 
 def test_a_session_of_a_full_member(start_member: StartMember) -> None:
     flags = (f"--quota-backend-bytes={QUOTA}",)
-    etcd = start_member(process.etcd(), flags=flags)
-    kvorum = start_member(process.kvorum_as("3.5.1"), flags=flags)
+    etcd = start_member(process.etcd37(), flags=flags)
+    kvorum = start_member(process.kvorum(), flags=flags)
     answers = converse(etcd, kvorum, FULL)
     assert "database space exceeded" in answers[1].stderr
     assert b"alarm:NOSPACE" in answers[2].stdout

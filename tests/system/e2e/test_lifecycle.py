@@ -63,7 +63,7 @@ def test_messages_that_scripts_wait_for(both: Both) -> None:
         assert in_order(WAITED_FOR[-2:], messages(member))
     for text in WAITED_FOR:
         assert ours[text]["level"] == theirs[text]["level"]
-        assert theirs[text].keys() - ours[text].keys() <= {"request-path"}, text  # only the v2 API logs it
+        assert theirs[text].keys() <= ours[text].keys(), text
     assert (
         ours[WAITED_FOR[3]]["local-member-attributes"] == f"{{Name:default ClientURLs:[{both.kvorum.url}]}}"
     )
@@ -82,9 +82,8 @@ def test_messages_that_scripts_wait_for_after_a_restart(both: Both) -> None:
         member.wait_log("set initial cluster version")
         member.stop()
         member.start()
-        member.wait_log("enabled capabilities for version")
-    # etcd 3.5.1 replays its log instead, unless it has taken a snapshot.
-    assert in_order(RECOVERED, messages(both.kvorum))
+        member.wait_log(RECOVERED[-1])
+        assert in_order(RECOVERED, messages(member))
 
 
 ENDING = ("received signal; shutting down", "closing etcd server", "closed etcd server")

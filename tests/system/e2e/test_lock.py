@@ -1,4 +1,4 @@
-"""The Lock service, compared with etcd 3.5.1, and its guarantees."""
+"""The Lock service, compared with etcd 3.7, and its guarantees."""
 
 import asyncio
 import random
@@ -553,7 +553,7 @@ def test_each_call_waits_for_its_predecessor(tmp_path: Path) -> None:
 def test_a_queue_survives_a_killed_member(start_member: StartMember) -> None:
     """The queue consists of keys. A client that calls again with the same lease keeps its position."""
     results = []
-    for program in (process.etcd(), process.kvorum()):
+    for program in (process.etcd37(), process.kvorum()):
         member = start_member(program)
         with party(member) as p:
             p.grant(0x101, 0x102, 0x103)
@@ -580,7 +580,7 @@ def test_a_queue_survives_a_killed_member(start_member: StartMember) -> None:
 
 def test_a_full_member_and_a_low_limit_of_operations(start_member: StartMember) -> None:
     results = []
-    for program in (process.etcd(), process.kvorum()):
+    for program in (process.etcd37(), process.kvorum()):
         flags = ("--quota-backend-bytes=300000", "--max-txn-ops=1")
         with party(start_member(program, flags=flags)) as p:
             p.grant(0x101, 0x102)

@@ -78,7 +78,7 @@ def test_every_request_is_logged_if_no_time_is_allowed(tmp_path: Path, serializa
 
 def test_a_request_that_fails_is_logged_as_by_etcd(start_member: StartMember) -> None:
     found = []
-    for program in (process.kvorum(), process.etcd()):
+    for program in (process.kvorum(), process.etcd37()):
         member = start_member(program)
         with (
             Client(member.endpoint) as client,

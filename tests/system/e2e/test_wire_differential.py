@@ -1,8 +1,6 @@
 """Low-level behaviour of the API, compared with etcd: errors, limits, invalid bodies, unusual metadata.
 
-Both servers get the same bytes from a raw HTTP/2 client, and the same calls from grpcio. etcd 3.5.1 uses an
-old grpc-go. Where later releases of it give another answer, so does Kvorum; ``tests/net/grpc`` checks those
-answers.
+Both servers get the same bytes from a raw HTTP/2 client, and the same calls from grpcio.
 """
 
 import gzip
@@ -120,11 +118,14 @@ def test_requests(both: Both, body: bytes, fields: Fields, status: str) -> None:
     assert ours["grpc-status"] == status
 
 
-@pytest.mark.parametrize("body", [prefixed(PUT_BODY, 1), prefixed(gzip.compress(PUT_BODY, mtime=0)[:-1], 1)])
+@pytest.mark.parametrize(
+    "body",
+    [prefixed(PUT_BODY, 1), prefixed(PUT_BODY * 2, 1), prefixed(gzip.compress(PUT_BODY, mtime=0)[:-1], 1)],
+)
 def test_bodies_that_do_not_decompress(both: Both, body: bytes) -> None:
-    for answer in answers(both, PUT, body, {"grpc-encoding": "gzip"}):
-        assert answer["grpc-status"] == "13"
-        assert answer["grpc-message"].startswith("grpc: failed to decompress the received message")
+    theirs, ours = answers(both, PUT, body, {"grpc-encoding": "gzip"})
+    assert ours == theirs
+    assert ours["grpc-status"] == "13"
 
 
 # --- with grpcio ------------------------------------------------------------------------------------------
@@ -222,7 +223,9 @@ def nested(depth: int) -> pb.TxnRequest:
 
 def test_limits_from_flags(start_member: StartMember, connect: Connect) -> None:
     flags = ("--max-txn-ops=3", "--max-request-bytes=5000")
-    clients = [connect(start_member(program, flags=flags)) for program in (process.etcd(), process.kvorum())]
+    clients = [
+        connect(start_member(program, flags=flags)) for program in (process.etcd37(), process.kvorum())
+    ]
     puts = [op_put(b"%d" % number, b"x") for number in range(4)]
     compare = pb.Compare(key=b"a", version=0, target=pb.Compare.VERSION)
     requests = (

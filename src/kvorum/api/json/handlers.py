@@ -19,7 +19,7 @@ from kvorum.api.json.from_json import JsonError, first_value, parse
 from kvorum.api.json.json_errors import error_response
 from kvorum.api.json.json_stream import JsonStream
 from kvorum.api.json.loopback import LoopbackConnection, Metadata
-from kvorum.api.json.websocket import METHOD_NOT_ALLOWED, converse, converse_once, credentials
+from kvorum.api.json.websocket import converse, converse_once, credentials
 from kvorum.api.json.write_steps import write_in_steps
 from kvorum.base.limits import GRPC_OVERHEAD_BYTES
 from kvorum.net.grpc.server import GrpcServer, StatusError
@@ -92,7 +92,7 @@ _METADATA_PREFIX: Final = b"grpc-metadata-"
 _RESERVED_PREFIX: Final = b"grpc-"
 _RESERVED: Final = frozenset(
     (
-        b"connection", b"content-length", b"content-type", b"keep-alive", b"origin", b"proxy-connection",
+        b"content-length", b"content-type", b"keep-alive", b"origin", b"proxy-connection",
         b"te", b"transfer-encoding", b"upgrade",
     )
 )  # fmt: skip
@@ -133,7 +133,7 @@ def _metadata(request: HttpRequest) -> Metadata:
     """Return the metadata that the request's headers describe.
 
     Raises:
-        StatusError: ``Grpc-Timeout`` is invalid.
+        StatusError: ``Grpc-Timeout`` is invalid, or the metadata has a field that HTTP/2 forbids.
     """
     found = []
     wanted = request.header("grpc-timeout")  # the first one counts
@@ -143,6 +143,10 @@ def _metadata(request: HttpRequest) -> Metadata:
     for name, value in request.headers:
         if name.startswith(_METADATA_PREFIX):
             name = name[len(_METADATA_PREFIX) :]
+            if name == b"connection":
+                raise StatusError(
+                    errors.INTERNAL, "stream terminated by RST_STREAM with error code: PROTOCOL_ERROR"
+                )
             if not name or name in _RESERVED or name.startswith(_RESERVED_PREFIX):
                 continue
         elif name != b"authorization":
@@ -185,6 +189,7 @@ class JsonGateway:
                 for place in paths.split():
                     self._methods[PREFIX + place] = method
                     http.route("GET", PREFIX + place, over_websocket)
+                    http.route("*", PREFIX + place, over_websocket)
                     http.route(
                         "POST",
                         PREFIX + place,
@@ -277,7 +282,7 @@ class JsonGateway:
             stream.begin(request)
             failed = await stream.first_error()
             if failed is not None:
-                return error_response(*failed)
+                return failed
             is_answering = True
             return HttpResponse(200, stream.chunks(), _HEADERS)
         finally:
@@ -287,9 +292,9 @@ class JsonGateway:
     def _websocket(
         self, http: HttpServer, method: MethodDescriptor, path: str, request: HttpRequest
     ) -> HttpResponse | None:
-        """Serve a method over WebSocket."""
-        if not wants_websocket(request):
-            return METHOD_NOT_ALLOWED
+        """Serve a method over WebSocket. Refuse all other requests that are not a POST."""
+        if request.method != "GET" or not wants_websocket(request):
+            return error_response(errors.UNIMPLEMENTED, "Method Not Allowed")
         refusal = self._gate(request) or handshake_refusal(request)
         if refusal is not None:
             return refusal

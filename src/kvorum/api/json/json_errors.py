@@ -18,14 +18,20 @@ _HTTP_STATUS: Final = {
 """HTTP status by gRPC code; 500 for the others."""
 
 
-def error_body(code: int, message: str) -> dict[str, object]:
-    """Return the JSON object of an error."""
-    return {"error": message, "code": code, "message": message, "details": []}
-
-
 def error_text(code: int, message: str) -> bytes:
-    """Return that object as text."""
-    return json.dumps(error_body(code, message), separators=(",", ":"), ensure_ascii=False).encode()
+    """Return the JSON object of an error."""
+    body = {"error": message, "code": code, "message": message, "details": []}
+    return json.dumps(body, separators=(",", ":"), ensure_ascii=False).encode()
+
+
+def error_line(code: int, message: str) -> bytes:
+    """Return the last line of a stream that has failed."""
+    return b'{"error":%b}\n' % error_text(code, message)
+
+
+def stream_error_response(code: int, message: str) -> HttpResponse:
+    """Return the response of a stream that has failed before its first answer."""
+    return HttpResponse(_HTTP_STATUS.get(code, 500), error_line(code, message), (APPLICATION_JSON,))
 
 
 def error_response(code: int, message: str) -> HttpResponse:

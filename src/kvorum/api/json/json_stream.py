@@ -4,7 +4,6 @@ An answer is ``{"result": ...}``, and an error at the end ``{"error": ...}``.
 """
 
 import asyncio
-import json
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
@@ -15,8 +14,9 @@ from google.protobuf.descriptor import MethodDescriptor
 from kvorum import errors
 from kvorum.api.json import to_json
 from kvorum.api.json.from_json import JsonError, ObjectSplitter, first_value, parse
-from kvorum.api.json.json_errors import error_body
+from kvorum.api.json.json_errors import error_line, error_response, stream_error_response
 from kvorum.api.json.loopback import LoopbackConnection, Metadata, Received
+from kvorum.net.http1.types import HttpResponse
 from kvorum.proto.descriptors import message_class
 from kvorum.runtime.tasks import checkpoint, lanes
 
@@ -61,6 +61,8 @@ class JsonStream:
         self._max_request_bytes: Final = max_request_bytes
         self._messages: Final[deque[Received]] = deque()
         self._status: tuple[int, str] | None = None
+        self._is_unreadable = False
+        """Whether the gateway has refused the request, and not the method."""
         self._changed: Final = asyncio.Event()
         self._call: Final = connection.begin(path, metadata, self._receive, self._end)
         self._sending: asyncio.Task[None] | None = None
@@ -83,12 +85,12 @@ class JsonStream:
             self._body = None
         self._connection.close()
 
-    async def first_error(self) -> tuple[int, str] | None:
-        """Wait for the first event. Returns the status if the call has failed without an answer."""
+    async def first_error(self) -> HttpResponse | None:
+        """Wait for the first event. Returns the whole response if the call has failed without an answer."""
         await self._changed.wait()
         if self._messages or self._status is None or self._status[0] == errors.OK:
             return None
-        return self._status
+        return (error_response if self._is_unreadable else stream_error_response)(*self._status)
 
     async def chunks(self) -> AsyncGenerator[bytes | deque[bytes], None]:
         """Yield each line as one HTTP chunk, because clients such as etcd3gw parse chunk by chunk."""
@@ -127,7 +129,7 @@ class JsonStream:
                 self._changed.clear()
                 await self._changed.wait()
             if self._status[0] != errors.OK:
-                yield json.dumps({"error": error_body(*self._status)}).encode() + b"\n"
+                yield error_line(*self._status)
         finally:
             self.close()
 
@@ -151,6 +153,7 @@ class JsonStream:
             self._connection.send(self._call, None)
         else:
             self._connection.cancel(self._call)
+            self._is_unreadable = True
             self._end(*failed)
 
     def _send(self, message: bytes) -> Awaitable[None]:
@@ -178,7 +181,9 @@ async def read_requests(
 
 
 async def _send_objects(body: Body, method: MethodDescriptor, max_bytes: int, send: Send) -> None:
+    """After the first request, ignore text that cannot be another one, such as a brace too many."""
     splitter = ObjectSplitter()
+    is_first = True
     while piece := await body.read():
         for at in range(0, len(piece), GATEWAY_SPLIT_BYTES):
             kept = len(splitter)
@@ -186,13 +191,17 @@ async def _send_objects(body: Body, method: MethodDescriptor, max_bytes: int, se
             texts = deque(splitter.feed(piece[at : at + GATEWAY_SPLIT_BYTES]))
             body.hold(len(splitter) - kept)
             while texts:  # no text may stay in memory after it was sent
+                if not is_first and b"{" not in texts[0]:
+                    texts.popleft()
+                    continue
                 await send(await _message_of(method, texts.popleft()))
+                is_first = False
                 if not method.client_streaming:
                     return
         if len(splitter) > max_bytes:
             raise JsonError("the object is too large")
     rest = splitter.rest()
-    if rest.strip() or not method.client_streaming:
+    if b"{" in rest or (is_first and rest.strip()) or not method.client_streaming:
         await send(await _message_of(method, rest))
 
 

@@ -73,6 +73,7 @@ def _operation(method: MethodDescriptor, schemas: _Json) -> _Json:
     answer = _reference(method.output_type, schemas)
     if method.client_streaming or method.server_streaming:
         answer = {"type": "object", "properties": {"result": answer, "error": error}}
+        error = {"anyOf": [error, answer]}  # of the gateway, or of the method
     return {
         "tags": [method.containing_service.name],
         "requestBody": {"required": True, **_content(_reference(method.input_type, schemas))},

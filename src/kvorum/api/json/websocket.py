@@ -19,12 +19,11 @@ from kvorum.api.json.loopback import Metadata
 from kvorum.api.json.write_steps import write_in_steps
 from kvorum.errors import OK
 from kvorum.net.grpc.server import GrpcServer, StatusError
-from kvorum.net.http1.types import HttpRequest, error_response
+from kvorum.net.http1.types import HttpRequest
 from kvorum.net.http1.websocket import WebSocket
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.piece_reader import PieceReader
 
-METHOD_NOT_ALLOWED: Final = error_response(405, "Method Not Allowed", (("Allow", "POST"),))
 _BEARER: Final = "Bearer"
 _COOKIE: Final = "token"
 
@@ -48,7 +47,8 @@ async def converse(socket: WebSocket, stream: JsonStream) -> None:
         stream.begin(socket)
         failed = await stream.first_error()
         if failed is not None:
-            await socket.write(error_text(*failed))
+            assert isinstance(failed.body, bytes), "an error is not streamed"
+            await socket.write(failed.body.removesuffix(b"\n"))
             return
         async with aclosing(stream.answers()) as pieces:
             async for piece in pieces:

@@ -66,7 +66,7 @@ def explain(error: BaseException, *, server_side: bool, hello: ClientHello | Non
         text = error.verify_message
         if not text.startswith("x509: "):  # OpenSSL has refused, not chains.py
             text = f"x509: {_VERIFICATION.get(error.verify_code, text)}"
-        return f"tls: failed to verify client certificate: {text}" if server_side else text
+        return f"tls: failed to verify certificate: {text}" if server_side else text
     if isinstance(error, NameRefusedError):
         return str(error)
     if not isinstance(error, ssl.SSLError):

@@ -31,8 +31,7 @@ def main() -> int:
             runner.close()
     seconds = time.monotonic() - began
     sys.stdout.write(
-        f"{runner.compared} calls compared, {runner.alone} refused by design, {len(failed)} programs differ"
-        f" {failed}, {seconds:.0f} s\n"
+        f"{runner.compared} calls compared, {len(failed)} programs differ {failed}, {seconds:.0f} s\n"
     )
     return 1 if failed else 0
 

@@ -8,8 +8,6 @@ from typing import Any, Final, cast, final
 import grpc
 from google.protobuf.message import Message
 
-from kvorum import errors
-from kvorum.errors import EtcdError
 from kvorum.proto import rpc_pb2 as pb
 from tests.support import process
 from tests.support.client import Client
@@ -53,23 +51,6 @@ INVALID: Final = "invalid"
 NOBODY: Final = ""
 """The actor without a token."""
 
-_TEXTS: Final = {
-    "auth: user name is empty": errors.ERR_USER_EMPTY(),
-    "auth: user not found": errors.ERR_USER_NOT_FOUND(),
-    "auth: permission denied": errors.ERR_PERMISSION_DENIED(),
-    "auth: invalid auth token": errors.ERR_INVALID_AUTH_TOKEN(),
-    "auth: revision in header is old": errors.ERR_AUTH_OLD_REVISION(),
-}
-"""Errors that the Maintenance service of etcd 3.5.1 does not convert to gRPC errors, by their text."""
-
-Refusal = tuple[str, str]
-"""An error: code and text."""
-
-
-def refusal_of(error: EtcdError) -> Refusal:
-    """Return an error as a client receives it."""
-    return errors.CODE_NAMES[error.code], error.message
-
 
 @dataclass(frozen=True)
 class Step:
@@ -110,8 +91,7 @@ class Server:
             )
         except grpc.RpcError as refusal:
             call = cast("grpc.Call", refusal)
-            known = _TEXTS.get(call.details() or "")
-            return refusal_of(known) if known is not None else _names(call.code().name, call.details() or "")
+            return call.code().name, call.details()
         return _comparable(answer)
 
     def _first(self, step: Step) -> Message:
@@ -146,7 +126,7 @@ class Server:
     def clean(self) -> None:
         """Remove all users, roles, keys and leases."""
         self._as_root("AuthDisable", pb.AuthDisableRequest())
-        self.tokens.clear()  # etcd 3.5.1 refuses tokens that were valid before, even without authentication
+        self.tokens.clear()
         for user in self._as_root("UserList", pb.AuthUserListRequest()).users:
             self._as_root("UserDelete", pb.AuthUserDeleteRequest(name=user))
         for role in self._as_root("RoleList", pb.AuthRoleListRequest()).roles:
@@ -169,11 +149,6 @@ class Server:
             return self.client.call(method, request, ANSWERS[method], self.metadata("root"))
 
 
-def _names(code: str, text: str) -> Refusal:
-    """Return an error with the code as Go writes it."""
-    return "".join(part.capitalize() for part in code.split("_")), text
-
-
 def _comparable(answer: Message) -> object:
     """Return a response without the fields that may differ."""
     shown: Any = answer
@@ -190,8 +165,6 @@ def _comparable(answer: Message) -> object:
         answer.ClearField("TTL")
     elif isinstance(answer, pb.AuthenticateResponse):
         answer.ClearField("token")
-    elif isinstance(answer, pb.AuthStatusResponse):
-        answer.ClearField("authRevision")
     elif isinstance(answer, pb.WatchResponse):
         return answer.created, answer.canceled, answer.cancel_reason
     elif isinstance(answer, pb.TxnResponse):
@@ -239,6 +212,6 @@ class ServerPair:
 
 
 _PROGRAMS: Final[dict[str, Callable[[], process.Program]]] = {
-    "etcd": process.etcd,
+    "etcd": process.etcd37,
     "kvorum": process.kvorum,
 }

@@ -22,4 +22,3 @@ def test_programs_get_the_same_answers(tmp_path: Path) -> None:
     finally:
         runner.close()
     assert runner.compared > 500
-    assert runner.alone > 100

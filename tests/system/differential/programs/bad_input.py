@@ -19,11 +19,8 @@ BODIES: Final = (
     b"\xfa\x07\x03abc",  # field 127 is unknown
     b"\x80",  # a truncated tag
     b"\x18\x96\x01\x22\x01",  # ends within field 4
+    b"\x0d\0\0\0\0",  # field 1 with a wrong wire type, which makes it an unknown one
 )
-"""No body has a known field with a wrong wire type.
-
-etcd 3.5 refuses that. Kvorum treats it as an unknown field, as later releases do.
-"""
 
 
 class BadInput(Surface):
@@ -31,5 +28,7 @@ class BadInput(Surface):
 
     def step(self) -> Step:
         method = self.random.choice(tuple(RESPONSES))
-        bodies = [body for body in BODIES if body not in (b"", BODIES[6]) or method not in WAITING]
+        bodies = [
+            body for body in BODIES if body not in (b"", BODIES[6], BODIES[-1]) or method not in WAITING
+        ]
         return RawCall(method, self.random.choice(bodies))

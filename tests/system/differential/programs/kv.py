@@ -5,7 +5,6 @@ from dataclasses import dataclass
 import grpc
 
 from kvorum.proto import rpc_pb2 as pb
-from tests.system.differential.normalize import of_compacted_hash
 from tests.system.differential.programs.draw import ENDS, VALUES, Surface
 from tests.system.differential.side import Side
 from tests.system.differential.steps import Call, Step, text_of
@@ -13,17 +12,14 @@ from tests.system.differential.steps import Call, Step, text_of
 
 @dataclass(frozen=True)
 class RangeBothWays:
-    """A Range call. On servers with RangeStream, its joined chunks must equal the response."""
+    """A Range call. The joined chunks of RangeStream must equal the response."""
 
     request: pb.RangeRequest
 
     def perform(self, side: Side) -> object:
         answer = side.call("etcdserverpb.KV/Range", self.request)
-        if side.streams_ranges:
-            streamed = self._streamed(side)
-            if streamed != answer:
-                return "RangeStream differs from Range", answer, streamed
-        return answer
+        streamed = self._streamed(side)
+        return answer if streamed == answer else ("RangeStream differs from Range", answer, streamed)
 
     def _streamed(self, side: Side) -> object:
         whole = pb.RangeResponse()
@@ -71,8 +67,7 @@ class HashKv:
 
     def perform(self, side: Side) -> object:
         request = side.placed(pb.HashKVRequest(revision=self.revision))
-        answer = side.comparable(side.outcome("etcdserverpb.Maintenance/HashKV", request))
-        return of_compacted_hash(answer, request.revision, side.client.hash_kv().compact_revision)
+        return side.comparable(side.outcome("etcdserverpb.Maintenance/HashKV", request))
 
     def __str__(self) -> str:
         return f"HashKV({self.revision})"

@@ -25,7 +25,7 @@ class CreateWatch:
     def perform(self, side: Side) -> object:
         """Create the watch, at the latest from the next revision.
 
-        Before a later start, etcd 3.5.1 sends progress notifications, unlike 3.7 and Kvorum.
+        Before a later start, neither server answers the progress requests that the harness waits for.
         """
         request = side.placed(self.request)
         latest = side.client.range(b"none", serializable=True).header.revision + 1
@@ -131,8 +131,7 @@ class Watch(Surface):
         if self.random.random() < 0.2:
             request.key, request.range_end = b"\0", b"\0"
         if self.draw.often():
-            # etcd 3.5.1 accepts revisions below 0, unlike 3.7 and Kvorum.
-            request.start_revision = max(0, self.draw.any_revision())
+            request.start_revision = self.draw.any_revision()
         if self.random.random() < 0.2:
             for _ in range(self.random.randint(1, 2)):
                 self._add_filter(request, self.random.choice(FILTERS))
