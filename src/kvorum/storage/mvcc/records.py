@@ -312,17 +312,8 @@ class TableRecords:
 
     # --- many records -------------------------------------------------------------------------------------
 
-    def fetch(
-        self,
-        txn: lmdb.Transaction[bytes],
-        keys: list[bytes],
-        most_bytes: int,
-        if_missing: type[Exception] | None = None,
-    ) -> list[bytes]:
-        """Return the values of keys that the index names, until they have ``most_bytes``.
-
-        A missing record is damage, unless ``if_missing`` names the error to raise for it.
-        """
+    def fetch(self, txn: lmdb.Transaction[bytes], keys: list[bytes], most_bytes: int) -> list[bytes]:
+        """Return the values of keys that the index names, until they have ``most_bytes``."""
         get, db = txn.get, self.db
         parts: list[bytes] = []
         values: list[bytes] = []
@@ -331,7 +322,7 @@ class TableRecords:
             for key in keys:
                 stored = get(key, None, db)
                 if stored is None:
-                    raise self.missing(key) if if_missing is None else if_missing()
+                    raise self.missing(key)
                 parts.append(key)
                 parts.append(stored)
                 values.append(stored[:-CHECKSUM_BYTES] if self._is_checked else stored)
