@@ -284,7 +284,8 @@ class HttpClient:
             async with asyncio.timeout(timeout_seconds) as deadline:
                 progress = renewal(deadline, timeout_seconds) if is_transfer else lambda: None
                 if is_transfer and isinstance(body, bytes) and len(body) > _PIECE_BYTES:
-                    body, size = _in_pieces(body, progress), len(body)
+                    size = len(body)
+                    body = _in_pieces(body, progress)
                 async with await self.open(
                     method, url, path, headers=headers, body=body, size=size, repeatable=repeatable
                 ) as response:

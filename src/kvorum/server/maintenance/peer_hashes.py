@@ -39,6 +39,7 @@ class PeerRequests(PeerHttpClient, Protocol):
         body: bytes = b"",
         timeout_seconds: float = 5.0,
         max_bytes: int = limits.PEER_RESPONSE_BYTES,
+        is_transfer: bool = False,
     ) -> PeerResponse:
         """Send a request. Raises OSError, or ValueError for an invalid URL."""
 
