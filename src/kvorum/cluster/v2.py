@@ -37,10 +37,12 @@ class V2Members:
     from etcd may have anything below ``/0``. No method raises then, because an entry must not fail.
     """
 
-    __slots__ = ("_store",)
+    __slots__ = ("_store", "changes")
 
     def __init__(self, store: V2Store) -> None:
         self._store: Final = store
+        self.changes = 0
+        """Rises when a member has started or left, or may have."""
 
     def restore(self, cluster: Cluster) -> None:
         """Write all members, removed members and the version."""
@@ -78,6 +80,7 @@ class V2Members:
 
     def member_removed(self, member_id: int) -> None:
         """Remove a member, and record that its ID can't return."""
+        self.changes += 1
         name = hex_id(member_id)
         with suppress(V2Error):
             self._store.delete(f"{_MEMBERS}/{name}", True, True)
@@ -86,6 +89,7 @@ class V2Members:
 
     def attributes_set(self, member: MemberInfo) -> None:
         """Store a member's published name and client URLs."""
+        self.changes += 1
         path = f"{_MEMBERS}/{hex_id(member.id)}/attributes"
         with suppress(V2Error):
             self._store.set(path, False, json_text(member.attributes()))

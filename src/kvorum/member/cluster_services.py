@@ -34,6 +34,7 @@ from kvorum.server.auto_maintenance.runner import AutomaticMaintenance, Maintena
 from kvorum.server.driver import Driver
 from kvorum.server.maintenance.corruption import CorruptionChecks
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
+from kvorum.server.v2.agreement import TreeAgreement
 from kvorum.server.v2.recovery import TreeHandlers, TreeRecovery
 from kvorum.server.versions.cluster_version import VersionMonitor
 from kvorum.state.lease.types import minimum_ttl
@@ -235,6 +236,15 @@ class ClusterServices:
             applies_v2=connections.applies_v2,
             wall_clock=time.time_ns,
         )
+        self._tree_agreement: Final = TreeAgreement(
+            node,
+            self._tree_recovery,
+            client,
+            config.member_path,
+            log,
+            applies_v2=connections.applies_v2,
+            drop_log=driver.snapshots.drop_log,
+        )
         self._connect(driver, transport)
 
     def _connect(self, driver: Driver, transport: MemberTransport) -> None:
@@ -273,6 +283,7 @@ class ClusterServices:
         self._monitoring.extend(map(Tasks(self._log).spawn, monitors))
         self.maintenance.begin(http)
         self._tree_recovery.start()
+        self._tree_agreement.begin(http)
         self._fast_forward.begin()
 
     def _peer_without_v2(self) -> int | None:
@@ -297,6 +308,7 @@ class ClusterServices:
             task.cancel()
         self.maintenance.stop()
         self._tree_recovery.stop()
+        self._tree_agreement.stop()
         self._leases.close()
 
 

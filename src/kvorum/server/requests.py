@@ -22,6 +22,7 @@ from kvorum.server import published
 from kvorum.state import request_numbers as numbers
 from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.identity import decode as decode_identity
+from kvorum.storage.v2.comparison import INDEX_KEY
 from kvorum.storage.v2.request import MalformedRequestError, V2Request, is_raw
 
 _TAGS: Final = {
@@ -113,7 +114,7 @@ def changes_data(entry: Entry) -> bool:
     _, number, body, _ = decode(entry.data)
     if number == numbers.V2:
         with suppress(MalformedRequestError):
-            return not V2Request.decode(body).path.startswith("/0/")
+            return not V2Request.decode(body).path.startswith(("/0/", INDEX_KEY))
     return number not in (numbers.RANGE, numbers.CLUSTER_VERSION_SET, numbers.CLUSTER_MEMBER_ATTR_SET)
 
 

@@ -34,6 +34,7 @@ IDENTITY_FILE: Final = "identity"
 HISTORY_FILE: Final = "history"
 PEERS_FILE: Final = "peers"
 RETIRED_FILE: Final = "retired"
+V2_REPLACED_PREFIX: Final = "v2-replaced-"
 SET_ASIDE: Final = "set-aside"
 ETCD_ORIGINAL: Final = "etcd-original"
 

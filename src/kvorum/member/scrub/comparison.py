@@ -12,7 +12,7 @@ import json
 from collections.abc import Sequence
 from typing import Final, NamedTuple, TypeAlias, final
 
-from kvorum.archive.state_hash import USERS
+from kvorum.archive.state_hash import USERS, V2_KEYS
 from kvorum.base import limits
 from kvorum.cluster.conf_changes import read_response
 from kvorum.cluster.membership import MemberInfo
@@ -64,6 +64,7 @@ class PeerComparison:
         self._log: Final = log
         self._suspects: set[int] = set()
         """The members that have differed at the last attempt."""
+        self._has_other_v2_keys = False
 
     async def run(self) -> Agreement:
         """Compare until a majority is equal, or until two attempts have found a difference.
@@ -84,6 +85,8 @@ class PeerComparison:
                 if suspicion is not None and bool(suspicion.outvoted) == bool(agreement.outvoted):
                     return agreement
                 suspicion = agreement
+                if self._has_other_v2_keys and self._node.v2.agreement is not None:
+                    await self._node.v2.agreement.repair()  # a verdict would close the v3 API as well
             elif not agreement.failure:
                 return agreement
             await pause(self._node.timers, _RETRY_SECONDS)
@@ -110,6 +113,9 @@ class PeerComparison:
             else:
                 found[member.id] = answer.reason
         self._suspects = {member for member, result in found.items() if result and isinstance(result, tuple)}
+        self._has_other_v2_keys = any(
+            isinstance(one, tuple) and V2_KEYS in dict(one) for one in found.values()
+        )
         other_users = {
             member.id
             for member, answer in zip(others, answers, strict=True)

@@ -378,9 +378,15 @@ class Scrubber:
             node.damage.clear(_COMPARISON)
 
     async def _avoid_leading(self) -> None:
-        """Hand over each leadership, because a leader sends its data to others and expires the leases."""
-        node = self._node
+        """Hand over each leadership, because a leader sends its data to others and expires the leases.
+
+        Also compare again after a repair of the v2 tree, which may have ended the difference.
+        """
+        node, replaced_at = self._node, 0
         while self._wrong_parts:
+            if replaced_at != node.v2.replaced_at and self._running is None:
+                replaced_at = node.v2.replaced_at
+                self._begin()
             if node.position.is_leader:
                 await self._hand_over()
             await pause(node.timers, node.options.election_seconds)

@@ -37,6 +37,7 @@ from kvorum.server.propose import Propose
 from kvorum.server.v2.store import V2Server
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import LocalWork, Result
+from kvorum.storage.v2.comparison import is_unused
 from kvorum.storage.v2.dump import unpack_records
 from kvorum.storage.v2.store import V2Store
 from kvorum.telemetry.logging import Logger, hex_id
@@ -167,8 +168,12 @@ class TreeRecovery:
             return True
         others = self._cluster.others()
         trees = await asyncio.gather(*map(self._complete_up_to, others))
-        for member, complete_to in zip(others, trees, strict=True):
-            if complete_to == _COMPLETE and await self._copy_tree(member):
+        for at, member in enumerate(others):
+            if trees[at] != _COMPLETE or (fetched := await self.fetch(member)) is None:
+                continue
+            if is_unused(fetched[0]) and not is_unused(store):
+                trees[at] = _NO_TREE  # the member has run etcd 3.7, which has discarded its keys
+            elif await self._replace(*fetched):
                 self._log.info("got the v2 tree of another member", remote_peer_id=hex_id(member.id))
                 return True
         newest = max(zip(trees, [member.id for member in others], strict=True), default=(_NO_TREE, 0))
@@ -193,11 +198,6 @@ class TreeRecovery:
             return _COMPLETE
         is_index = response.status == 200 and len(response.body) <= 20 and response.body.isdigit()
         return int(response.body) if is_index else _UNKNOWN
-
-    async def _copy_tree(self, member: MemberInfo) -> bool:
-        """Get a member's tree and put it in place. Returns whether the own tree is complete then."""
-        fetched = await self.fetch(member)
-        return fetched is not None and await self._replace(*fetched)
 
     async def fetch(self, member: MemberInfo) -> tuple[V2Store, int] | None:
         """Return a member's complete tree with its log index, or None if it sends none that is recent."""

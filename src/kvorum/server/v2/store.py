@@ -8,13 +8,14 @@ time, so that all members remove the same keys (etcd ``server.go``: ``sync``).
 Members of etcd 3.6 panic at v2 requests, and those of 3.7 ignore them. While such a member is in the cluster,
 nothing is written to the v2 store. A snapshot from such a member contains no v2 tree. The member that
 installs it refuses all requests for v2 keys until it has got the tree from another member
-(``server/v2/recovery.py``).
+(``server/v2/recovery.py``). The first write after such a member, after a snapshot and after a start waits
+until the members have compared their indexes (``server/v2/agreement.py``).
 """
 
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Final, TypeAlias, final
+from typing import Final, Protocol, TypeAlias, final
 
 from kvorum.base import limits
 from kvorum.base.steps import Steps
@@ -63,6 +64,16 @@ FULL: Final = "the v2 store is full: a snapshot could not carry more; delete v2 
 _LIKE_ATTRIBUTES: Final = "etcd takes this key for a member's attributes; write it with prevExist"
 
 
+class TreeComparer(Protocol):
+    """Compares the tree with those of the other members (``agreement.py``)."""
+
+    def start_if_due(self) -> None:
+        """Start a comparison if one is needed. It ends with ``V2Server.release_writes``."""
+
+    async def repair(self) -> None:
+        """Compare the whole trees now, and repair this member's."""
+
+
 @final
 class V2Server:
     """The v2 store of one member, with its proposals, reads and expiry.
@@ -84,12 +95,20 @@ class V2Server:
             tables, wall_clock, log_index=lambda: tables.consistent_index, long_keys=long_keys
         )
         self.applier: Final = V2Applier(self.store, cluster)
-        self._members: Final = V2Members(self.store)
-        cluster.mirror = self._members
+        self.members: Final = V2Members(self.store)
+        cluster.mirror = self.members
         self.peer_without_v2: Callable[[], int | None] = lambda: None
         """Returns the ID of a member that cannot apply v2 requests, or may be unable to; None without one."""
         self.lost_writes: Callable[[], None] = lambda: None
         """Called when a snapshot has left this member with a tree that lacks writes."""
+        self.agreement: TreeComparer | None = None
+        self.waiting: list[tuple[V2Request, int, Done]] = []
+        """The writes that wait for a comparison, each with its growth."""
+        self.differs = False
+        """Whether the tree must be replaced by that of the other members. Requests are refused until then."""
+        self.replaced_at = 0
+        """The log index at which that has last happened in this process."""
+        self._is_compared = False
         self._cluster: Final = cluster
         self._position: Final = position
         self._reads: Final = reads
@@ -121,18 +140,29 @@ class V2Server:
 
     def check_complete(self) -> None:
         """Raise V2Error, RAFT_INTERNAL, unless the tree is complete and the member's data is right."""
-        if self._position.has_wrong_data:
+        if self._position.has_wrong_data or self.differs:
             raise V2Error(RAFT_INTERNAL, WRONG_DATA)
         if self.store.lacks_after is not None:
             raise V2Error(RAFT_INTERNAL, LACKS_WRITES)
 
-    def hold_writes(self) -> None:
+    def hold_writes(self, seconds: float = V2_HOLD_SECONDS) -> None:
         """Refuse writes for a while: another member copies the tree, and must not miss any meanwhile.
 
         Does nothing while writes are refused anyway.
         """
         if self.peer_without_v2() is None:
-            self._held_until = self._ticked_at + V2_HOLD_SECONDS
+            self._held_until = max(self._held_until, self._ticked_at + seconds)
+
+    def release_writes(self, failure: EtcdError | None = None) -> None:
+        """Propose the writes that have waited for a comparison, or answer them with its failure."""
+        self._is_compared |= failure is None and self.is_complete and self.peer_without_v2() is None
+        waiting, self.waiting = self.waiting, []
+        self._proposed_bytes -= sum(growth for _, growth, _ in waiting)
+        for request, _, done in waiting:
+            if failure is None:
+                self.propose(request, done)
+            else:
+                done(failure)
 
     def propose(self, request: V2Request, done: Done) -> None:
         """Propose a PUT, POST or DELETE. ``done`` is called once, at once if the proposal fails.
@@ -165,6 +195,10 @@ class V2Server:
             done(refusal)
             return
         self._proposed_bytes += growth
+        if not self._is_compared and self.agreement is not None and len(self._cluster.members) > 1:
+            self.waiting.append((request, growth, done))
+            self.agreement.start_if_due()
+            return
         try:
             self._proposer.propose(request_numbers.V2, request.encode(), applied, request)
         except EtcdError as error:
@@ -173,7 +207,7 @@ class V2Server:
 
     def _refusal(self, request: V2Request, growth: int) -> V2Error | EtcdError | None:
         """Return why a request that adds ``growth`` bytes to the tree must not enter the log, or None."""
-        if self._position.has_wrong_data:
+        if self._position.has_wrong_data or self.differs:
             return V2Error(RAFT_INTERNAL, WRONG_DATA)
         if self.store.lacks_after is not None:
             return V2Error(RAFT_INTERNAL, LACKS_WRITES)
@@ -291,10 +325,12 @@ class V2Server:
         A member of etcd 3.5 may have got its own tree from one of 3.6 or later. Such a tree has only the
         cluster's members, and no keys.
         """
-        added_at = self._members.added_at() if self.is_complete else {}
+        added_at = self.members.added_at() if self.is_complete else {}
         self.store.reload(tables, loaded)
         self._frozen_at = 0
-        if self.is_complete and is_rebuilt(added_at, self._members.added_at()):
+        self._is_compared = False
+        self.members.changes += 1
+        if self.is_complete and is_rebuilt(added_at, self.members.added_at()):
             self.store.declare_incomplete()
         self._restore_members()
         if not self.is_complete:
@@ -305,10 +341,10 @@ class V2Server:
 
         The first versions of Kvorum did neither this nor record that the tree lacks writes.
         """
-        if self.is_complete and not self._members.has_all(self._cluster):
+        if self.is_complete and not self.members.has_all(self._cluster):
             self.store.declare_incomplete()
         if not self.is_complete:
-            self._members.restore(self._cluster)
+            self.members.restore(self._cluster)
 
     def tick(self, now: float) -> None:
         """Propose to remove expired keys, if this member leads. Called on every tick with the loop's time.
@@ -318,6 +354,9 @@ class V2Server:
         """
         self._freeze_if_grown()
         self._ticked_at = now
+        if self.agreement is not None:
+            self._is_compared = self._is_compared and self.peer_without_v2() is None
+            self.agreement.start_if_due()
         if not self._syncing and now >= self._next_sync_at:
             self._next_sync_at = now + V2_SYNC_SECONDS
             self._expire_until = self._wall_clock()

@@ -14,6 +14,7 @@ comes from a function. It writes the backend's tables through a small Protocol.
 | ``tables.py`` | the records in the backend |
 | ``store.py`` | the operations |
 | ``listing.py`` | reads of directories with very many nodes, in steps |
+| ``comparison.py`` | hashes for comparing members' trees, and requests that equalize their indexes |
 | ``dump.py`` | etcd's JSON of a whole store, which etcd puts into its snapshots |
 
 Source of behaviour: etcd 3.4.23 ``etcdserver/api/v2store``, ``v2error``.

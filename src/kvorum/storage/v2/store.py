@@ -94,6 +94,7 @@ class V2Store:
         "expired_to",
         "hub",
         "index",
+        "index_changes",
         "json_bytes",
         "lacks_after",
         "listings",
@@ -117,6 +118,8 @@ class V2Store:
         self.listings: Final[dict[Listing, None]] = {}
         """The running listings."""
         self.index = 0
+        self.index_changes: list[tuple[int, int]] | None = None
+        """While this is a list, each change appends its log index and the new index."""
         self.json_bytes = 0
         """How many bytes the nodes take in a snapshot's JSON, at most."""
         self.changed_at = 0
@@ -542,6 +545,8 @@ class V2Store:
     def _count(self, counter: int) -> None:
         """Increment a counter, and store the counters with the index."""
         self.changed_at = self._log_index()
+        if self.index_changes is not None:
+            self.index_changes.append((self.changed_at, self.index))
         self.stats.counts[counter] += 1
         self._records.put_state(self.index, self.stats)
 
@@ -610,6 +615,7 @@ class V2Store:
         self.json_bytes = other.json_bytes
         self.listings.clear()
         self.hub.history = other.hub.history
+        self.changed_at = self._log_index()
         yield from _free_in_steps(old)
 
     def _take(self, loaded: "LoadedTree") -> EventHistory:
