@@ -159,3 +159,14 @@ def test_the_list_of_revisions_equals_a_sorted_set():
         (twin.add if is_added else twin.discard)(packed)
         start, count = (dice.choice(every) + b"\0")[: dice.choice((0, 1, 12, 13))], dice.randrange(1, 130)
         assert listed.following(start, count) == b"".join(sorted(one for one in twin if one >= start)[:count])
+
+
+@pytest.mark.parametrize("read", [Store.statistics, lambda store: store.table(b"authUsers").get(b"ada")])
+def test_a_bad_list_of_tables_is_damage(path, store, read):
+    content = path.read_bytes()
+    with path.open("r+b") as file:
+        for at in range(0, len(content), PAGE):
+            if b"authUsers" in content[at : at + PAGE]:
+                os.pwrite(file.fileno(), bytes(PAGE), at)
+    with pytest.raises(DamagedDatabaseError):
+        read(store)

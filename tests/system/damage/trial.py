@@ -108,7 +108,9 @@ class Trial:
         assert not wrong, f"wrong answers: {wrong}"
         unclear = {name: text for name, text in errors.items() if not re.search("damaged|deleted", text)}
         self.steps.append(f"running: {'refused' if errors else 'right'}")
-        if member.stop() == -signal.SIGTERM:
+        if path.name == "db-lock" and path.exists():  # LMDB's shared memory: any end will do (files.md)
+            member.kill()
+        elif member.stop() == -signal.SIGTERM:
             assert not unclear, unclear
         else:
             self._check_exit()

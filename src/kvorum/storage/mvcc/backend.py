@@ -88,6 +88,7 @@ _UNMEASURED_RECORDS: Final = 8
 """Number of records read before their size is checked; each may have MAX_REQUEST_BYTES."""
 _BBOLT_RECORD_BYTES: Final = 33
 """What a KeyValue takes in etcd's file besides its own bytes: a leaf element of 16, and a revision of 17."""
+_PAGE_COUNTERS: Final = ("branch_pages", "leaf_pages", "overflow_pages")
 _LEASE_TABLE: Final = b"lease"
 _BBOLT_LEASE_BYTES: Final = 28
 """The least that a lease takes in etcd's file: a leaf element of 16, a key of 8, and a record of 4."""
@@ -189,13 +190,13 @@ class Table:
         return read_chunk(self._backend.txn, self._records, after, limit)
 
     def __len__(self) -> int:
-        return int(self._backend.txn.stat(self._records.db)["entries"])
+        return self._backend.file.stat(self._backend.txn, self._records.db, "entries")
 
     @property
     def size_bytes(self) -> int:
         """The size of the table's pages."""
-        stat = self._backend.txn.stat(self._records.db)
-        return int(stat["psize"] * (stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]))
+        file, txn, db = self._backend.file, self._backend.txn, self._records.db
+        return file.stat(txn, db, "psize") * file.stat(txn, db, *_PAGE_COUNTERS)
 
 
 def recover_file(path: str) -> None:
@@ -477,7 +478,7 @@ class Backend:
 
     def count_records(self) -> int:
         """Return how many revisions the key table holds, including uncommitted ones."""
-        return int(self.txn.stat(self.keys.db)["entries"])
+        return self.file.stat(self.txn, self.keys.db, "entries")
 
     def note_changes(self, operations: int, size_bytes: int) -> None:
         """Count changes that were written into the open transaction."""
@@ -538,7 +539,7 @@ class Backend:
             # A process that died as a ``CommittedReader`` would prevent the reuse of pages.
             self._env.reader_check()
             self._begin()
-        except (lmdb.Error, OSError) as error:
+        except (lmdb.Error, OSError, OverflowError) as error:  # a bad meta page can have any size
             raise self.fail("begin a transaction", error) from error
         self._last_commit_at = self._clock()
         self.commit_seconds = self._last_commit_at - started
@@ -631,8 +632,7 @@ class Backend:
         return (2 + sum(map(self._pages_of, (None, *tables)))) * self._page_bytes
 
     def _pages_of(self, table: _Database | None) -> int:
-        stat = self.txn.stat(table)
-        return int(stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"])
+        return self.file.stat(self.txn, table, *_PAGE_COUNTERS)
 
     @property
     def quota_used_bytes(self) -> int:
@@ -655,7 +655,7 @@ class Backend:
 
     def _excess_of(self, table: _Database, record_bytes: int, more_bytes: int) -> int:
         """Return by how much a table's pages, without the first, exceed the size of its records in etcd."""
-        in_etcd = int(self.txn.stat(table)["entries"]) * record_bytes + more_bytes
+        in_etcd = self.file.stat(self.txn, table, "entries") * record_bytes + more_bytes
         return max(0, (self._pages_of(table) - 1) * self._page_bytes - in_etcd)
 
     def has_room_for(self, cost_bytes: int, quota_bytes: int) -> bool:

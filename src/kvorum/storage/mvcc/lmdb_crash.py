@@ -7,13 +7,14 @@ SIGBUS is in its map, or a new walk finds damage. Any other crash takes its usua
 
 import os
 import signal
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Collection
+from contextlib import closing, suppress
 from typing import NoReturn
 
 from kvorum.runtime.system.fatal_signals import mapped_file, on_crash
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
-from kvorum.storage.mvcc.lmdb_walk import check_structure
+from kvorum.storage.mvcc.lmdb_pages import PageError, PageFile
+from kvorum.storage.mvcc.lmdb_walk import Walk, check_structure
 
 
 def explain_crashes(
@@ -32,17 +33,21 @@ def explain_crashes(
     on_crash(explain)
 
 
-def proven_damage(path: str) -> DamagedDatabaseError | None:
-    """Walk a file that is in use. A commit meanwhile can look like damage, but not twice like the same."""
-    first = _damage(path)
-    return first if first is not None and str(first) == str(_damage(path)) else None
+def proven_damage(path: str, tables: Collection[bytes] = ()) -> DamagedDatabaseError | None:
+    """Return the damage that a walk finds in a file which is in use, and which must have ``tables``."""
+    first = _damage(path, tables)
+    # A commit during the walk can look like damage, but not twice like the same damage.
+    return first if first is not None and str(first) == str(_damage(path, tables)) else None
 
 
-def _damage(path: str) -> DamagedDatabaseError | None:
+def _damage(path: str, tables: Collection[bytes]) -> DamagedDatabaseError | None:
     try:
         check_structure(path)
+        with closing(PageFile(path)) as file:
+            if not {*tables} <= Walk(file, file.newest_meta(as_synced=False)).tables().keys():
+                return DamagedDatabaseError(path, "it has lost one of its tables")
     except DamagedDatabaseError as error:
         return error
-    except (BackendError, OSError):
+    except (BackendError, OSError, PageError):
         pass
     return None

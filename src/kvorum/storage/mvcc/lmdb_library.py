@@ -71,4 +71,6 @@ def cause_of(error: Exception, path: str) -> str:
             if free < _FULL_DISK_BYTES:
                 reason = os.strerror(errno.ENOSPC)
                 return f"{reason}: the disk of {path} has {human_bytes(free)} left ({error})"
+    if str(error).startswith("mdb_reader_check"):
+        return f"{path}-lock is damaged: start the member again, which renews that file ({error})"
     return str(error)

@@ -20,7 +20,7 @@ import errno
 import os
 import struct
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 import lmdb
 from crc32c import crc32c
@@ -59,12 +59,7 @@ _COPIED_BYTES: Final = 2048
 """Up to this size, it is cheaper to append a value to its key than to call the CRC for each of the two."""
 _REMEMBERED_TABLES: Final = (b"authUsers", b"authRoles")
 """A running member reads these small tables by key, and an outdated page would restore revoked rights."""
-_SUSPECT_TEXTS: Final = (
-    "MDB_",
-    os.strerror(errno.EINVAL),
-    os.strerror(errno.EFAULT),
-    os.strerror(errno.EFBIG),
-)
+_SUSPECT_TEXTS: Final = ["MDB_", *map(os.strerror, (errno.EINVAL, errno.EFAULT, errno.EFBIG, errno.ENOMEM))]
 """Errors that LMDB may get from wrong numbers in a page. They count as damage if a walk finds that page."""
 
 
@@ -93,6 +88,14 @@ class RecordFile:
             except (lmdb.NotFoundError, *STRUCTURE_ERRORS) as error:
                 raise self.damaged(f"its table {printable(name)} cannot be opened ({error})") from error
             self.tables[name] = TableRecords(self, name, db, self._written.get(name, 0))
+
+    def stat(self, txn: lmdb.Transaction[bytes], db: _Database | None, *counters: str) -> int:
+        """Return the sum of some of LMDB's counters of a table. Raises as a read does."""
+        try:
+            found: Any = txn.stat(db)
+        except lmdb.Error as error:
+            raise self.explain(error) from None
+        return sum([int(found[name]) for name in counters])
 
     def create(self, name: bytes, env: lmdb.Environment, txn: lmdb.Transaction[bytes]) -> TableRecords:
         """Return a table; create it if it does not exist. Raises lmdb.Error."""
@@ -132,7 +135,9 @@ class RecordFile:
             self.fatal_fault = f"LMDB has found an invalid page ({error})"
         elif not (self.fatal_fault and isinstance(error, lmdb.BadTxnError)):
             is_suspect = isinstance(error, lmdb.Error) and any(text in str(error) for text in _SUSPECT_TEXTS)
-            damage = proven_damage(self.path) if is_suspect else None
+            is_suspect |= isinstance(error, OverflowError)
+            tables = list(self._written) if isinstance(error, lmdb.BadDbiError) else []
+            damage = proven_damage(self.path, tables) if is_suspect else None
             if damage is None:
                 return error
             self.fatal_fault = damage.fault
