@@ -1,7 +1,15 @@
 """``kvorum --check-config``."""
 
+import re
+from contextlib import suppress
+from types import SimpleNamespace
+
 import pytest
 
+from kvorum.config.flag_table import FLAGS
+from kvorum.config.settings import ConfigError
+from kvorum.config.sources import load
+from kvorum.telemetry.logging import Logger
 from tests.config.test_like_etcd import run
 from tests.support.certificates import DAY, Authority
 
@@ -32,6 +40,32 @@ def test_each_setting_has_its_source(kvorum, tmp_path_factory):
         "enable-v2: true # default",
     }
     assert "nearest-variable: ETCD_DATA_DIR" in done.stderr
+
+
+def test_comments_and_quotes_are_kept_and_named_without_their_values(tmp_path):
+    stray = {
+        "ETCD_ARCHIVE_URL": f"file://{tmp_path}/kvorum  # on NFS",
+        "ETCD_DATA_DIR": "data#after a closing quote",
+        "ETCD_INITIAL_CLUSTER_TOKEN": "token\r",
+        "ETCD_DISCOVERY_PASSWORD": "'hunter2'",
+        "AWS_SECRET_ACCESS_KEY": "hunter2 ; old",
+    }
+    done, settings = check(tmp_path, '--name="a"', ETCD_DISCOVERY_USER="me:hunter2#'", **stray)
+    assert done.returncode == 0, done.stderr
+    assert {*re.findall(r"warning: \w+ (\S+) .* part of the value", done.stderr)} == {*stray, "--name"}
+    assert 'data-dir: "data#after a closing quote" # variable ETCD_DATA_DIR' in settings
+    assert "hunter2" not in done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("form", ["{}", "{}  # why", '"{}"'])
+def test_each_variable_with_a_comment_or_quotes_is_named_even_if_it_is_refused(form):
+    variables = {flag.environment: form.format(flag.default or "a") for flag in FLAGS.values()}
+    del variables["ETCD_CONFIG_FILE"]
+    lines = []
+    with suppress(ConfigError):
+        load([], variables, Logger([SimpleNamespace(write=lambda _, line: lines.append(line))], sample=False))
+    named = re.findall(r"variable (\w+) .* part of the value", b"\n".join(lines).decode())
+    assert named == ([] if form == "{}" else list(variables))
 
 
 def test_the_flags_of_self_repair_are_explained(tmp_path):

@@ -5,6 +5,7 @@ a flag counts, then its ``ETCD_*`` variable, then the default. Setting both a fl
 error. Source of behaviour: etcd ``server/etcdmain/config.go`` and ``pkg/flags``.
 """
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import fields
 from difflib import get_close_matches
@@ -19,6 +20,7 @@ from kvorum.config.flag_support import DEPRECATED, UNSUPPORTED
 from kvorum.config.flag_table import FLAGS, REMOVED, RENAMED_FLAGS, SETTINGS
 from kvorum.config.flags import IGNORED, Value, parse_command_line
 from kvorum.config.settings import DEFAULT_NAME, Config, ConfigError, ShadowedVariableError, flag_of
+from kvorum.config.stray_text import stray_text_warnings
 from kvorum.runtime.system.regular_files import read_file
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.redaction import HIDDEN, shown_value
@@ -29,6 +31,8 @@ _ZERO_IS_DEFAULT: Final = (
     "warning-unary-request-duration", "auth-token-ttl",
 )  # fmt: skip
 """etcd replaces 0 by the default where it uses these. Generated files have 0 for all that is not set."""
+_OTHER_VARIABLES: Final = re.compile(r"(AWS|OTEL|SSL_CERT)_\w+|(?i:(https?|no)_proxy)|TMPDIR")
+"""The variables without a flag that a member or its libraries read."""
 
 
 def load(
@@ -58,14 +62,21 @@ def load(
         raise ConfigError(f"'{line.rest[0]}' is not a valid flag")
     path = str(line.values.get("config-file") or environment.get("ETCD_CONFIG_FILE", ""))
     if path:
+        _warn_of_stray_text({_source("config-file", line.values): path}, "", log)
         in_file = _from_file(path, read_file, log)
+        _warn_of_stray_text(dict(in_file.values()), "key ", log)
         given = {name: value for name, (_, value) in in_file.items()} | {"config-file": path}
         sources = {name: f"key {key}" for name, (key, _) in in_file.items()}
         sources["config-file"] = _source("config-file", line.values)
     else:
+        _warn_of_stray_text(line.values, "flag --", log)
+        variables = {flag.environment: environment.get(flag.environment) for flag in FLAGS.values()}
+        _warn_of_stray_text(variables, "variable ", log)
         given = {**line.values, **_from_environment(line.values, environment, log)}
         given = {name: value for name, value in given.items() if FLAGS[name].kind != IGNORED}
         sources = {name: _source(name, line.values) for name in given}
+    others = {name: text for name, text in environment.items() if _OTHER_VARIABLES.fullmatch(name)}
+    _warn_of_stray_text(others, "variable ", log)
     for name, reason in _leftovers(given).items():
         if path or name not in line.values:
             log.warn("setting has no effect", source=sources[name], reason=reason)
@@ -77,6 +88,11 @@ def load(
     _settle_defaults(values, given, from_file=bool(path))
     _advertise_default_host(values, default_host, log)
     return _build(values, {name: sources[name] for name in given})
+
+
+def _warn_of_stray_text(values: Mapping[str, object], prefix: str, log: Logger) -> None:
+    for warning in stray_text_warnings(values, prefix):
+        log.warn(warning)
 
 
 def _source(name: str, line: Mapping[str, Value]) -> str:

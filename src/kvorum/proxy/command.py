@@ -10,6 +10,7 @@ from itertools import takewhile
 from typing import Any, Final
 
 from kvorum.config.flags import Flag, FlagError, Value, parse_command_line
+from kvorum.config.stray_text import stray_text_warnings
 from kvorum.proxy.process import serve
 from kvorum.runtime.system.build import build_kind
 from kvorum.telemetry.log_outputs import FdOutput
@@ -42,6 +43,8 @@ def run(arguments: Sequence[str]) -> int:
     level = parse_level("debug") if values.get("debug") else parse_level("info")
     log = Logger([FdOutput(2)], level=level)
     log.info("Running: ", args=["kvorum", *without_secrets(arguments)], build=build_kind())
+    for warning in stray_text_warnings(line.values, "flag --"):
+        log.warn(warning)
     restore = capture_standard_logging(log)
     try:
         return serve(lambda: _start(name, values, log), log)

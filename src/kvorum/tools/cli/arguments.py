@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.base.golang import MAX_INT64, MAX_UINT64, MIN_INT64, quote
 from kvorum.config.flags import BOOL, LIST, Flag
+from kvorum.config.stray_text import stray_text_warnings
 from kvorum.telemetry.redaction import HIDDEN
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 
@@ -220,6 +221,8 @@ def add_environment(
             raise CtlError(EXIT_ERROR)
         if known_name is not None and value:
             line.flags.append((known_name, value))
+            for warning in stray_text_warnings({variable: value}, "variable "):
+                logger().warn(warning)
         elif variable.startswith("ETCDCTL_") and known_name is None and variable not in _NOT_FLAGS:
             logger().warn(
                 "unrecognized environment variable", {"environment-variable": f"{variable}={HIDDEN}"}

@@ -1,0 +1,30 @@
+"""Finds comments, quotes and spaces that a file of settings has left in a value.
+
+systemd keeps a comment at the end of a line, and ``docker --env-file`` also keeps quotes, whereas a shell
+drops both. The value is still used as it is: etcd does so, and a member may have its data under that name.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+_QUOTE: Final = "[\"'\u2018\u2019\u201c\u201d\u201e]"
+_PASSWORD_NAME: Final = re.compile("password|secret|user", re.IGNORECASE)
+_FINDINGS: Final = (
+    # systemd drops the spaces after a closing quote, so a comment can follow the value directly.
+    (r"#|\s;|;\s", r"\s[#;]|#\s", "seems to contain a comment", "put comments on lines of their own"),
+    (rf"^{_QUOTE}|{_QUOTE}$", rf"^{_QUOTE}.*{_QUOTE}$", "has literal quotes", "remove them"),
+    (r"^\s|\s$", r"^\s|\s$", "begins or ends with a space or a line break", "remove it"),
+)
+"""A pattern, a narrower one for passwords, which may have any character, the finding, and the remedy."""
+
+
+def stray_text_warnings(values: Mapping[str, object], prefix: str = "") -> Iterator[str]:
+    """Yield a warning for each such value. It has the name after ``prefix``, but no part of the value."""
+    for name, value in values.items():
+        texts = [one for one in (value if isinstance(value, tuple) else [value]) if isinstance(one, str)]
+        for usual, in_password, finding, remedy in _FINDINGS:
+            pattern = in_password if _PASSWORD_NAME.search(name) else usual
+            if any(re.search(pattern, text) for text in texts):
+                yield f"{prefix}{name} {finding}; that counts as a part of the value, so {remedy}"
+                break
