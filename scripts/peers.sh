@@ -68,6 +68,7 @@ missing=()
 while read -r program package; do
   command -v "$program" >/dev/null || missing+=("$package")
 done <<'END'
+age age
 chromium chromium
 curl curl
 etcd etcd-server

@@ -5,6 +5,8 @@ import re
 import secrets
 import ssl
 import threading
+import time
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, unquote, urlsplit
 
@@ -34,6 +36,7 @@ class SmallS3(ThreadingHTTPServer):
     def __init__(self, pair=None):
         super().__init__(("127.0.0.1", 0), _Request)
         self.objects = {}
+        self.pauses = [0]  # a body passes in as many parts, each after its pause in seconds
         self.refuse = lambda request: None
         self.endpoint = f"{'https' if pair else 'http'}://127.0.0.1:{self.server_port}"
         if pair:
@@ -56,7 +59,8 @@ class _Request(BaseHTTPRequestHandler):
     def serve(self):
         url = urlsplit(self.path)
         self.key, self.query = unquote(url.path).removeprefix("/bucket")[1:], dict(parse_qsl(url.query))
-        self.body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        size = int(self.headers.get("Content-Length", 0))
+        self.body = b"".join(self.rfile.read(end - at) for at, end in self._parts(size))
         response = self.server.refuse(self) or self._respond(self.server.objects)
         if response == "drop":
             return
@@ -67,7 +71,15 @@ class _Request(BaseHTTPRequestHandler):
         self.send_header("ETag", '"1"')
         self.send_header("Last-Modified", self.date_time_string())
         self.end_headers()
-        self.wfile.write(body)
+        with suppress(ConnectionError):
+            for at, end in self._parts(len(body)):
+                self.wfile.write(body[at:end])
+
+    def _parts(self, size):
+        pauses = self.server.pauses if size else []
+        for number, seconds in enumerate(pauses):
+            time.sleep(seconds)
+            yield size * number // len(pauses), size * (number + 1) // len(pauses)
 
     do_GET = do_PUT = do_POST = serve  # noqa: N815
 

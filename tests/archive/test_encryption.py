@@ -3,6 +3,7 @@
 import hashlib
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -26,6 +27,7 @@ from tests.archive.support import (
 )
 from tests.support import process
 from tests.support.client import Client
+from tests.support.peers import program
 from tests.support.process import Member
 
 pytestmark = pytest.mark.long
@@ -64,6 +66,22 @@ def running(tmp_path_factory):
         hashes = {revision: (revision, client.hash_kv(revision).hash) for revision in (2, 4)}
         copy = shutil.copytree(folder, root / "copy")
         yield SimpleNamespace(**locals())
+
+
+def test_the_command_of_the_manual_decrypts_each_file_with_age(running, tmp_path):
+    program("age")
+    manual = (Path(__file__).parents[2] / "docs" / "operating" / "backups.md").read_text()
+    (command,) = re.findall(r"```sh\n([^`]*age --decrypt[^`]*)```", manual)
+    (tmp_path / "key.txt").write_text(key_file(SPARE))
+    (history,) = running.copy.iterdir()
+    identities, bodies = Identities([str(tmp_path / "key.txt")]), []
+    files = HistoryFiles(open_store(str(running.copy)), history.name, identities=identities)
+    for name in files.names():
+        if not name.startswith("snapshots/"):
+            environment = {**os.environ, "FILE": str(history / name)}
+            bodies.append(subprocess.check_output(["sh", "-c", command], cwd=tmp_path, env=environment))
+            assert bodies[-1] == files.read(name)
+    assert any(running.secret in body for body in bodies)
 
 
 def test_the_files_hide_the_data_and_each_recipient_can_restore(running, identity, kvorumutl, tmp_path):

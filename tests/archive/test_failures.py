@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -187,6 +188,59 @@ def test_a_clock_that_is_wrong_at_the_start_and_corrected_while_idle_leaves_cand
     assert "one from revision 2 to 3" in refused.stderr
     refused = kvorumctl("--endpoints", member.endpoint, "revert", "key", "--to-time", moment, "--yes")
     assert b"the candidates are revision 2 to" in refused.stderr
+
+
+@pytest.mark.slow
+def test_a_step_of_a_follower_that_has_uploaded_nothing_refuses_no_time(tmp_path, kvorumutl):
+    folder = tmp_path / "archive"
+    with embed.Cluster(2, archive_url=folder.as_uri(), archive_max_lag="2s") as cluster:
+        leader = cluster.leader()
+        (follower,) = (member for member in cluster.members if member is not leader)
+        with leader.client() as client:
+            wait_archived(folder, 1)
+            client.put("key", "good")
+            moment = a_later_moment()
+            client.put("key", "mistake")
+        wait_archived(folder, 3)
+        follower.step_clock(-HOUR)
+        follower.stop()  # it records a step by then
+    assert restored_hash(kvorumutl, folder, tmp_path / "new", "--to-time", moment)[0] == 2
+
+
+@pytest.mark.parametrize("refused", ["", "PUT", "PUT .*/blocks/"], ids=["all", "uploads", "snapshots"])
+def test_the_lag_outlasts_restarts_until_the_archive_has_the_changes(refused, s3, start_member, connect):
+    def refuse(request):
+        return re.match(refused, request.requestline) and error(403, "AccessDenied")
+
+    if "blocks" in refused:
+        s3.refuse = refuse
+    member = start_member(process.kvorum(), flags=archiving(URL))
+    wait_until(lambda: s3.refuse is refuse or not metric(member, "lag_seconds"))
+    s3.refuse = refuse
+    connect(member).put(b"key", b"oldest")
+    written, note = time.monotonic(), Path(member.data_dir, "member", "archive-behind")
+    wait_until(lambda: time.monotonic() > written + 1 and note.exists())
+    connect(member).put(b"key", b"newest")
+    member.kill()
+    member.start()
+    wait_until(lambda: metric(member, "failures_total"))
+    assert time.monotonic() - written - 0.6 < metric(member, "lag_seconds")
+    s3.refuse = lambda _: None
+    wait_until(lambda: not metric(member, "lag_seconds") and not note.exists())
+
+
+def test_a_member_that_was_down_counts_the_changes_that_it_missed_from_then(s3, tmp_path):
+    with forming(tmp_path, [process.kvorum()] * 3, archiving(URL)) as cluster:
+        wait_until(lambda: not any(metric(member, "lag_seconds") for member in cluster.members))
+        leader = cluster.wait_leader()
+        follower = next(member for member in cluster.members if member is not leader)
+        follower.kill()
+        s3.refuse = lambda _: error(403, "AccessDenied")
+        cluster.client(leader).put(b"key", b"value")
+        wait_until(lambda: metric(leader, "lag_seconds") > 1)
+        follower.start()
+        cluster.wait_level()
+        assert metric(leader, "lag_seconds") - 0.5 < metric(follower, "lag_seconds")
 
 
 def test_a_time_at_which_an_idle_cluster_may_have_run_needs_the_name_of_a_history(tmp_path):

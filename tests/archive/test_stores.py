@@ -5,12 +5,14 @@ import hashlib
 import re
 import secrets
 import signal
+import socket
+import time
 from pathlib import Path
 
 import pytest
 
 from kvorum.archive.errors import ArchiveError, StoreUnavailableError
-from kvorum.archive.stores import RetryingStore, open_store
+from kvorum.archive.stores import ObjectStore, RetryingStore, open_store
 from tests.archive.small_s3 import URL, SmallS3, error, use_store
 from tests.archive.support import interruptible, restored_hash, unpack_sample
 from tests.support.certificates import DAY, Authority
@@ -80,6 +82,26 @@ def test_a_full_store_and_a_broken_connection_are_named(s3, monkeypatch):
     monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{free_port()}")
     with pytest.raises(StoreUnavailableError, match=r"the object store refuses the connection$"):
         open_store(URL).folders()
+
+
+def test_a_slow_transfer_succeeds_and_a_stalled_one_fails(s3):
+    store, data = ObjectStore("bucket", "prod", stall_seconds=1), secrets.token_bytes(5_000_000)
+    s3.pauses = [0.05] * 25
+    store.put("a", data)
+    assert store.get("a") == data
+    s3.pauses = [0, 5]
+    with pytest.raises(StoreUnavailableError, match="timed out"):
+        store.get("a")
+
+
+@pytest.mark.slow
+def test_a_large_upload_that_stalls_fails_long_before_the_time_for_its_size(monkeypatch):
+    with socket.create_server(("127.0.0.1", 0)) as deaf:
+        use_store(monkeypatch, AWS_ENDPOINT_URL=f"http://127.0.0.1:{deaf.getsockname()[1]}")
+        began = time.monotonic()
+        with pytest.raises(StoreUnavailableError, match="timed out"):
+            ObjectStore("bucket", "prod", stall_seconds=20).put("a", bytes(8 << 20))
+        assert time.monotonic() - began < 100
 
 
 def test_a_refusal_names_the_missing_permission(s3):

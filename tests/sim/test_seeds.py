@@ -42,7 +42,7 @@ def test_a_storm_with_an_archive() -> None:
     """The store fails and the clocks step, while members restart."""
     profile = Profile(archive=True, think_seconds=0.4, watchers=0, faults=("kill", "stop"), fault_seconds=3.0)
     lines: list[str] = []
-    verdict = run(1, profile, echo=lines.append)
+    verdict = run(10, profile, echo=lines.append)
     assert not verdict.checker, verdict.what
     assert verdict.starts > 3
     assert re.search(r"the clock of m. steps.*archive: [1-9]\d* of 20 times were found", " ".join(lines))

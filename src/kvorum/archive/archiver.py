@@ -19,7 +19,9 @@ from kvorum.archive.batches import AppliedBatch
 from kvorum.archive.encryption import Recipients
 from kvorum.archive.errors import ArchiveError, DamagedError
 from kvorum.archive.files import HistoryFiles
+from kvorum.archive.lag_note import LagNote
 from kvorum.archive.names import ChangesFile, ClockStep, FullSnapshot, Mark
+from kvorum.archive.own_times import OwnTimes
 from kvorum.archive.planner import (
     Action,
     HistoryListing,
@@ -42,10 +44,13 @@ from kvorum.archive.surroundings import Surroundings, replace_text
 from kvorum.base import limits
 from kvorum.errors import EtcdError
 from kvorum.raft.rawnode import RawNode
+from kvorum.raft.types import Entry
+from kvorum.server import requests
 from kvorum.server.node import Node
 from kvorum.server.observe.wall_clock import ClockReading, WallClock
 from kvorum.server.position import WRONG_DATA
 from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
+from kvorum.storage.layout import ARCHIVE_BEHIND_FILE
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Metrics
 
@@ -102,11 +107,20 @@ class Archiver:
         self._last_old_entry: Final = raft.last_index
         self._created: Final = clock.read()
         self._early_step: tuple[int, int] | None = None
-        self._unrecorded_step: ClockStep | None = None
+        self._own_times: Final = OwnTimes(raft.last_index)
         self._saved_note = self._read_note()
         self.planner: Final = Planner(options.schedule, self._saved_note, node.timers.time())
+        self._lag_note: Final = LagNote(
+            options.history_file.with_name(ARCHIVE_BEHIND_FILE), 2 * options.schedule.max_lag_seconds
+        )
+        self._was_behind: Final = bool(self._lag_note.since_ms)
+        now_ms = max(self._created.steady_ms, options.log_written_ms)  # a clock may be behind after a boot
+        known_ms = self._lag_note.since_ms or options.log_written_ms or now_ms
+        self._age_at_start_seconds: Final = max(0, now_ms - known_ms) / 1000
+        if self._was_behind:
+            self.planner.unprotected_since = node.timers.time() - self._age_at_start_seconds
         self._tasks: Final[dict[asyncio.Task[None], None]] = {}
-        self._is_running = False
+        self._is_running = self._is_noting_lag = False
         self._failures_total = self._bytes_total = 0
         self._backlog.last = raft.first_index - 1
         self._keep(node.position.applied_index)
@@ -127,15 +141,26 @@ class Archiver:
             earliest_ms = min(current.earliest_ms, now.earliest_ms) if is_late else now.earliest_ms
         entries = without_refused_learners(entries, self._node.cluster)
         batch = AppliedBatch(entries, earliest_ms, latest_ms, self._node.store.revision)
-        self._backlog.add(batch, self._node.timers.time(), name_ms)
+        self._backlog.add(batch, self._node.timers.time(), name_ms, self._age_seconds(entries, now))
+
+    def _age_seconds(self, entries: list[Entry], now: ClockReading) -> float:
+        """Return how long the archive may have lacked some entries before this member applied them."""
+        behind = now.monotonic - self._current().monotonic
+        if self._confirmed() is None:
+            archived = self.planner.note.mark.entry if self.planner.note else 0
+            has_skipped = entries[0].index > max(archived, self._backlog.last) + 1
+            new = (entry for entry in entries if entry.index > archived)
+            if self._was_behind or has_skipped or any(map(requests.changes_data, new)):
+                return self._age_at_start_seconds + behind
+            return 0.0
+        return behind if behind > _LATE_SECONDS else 0.0
 
     def _read_clock(self) -> ClockReading:
         """Return the present, and notice a step that puts the times of this run's batches in doubt."""
         now, step = self._clock.read(), self._clock.early_step
         if step is not None and step != self._early_step:
-            self._early_step, newest = step, self._backlog.newest
-            if newest is not None and newest.mark.entry > self._last_old_entry:
-                self._unrecorded_step = ClockStep(newest, self._last_old_entry, *step)
+            self._early_step = step
+            self._own_times.stepped(self._backlog.newest, *step)
         return now
 
     def _current(self) -> ClockReading:
@@ -144,10 +169,20 @@ class Archiver:
     @property
     def lag_seconds(self) -> float:
         """The age of the oldest change that this member does not know to be restorable."""
-        now, times = self._node.timers.time(), (self._backlog.waiting_since, self.planner.unprotected_since)
         behind = self._clock.read().monotonic - self._current().monotonic
-        ages = [now - since for since in times if since is not None]
-        return max([*ages, behind if behind > _LATE_SECONDS else 0.0])
+        return max(self._applied_lag_seconds(), behind if behind > _LATE_SECONDS else 0.0)
+
+    def _applied_lag_seconds(self) -> float:
+        now, unprotected = self._node.timers.time(), self.planner.unprotected_since
+        return now - min(self._backlog.missing_since, now if unprotected is None else unprotected)
+
+    async def _note_lag(self, write: Callable[[], None]) -> None:
+        try:
+            await self._beside(write)
+        except (ArchiveError, OSError, RuntimeError) as error:
+            self._log.warn("failed to save the archive's lag; it may be wrong after a restart", error=error)
+        finally:
+            self._is_noting_lag = False
 
     def bind(self, metrics: Metrics) -> None:
         """Connect the metrics to their sources."""
@@ -176,14 +211,13 @@ class Archiver:
         planner = self.planner
         try:
             async with asyncio.timeout(limits.ARCHIVE_STOP_SECONDS):
-                self._read_clock()
-                if planner.note and self._unrecorded_step:
-                    await self._record_step(self._files(planner.note.history), self._unrecorded_step)
+                await self._record_steps()
                 while planner.is_attached and self._backlog.waiting_since is not None:
                     if not await self._list(planner.listing) or not await self._upload_changes(
                         planner.listing
                     ):
                         break
+                    await self._record_steps()
         except (ArchiveError, EtcdError, OSError) as error:
             reason = str(error) or "the archive's storage is too slow"
             self._log.warn("stopping before the last changes are in the archive", error=reason)
@@ -194,6 +228,10 @@ class Archiver:
         if self._is_running:
             self._node.timers.call_later(_TICK * self._options.schedule.max_lag_seconds, self._tick)
             self._decide()
+            now_ms, lag_seconds = self._read_clock().steady_ms, self._applied_lag_seconds()
+            if not self._is_noting_lag and (write := self._lag_note.update(now_ms, lag_seconds)):
+                self._is_noting_lag = True
+                self._spawn(self._note_lag(write))
 
     def _situation(self) -> Situation:
         node, backlog, pool = self._node, self._backlog, self._node.memory.archive
@@ -209,7 +247,7 @@ class Archiver:
             waiting_since=backlog.waiting_since,
             kept_bytes=pool.used,
             limit_bytes=pool.limit,
-            clock_step=self._unrecorded_step,
+            clock_step=self._own_times.unrecorded,
         )
 
     def _decide(self) -> None:
@@ -323,6 +361,7 @@ class Archiver:
         if taken is None:
             return False
         pieces, end = taken
+        pieces = self._own_times.uploading_changes(after.entry, end, pieces)
         if tip is not None:  # listings need times that increase, whatever the clocks do
             end = end._replace(time_ms=max(end.time_ms, tip.end.time_ms + 1))
         files = self._files(known.history if known else self._new_history())
@@ -355,6 +394,8 @@ class Archiver:
             if position is None:
                 raise ArchiveError("the database was copied within a batch of entries")
             snapshot = FullSnapshot(position, self._surroundings.random_hex(4))
+            self._own_times.uploading_snapshot(position)
+            await self._record_steps()
             size = await snapshots.upload(files, exported, snapshot, self._beside)
         self._bytes_total += size
         self._log.info("archived a full snapshot", revision=position.revision, size_bytes=size)
@@ -369,8 +410,12 @@ class Archiver:
 
     async def _record_step(self, files: HistoryFiles, step: ClockStep) -> None:
         await self._beside(partial(files.write, step.name, []))
-        if self._unrecorded_step == step:
-            self._unrecorded_step = None
+        self._own_times.recorded.append(step)
+
+    async def _record_steps(self) -> None:
+        self._read_clock()
+        while (history := self._own_history()) and (step := self._own_times.unrecorded):
+            await self._record_step(self._files(history), step)
 
     async def _remove_before(self, files: HistoryFiles, kept: FullSnapshot) -> None:
         listed = self.planner.listing.snapshots if self.planner.listing else []

@@ -3,6 +3,7 @@
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
+from math import inf
 from typing import Final, NamedTuple, final
 
 from kvorum.archive.batches import AppliedBatch, batches_in
@@ -24,6 +25,7 @@ class Kept(NamedTuple):
     """The state after it; None until the member has applied a request."""
     data: bytes
     since: float
+    made_at: float
 
 
 @final
@@ -39,13 +41,15 @@ class Backlog:
         self.newest: Position | None = None
         self.waiting_since: float | None = None
         """When the oldest request was added that the archive lacks, even if it was dropped."""
+        self.missing_since = inf
+        """When that request was made. This is earlier if the member has restarted or was behind."""
 
     @property
     def first(self) -> int:
         """The index of the first entry that is kept, or of the next one."""
         return self._kept[0].first if self._kept else self.last + 1
 
-    def add(self, batch: AppliedBatch, now: float, name_ms: int) -> None:
+    def add(self, batch: AppliedBatch, now: float, name_ms: int, age_seconds: float = 0.0) -> None:
         """Keep a batch, and its time for names. If it does not follow the last one, drop all others."""
         first = batch.entries[0].index
         if first != self.last + 1:
@@ -54,9 +58,10 @@ class Backlog:
         self.last = batch.entries[-1].index
         if (mark := batch.last_mark()) is not None:
             self.newest = Position(name_ms, batch.revision, mark)
+            self.missing_since = min(self.missing_since, now - age_seconds)
             if self.waiting_since is None:
                 self.waiting_since = now
-        kept = Kept(first, self.last, self.newest, batch.encode(), now)
+        kept = Kept(first, self.last, self.newest, batch.encode(), now, now - age_seconds)
         self._kept.append(kept)
         self._pool.used += len(kept.data) + _OVERHEAD_BYTES
         while self._pool.is_full and len(self._kept) > 1:
@@ -77,8 +82,9 @@ class Backlog:
             rest = batch._replace(entries=batch.entries[index - large.first :]).encode()
             self._kept[0] = large._replace(first=index, data=rest)
             self._pool.used -= len(large.data) - len(rest)
-        waiting = (each for each in self._kept if each.position and each.position.mark.entry > index)
-        self.waiting_since = next((each.since for each in waiting), None)
+        waiting = [each for each in self._kept if each.position and each.position.mark.entry > index]
+        self.waiting_since = waiting[0].since if waiting else None
+        self.missing_since = min((each.made_at for each in waiting), default=inf)
 
     def take(self, index: int, max_bytes: int) -> tuple[list[bytes], Position] | None:
         """Return the batches up to some request after ``index``, and the state after them. They stay here."""

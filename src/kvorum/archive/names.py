@@ -111,7 +111,7 @@ class ClockStep(NamedTuple):
     """Says that the entries after ``after``, up to a state, may have any time in a range.
 
     A member writes it when its clock steps soon after its start, because the files that it has uploaded
-    by then cannot be changed.
+    by then cannot be changed (``own_times.py``).
     """
 
     position: Position

@@ -360,6 +360,8 @@ class Planner:
         self._retention.listed(listing.snapshots if listing else [], at.now, at.wall_ms)
         if self._retention.due(at.now) is None or self.state is State.DETACHED:
             self._forget(Work.RETENTION)
+        if at.clock_step is None:
+            self._forget(Work.CLOCK)
         self._plan_snapshot(at)
 
     def uploaded(self, at: Situation, history: str, changes: ChangesFile) -> None:
@@ -406,7 +408,7 @@ class Planner:
             self._has_taken_snapshot = True
 
     def _forget(self, job: Work) -> None:
-        """End a job's failure, because another member has done the work."""
+        """End a job's failure, because another member or job has done the work."""
         self._jobs[job].failures = 0
 
     def _note_tip(self) -> None:
