@@ -330,6 +330,7 @@ class Repair:
                 _write_private(folders.member / PASSWORD_FILE, [password])
             return
         for name in (
+            layout.ARCHIVE_BEHIND_FILE,
             layout.ARCHIVE_HISTORY_FILE,
             layout.ARCHIVE_EMPTY_START_FILE,
             layout.REVISION_TIMES_FILE,
