@@ -116,6 +116,18 @@ def test_compaction_and_defragmentation_neither_wait_for_a_response_nor_change_i
         assert read(raw, stream) == values
 
 
+def test_a_backup_that_is_not_read_holds_nothing_back(inside, client):
+    fill(client)
+    with RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:
+        stream = raw.request("/etcdserverpb.Maintenance/Snapshot", prefixed(b""))
+        while stream not in raw.headers:
+            raw.pump()
+        erase(client)
+        client.call("etcdserverpb.Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse)
+        assert raw.finish(stream)["grpc-status"] == "0"
+        assert len(raw.bodies[stream]) > 2 * MIB
+
+
 def test_puts_return_their_previous_values_from_the_spool(inside, client):
     values = fill(client, 4, 1_200_000)
     puts = [pb.PutRequest(key=b"k%03d" % number, prev_kv=True) for number in range(4)]
