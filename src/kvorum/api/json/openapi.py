@@ -69,7 +69,7 @@ def document(routes: Mapping[str, MethodDescriptor]) -> bytes:
 
 
 def _operation(method: MethodDescriptor, schemas: _Json) -> _Json:
-    error = {"$ref": f"#/components/schemas/{_ERROR}"}
+    error: _Json = {"$ref": f"#/components/schemas/{_ERROR}"}
     answer = _reference(method.output_type, schemas)
     if method.client_streaming or method.server_streaming:
         answer = {"type": "object", "properties": {"result": answer, "error": error}}
