@@ -248,6 +248,7 @@ class Archiver:
             kept_bytes=pool.used,
             limit_bytes=pool.limit,
             clock_step=self._own_times.unrecorded,
+            repaired_at=node.v2.replaced_at,
         )
 
     def _decide(self) -> None:

@@ -102,6 +102,8 @@ class Situation(NamedTuple):
     limit_bytes: int
     clock_step: ClockStep | None = None
     """What the archive does not know yet about a step of the member's clock."""
+    repaired_at: int = 0
+    """The entry at which the member has replaced its v2 tree. An earlier snapshot may have the wrong one."""
 
 
 class HistoryListing(NamedTuple):
@@ -302,6 +304,8 @@ class Planner:
 
     def _is_snapshot_turn(self, at: Situation) -> bool:
         """Return whether a snapshot is due, and this member's turn for it has come."""
+        if self._snapshot is not None and self._snapshot.position.mark.entry < at.repaired_at:
+            return True
         late, turn = at.now - self._snapshot_due_at, 1 + at.rank
         if late < 0 or self.state is State.UPLOADING or self._jobs[Work.SNAPSHOT].failures:
             return late >= 0

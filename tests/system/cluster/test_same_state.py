@@ -186,10 +186,11 @@ def test_a_cluster_that_the_last_release_has_divided_is_repaired(form, tmp_path)
 
 
 @pytest.mark.slow
-def test_a_scrub_repairs_a_large_v2_tree_and_leaves_the_member_in_service(form):
+def test_a_scrub_repairs_a_large_v2_tree_and_leaves_the_member_in_service(form, tmp_path):
     """The indexes are equal, so the comparison at the start does not hash the tree."""
-    cluster = form(3, SNAPSHOTS)
+    cluster = form(3, (*SNAPSHOTS, *archiving(tmp_path / "archive")))
     wrong = cluster.followers()[0]
+    wait_archived(tmp_path / "archive", cluster.client(wrong).put(b"k", b"").header.revision)
     v2_set(wrong, "/large", value="x" * 600_000)
     wrong.stop()
     with closing(Store.open(str(database_of(wrong.data_dir)), clock=lambda: 0.0)) as store:
@@ -199,7 +200,10 @@ def test_a_scrub_repairs_a_large_v2_tree_and_leaves_the_member_in_service(form):
     wrong.start()
     assert not scrubbed(cluster.client(wrong)).damage
     wrong.wait_log("replaced the v2 tree")
+    wrong.wait_log("archived a full snapshot")  # the last one may have had its old tree
+    assert swap(cluster, wrong, "/owner") == ["new"] * 3
     check_same_state(cluster)
+    assert "".join(wrong.log_lines).count("archived a full snapshot") == 1
 
 
 @pytest.mark.slow
