@@ -347,7 +347,7 @@ def test_a_replaced_database_is_detected(tmp_path: Path) -> None:
 def test_an_export_of_a_missing_database_fails(tmp_path: Path) -> None:
     done = run_export(tmp_path / "none", FileIdentity(1, 2), tmp_path / "db")
     assert done.code == 1
-    assert "No such file" in done.error
+    assert "was deleted" in done.error
 
 
 # --- with etcd --------------------------------------------------------------------------------------------

@@ -539,8 +539,8 @@ class Backend:
             # A process that died as a ``CommittedReader`` would prevent the reuse of pages.
             self._env.reader_check()
             self._begin()
-        except (lmdb.Error, OSError, OverflowError) as error:  # a bad meta page can have any size
-            raise self.fail("begin a transaction", error) from error
+        except (lmdb.Error, OSError, OverflowError) as cause:  # a bad meta page can have any size
+            raise self.fail("begin a transaction", cause) from cause
         self._last_commit_at = self._clock()
         self.commit_seconds = self._last_commit_at - started
         self.commits += 1

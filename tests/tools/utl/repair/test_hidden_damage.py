@@ -11,8 +11,10 @@ from kvorum.server.checks.log_note import read_note, update_note
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc import keyvalue
 from kvorum.storage.mvcc.backend import Backend
+from kvorum.storage.mvcc.revision import etcd_key, revision
 from kvorum.storage.wal.expected import LogEnd
 from kvorum.telemetry.logging import Logger
+from tests.support.database import rewrite
 from tests.tools.utl.repair.conftest import PAGE, contents, database_of, log_of
 
 pytestmark = pytest.mark.long
@@ -117,3 +119,10 @@ def test_a_lost_write_has_left_a_page_of_another_table(purged, repair, out, samp
     database_of(purged).write_bytes(data)
     assert kind in {loss["kind"] for loss in repair(purged)["losses"]}
     assert contents(out).keys.keys() >= sample.contents.keys.keys()
+
+
+def test_outdated_pages_have_records_that_a_compaction_has_removed(purged, repair, out, sample):
+    for marker in (b"scheduledCompactRev", b"finishedCompactRev"):
+        rewrite(database_of(purged), b"meta", marker, etcd_key(revision(sample.contents.revision, 0)))
+    assert repair(purged)["losses"]
+    assert contents(out).keys == sample.contents.keys
