@@ -272,7 +272,7 @@ def test_a_damaged_sync_record_is_damage(used: Used, root: Path) -> None:
         running = (root / DATABASE).read_bytes()
     for offset in (512, 520, 600, 910):
         (root / DATABASE).write_bytes(running[:offset] + bytes([running[offset] ^ 4]) + running[offset + 1 :])
-        with pytest.raises(DamageError, match="the record of its last synced commit"):
+        with pytest.raises(DamageError, match=f"{root / DATABASE} is damaged: the record of its last synced"):
             start(root)
 
 

@@ -223,7 +223,10 @@ def readable_file(path: str, tables: Collection[bytes] | None = None) -> Iterato
     check_structure(path, tables, as_synced=True)
     with TemporaryDirectory(prefix="kvorum-") as folder:
         copy = shutil.copyfile(path, paths.join(folder, "db"))
-        recover_file(copy)
+        try:
+            recover_file(copy)
+        except DamagedDatabaseError as error:
+            raise DamagedDatabaseError(path, error.fault) from None
         yield copy
 
 

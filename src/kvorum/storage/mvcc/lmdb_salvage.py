@@ -97,7 +97,8 @@ class DamagedFile:
                 for _ in walk.records(tree):
                     pass
         for number in range(META_PAGES, len(walk.found)):
-            if not walk.found[number]:
+            # A leaf in the place of the table of tables is from an earlier commit.
+            if not walk.found[number] and number != self._meta.main.root:
                 for record in walk.records(PageTree(0, 0, 1, 0, 0, 0, 0, number)):
                     if not isinstance(record, Lost):
                         yield record

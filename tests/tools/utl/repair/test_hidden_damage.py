@@ -2,6 +2,7 @@
 
 import errno
 import os
+from contextlib import closing
 
 import pytest
 
@@ -11,6 +12,8 @@ from kvorum.server.checks.log_note import read_note, update_note
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc import keyvalue
 from kvorum.storage.mvcc.backend import Backend
+from kvorum.storage.mvcc.lmdb_pages import PageFile
+from kvorum.storage.mvcc.lmdb_salvage import DamagedFile
 from kvorum.storage.mvcc.revision import etcd_key, revision
 from kvorum.storage.wal.expected import LogEnd
 from kvorum.telemetry.logging import Logger
@@ -126,3 +129,16 @@ def test_outdated_pages_have_records_that_a_compaction_has_removed(purged, repai
         rewrite(database_of(purged), b"meta", marker, etcd_key(revision(sample.contents.revision, 0)))
     assert repair(purged)["losses"]
     assert contents(out).keys == sample.contents.keys
+
+
+def test_an_old_page_of_meta_in_place_of_the_list_of_tables_is_not_used(purged, repair, out, sample):
+    data, old = bytearray(database_of(purged).read_bytes()), sample.old_database.read_bytes()
+    with closing(PageFile(str(database_of(purged)))) as file:
+        at = file.newest_meta(as_synced=True).main.root * PAGE
+    other = old.index(b"consistent_index") // PAGE * PAGE
+    data[at + 8 : at + PAGE] = old[other + 8 : other + PAGE]
+    database_of(purged).write_bytes(data)
+    with DamagedFile(str(database_of(purged))) as damaged:
+        assert [key for key, _ in damaged.orphans()].count(b"consistent_index") == 1
+    assert not repair(purged)["losses"]
+    assert contents(out) == sample.contents

@@ -52,6 +52,8 @@ def prepare(database: Salvaged, bump: int) -> Doubts:
     _prepare_users(database, doubts)
     if any(damage[table] for table in (STATE_TABLE, NODE_TABLE, EVENT_TABLE)):
         _prepare_v2(database, doubts, bump)
+    if damage[META_TABLE].ranges or damage[META_TABLE].is_stale:  # so its log index may be outdated
+        doubts.has_lost_v2 = True
     if damage[b"lease"]:
         doubts.losses.append(Loss(losses.LEASE, "leases are lost; those that still have keys are listed"))
     for table in filter(damage.__getitem__, _OTHER_TABLES):
