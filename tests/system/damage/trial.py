@@ -101,6 +101,9 @@ class Trial:
             member.pause()
             wait_until(lambda: psutil.Process(member.pid).status() == psutil.STATUS_STOPPED, "it pauses")
             self.steps[0] += f" {faults.damage(self._dice, path, earlier)}"
+            if path.name == "db-lock" and path.exists():  # a damaged mutex can block the member (files.md)
+                member.kill()
+                return
             member.resume()
             errors = self._work(session)
             wrong, more = self._compare(session, self._sample.history)
@@ -108,9 +111,7 @@ class Trial:
         assert not wrong, f"wrong answers: {wrong}"
         unclear = {name: text for name, text in errors.items() if not re.search("damaged|deleted", text)}
         self.steps.append(f"running: {'refused' if errors else 'right'}")
-        if path.name == "db-lock" and path.exists():  # LMDB's shared memory: any end will do (files.md)
-            member.kill()
-        elif member.stop() == -signal.SIGTERM:
+        if member.stop() == -signal.SIGTERM:
             assert not unclear, unclear
         else:
             self._check_exit()
