@@ -187,6 +187,38 @@ def test_without_space_a_call_is_refused_before_its_first_byte_and_its_effect(
     assert [kv.value for kv in client.range(b"k", b"l").kvs] == values[1:]
 
 
+@pytest.mark.parametrize("size", [10_000, 120_000])
+def test_applied_deletes_are_not_refused_on_a_full_connection(inside, client, monkeypatch, size):
+    values = fill(client, 20, size)
+    monkeypatch.setattr(limits, "MAX_UNSENT_BYTES", 0)
+    with RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:
+        deletes = [pb.DeleteRangeRequest(key=b"k%03d" % number, prev_kv=True) for number in range(20)]
+        streams = [
+            raw.request("/etcdserverpb.KV/DeleteRange", prefixed(one.SerializeToString())) for one in deletes
+        ]
+        wait_until(lambda: not client.range(b"k", b"k007", count_only=True).count, "a full window")
+        responses = [pb.DeleteRangeResponse.FromString(message_of(raw, one)) for one in streams]
+    assert [one.prev_kvs[0].value for one in responses] == values
+
+
+@pytest.mark.parametrize("method", [RANGE, STREAM])
+def test_a_low_disk_ends_an_unread_response_and_is_reported(inside, client, monkeypatch, method):
+    def reported() -> str:
+        problems = inside.call(inside.node.problems.current)
+        return "".join(one.cause for one in problems if one.kind == "response-space")
+
+    fill(client, 50)
+    raw, stream = begun(inside, method)
+    with raw:
+        monkeypatch.setattr(limits, "LOW_DISK_SHARE", 1)
+        monkeypatch.setattr(limits, "LOW_DISK_BYTES", 1 << 60)
+        wait_until(lambda: "dropped" in reported(), "the problem")
+        assert not inside.call(lambda: inside.node.reader.spool.file_bytes)
+        assert re.search("not read for .* disk is nearly full", raw.finish(stream)["grpc-message"])
+    inside.skip(61)
+    wait_until(lambda: not reported(), "the end of the problem")
+
+
 def test_the_unread_streams_of_a_connection_leave_space_for_others(inside, client, monkeypatch):
     values = fill(client, 30)
     monkeypatch.setattr(limits, "MAX_UNSENT_BYTES", MIB)

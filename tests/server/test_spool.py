@@ -3,8 +3,8 @@
 import os
 import random
 import resource
+import time
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -52,15 +52,13 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
 
 @pytest.fixture
 def spool(tmp_path: Path) -> Iterator[Spool]:
-    spool = Spool(str(tmp_path), MemoryBudget(), lambda: 0, silent_log())
+    spool = Spool(str(tmp_path), MemoryBudget(), lambda: 0, silent_log(), time.monotonic)
     yield spool
     assert spool.used_bytes == spool.file_bytes == 0
 
 
 def deferred(store: Store, spool: Spool, request: RangeRequest) -> list[Piece]:
-    return finish(
-        ranges.execute_in_steps(store.read(), range_of(request), partial(spool.keep, most_bytes=0))
-    )[1]
+    return finish(ranges.execute_in_steps(store.read(), range_of(request), spool.for_read(0)))[1]
 
 
 @pytest.mark.long
@@ -107,7 +105,7 @@ def test_pieces_share_the_blocks_of_one_unnamed_file(tmp_path: Path, spool: Spoo
     chance, held, most = random.Random(1), [], 0
     for _ in range(200):
         data = chance.randbytes(chance.randrange(5000, 200_000))
-        held.append((spool.keep(data, LATE), data))
+        held.append((spool.for_read()(data, LATE), data))
         most = max(most, spool.used_bytes)
         assert spool.file_bytes == most
         if len(held) > 5:
@@ -118,11 +116,11 @@ def test_pieces_share_the_blocks_of_one_unnamed_file(tmp_path: Path, spool: Spoo
 
 def test_a_failing_disk_refuses_a_read_but_not_an_applied_write(spool: Spool) -> None:
     data, before = os.urandom(300_000), resource.getrlimit(resource.RLIMIT_FSIZE)
-    earlier = spool.keep(data, LATE)
+    earlier = spool.for_read()(data, LATE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (400_000, before[1]))
     try:
         with pytest.raises(errors.EtcdError, match="no temporary space"):
-            spool.keep(data, LATE)
+            spool.for_read()(data, LATE)
         assert spool.keep_for_write(data, LATE) == data
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
@@ -133,12 +131,59 @@ def test_a_read_cannot_take_the_space_of_a_waiting_write(spool: Spool, monkeypat
     monkeypatch.setattr(limits, "SPOOL_BYTES", 500_000)
     spool.reserve(300_000)
     with pytest.raises(errors.EtcdError, match="unread responses would exceed"):
-        spool.keep(bytes(300_000), LATE)
+        spool.for_read()(bytes(300_000), LATE)
     assert memory_of(spool.keep_for_write(bytes(900_000), LATE)) < 5000, "although the estimate was too low"
 
 
+def test_the_file_shrinks_to_what_is_unread(spool: Spool) -> None:
+    chance, held = random.Random(1), []
+    for _ in range(10):
+        values = [chance.randbytes(chance.randrange(5000, 400_000)) for _ in range(12)]
+        held += [(spool.for_read()(data, LATE), data) for data in values]
+        chance.shuffle(held)
+        assert all(joined([piece]) == data for piece, data in held[4:])
+        del held[4:]
+        while spool.return_space():
+            pass
+        assert os.fstat(spool._file.fileno()).st_size <= spool.used_bytes == spool.file_bytes
+
+
+def test_only_a_stalled_read_loses_its_space_and_only_if_that_is_needed(tmp_path: Path, monkeypatch) -> None:
+    now, data = 0, os.urandom(128 * 1024)
+    monkeypatch.setattr(limits, "SPOOL_BYTES", 4 * len(data))
+    spool = Spool(str(tmp_path), MemoryBudget(), lambda: 0, silent_log(), lambda: now)
+    write, keep = spool.keep_for_write(data, LATE), spool.for_read()
+    slow, stalled = [keep(data, LATE), keep(data, LATE)], spool.for_read()(data, LATE)
+    with pytest.raises(errors.EtcdError, match="unread responses hold 524 kB"):
+        spool.reserve(len(data))
+    assert spool.failure
+    now = 61
+    assert not spool.return_space()
+    assert not spool.failure
+    first = slow[0].read()
+    spool.reserve(len(data))
+    with pytest.raises(errors.EtcdError, match="not read for 61 s"):
+        stalled.read()
+    with pytest.raises(errors.EtcdError, match="no temporary space"):
+        spool.reserve(len(data))
+    assert first + joined([*slow, write]) == 3 * data
+
+
+def test_a_deleted_directory_refuses_nothing(tmp_path: Path, spool: Spool) -> None:
+    data, keep = os.urandom(100_000), spool.for_read()
+    earlier = keep(data, LATE)
+    tmp_path.rmdir()
+    assert joined([earlier, keep(data, LATE)]) == 2 * data
+    assert joined([keep(data, LATE)]) == data, "in a new file"
+
+
+def test_a_large_pool_does_not_let_responses_fill_a_connection(spool: Spool) -> None:
+    spool._memory.responses.used = limits.MAX_UNSENT_BYTES // 2
+    assert memory_of(spool.keep_for_write(bytes(900_000), 900_000)) < 5000
+
+
 def test_a_damaged_block_is_not_sent(spool: Spool) -> None:
-    piece = spool.keep(bytes(100_000), LATE)
+    piece = spool.for_read()(bytes(100_000), LATE)
     os.pwrite(spool._file.fileno(), b"x", 70_000)
     with pytest.raises(errors.EtcdError, match="wrong checksum"):
         joined([piece])

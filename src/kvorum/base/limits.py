@@ -65,6 +65,8 @@ KEPT_STREAM_BYTES: Final = 1024 * 1024
 """The same for a RangeStream, because a client may leave many of them unread while it makes other calls."""
 SPOOL_BYTES: Final = 4 * 1024 * 1024 * 1024
 """The size of the spool: two of the largest responses (etcd: all responses are in memory, without bound)."""
+STALLED_RESPONSE_SECONDS: Final = 60.0
+"""A read whose client has taken nothing for so long loses its space in the spool, if that is needed."""
 SPOOL_DATABASES: Final = 8
 """The spool may have this many times the size of the database, if that is more. One connection sends four
 ranges at once, so it leaves about half to the others."""
@@ -149,7 +151,7 @@ CONGESTED_BYTES: Final = 64 * 1024 * 1024
 smaller bound would be wrong: 1,000 unread watch streams hold as much, and must not block the client's other
 calls."""
 MAX_UNSENT_BYTES: Final = 256 * 1024 * 1024
-"""Response bytes of a connection that the client's flow-control windows hold back. A further response fails
+"""Response bytes of a connection that the client's flow-control windows hold back. A further Range fails
 with RESOURCE_EXHAUSTED. One response alone may be larger."""
 RESET_CREDIT: Final = 4096
 """Streams that a client may reset (CVE-2023-44487), or cause the server to reset (CVE-2025-8671), before

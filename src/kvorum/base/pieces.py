@@ -25,7 +25,7 @@ class DeferredPiece(Protocol):
         """Return the next bytes, at least one.
 
         Raises:
-            EtcdError: DATA_LOSS: the disk has failed.
+            EtcdError: DATA_LOSS: the disk has failed. RESOURCE_EXHAUSTED: a read has lost its space.
         """
 
 

@@ -2,7 +2,8 @@
 
 Log outputs and the audit log write in other threads. Certificates and keys are loaded before the node exists.
 Each of them keeps the cause of its last failure, and this module reads those once a second. It also
-watches the free space of the member's disks, and the differences between the members' clocks.
+watches the free space of the member's disks, and the differences between the members' clocks, and it
+lets the spool return its space.
 """
 
 import asyncio
@@ -19,7 +20,9 @@ from kvorum.base.golang import human_bytes
 from kvorum.base.limits import LOW_DISK_BYTES, LOW_DISK_SHARE
 from kvorum.member.security import Security
 from kvorum.member.tokens import Tokens
+from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.system.own_thread import in_own_thread
+from kvorum.runtime.tasks import checkpoint
 from kvorum.server.node import Node
 from kvorum.telemetry.log_outputs import FdOutput, FileOutput, RotatingFileOutput
 from kvorum.telemetry.logging import Logger, hex_id
@@ -28,6 +31,8 @@ _PERIOD_SECONDS: Final = 1.0
 _RETRY_PERIODS: Final = 5
 """How often the TLS files and a failed log output are tried, also if no connection or line needs them."""
 _DISK_SECONDS: Final = 5.0
+_SPOOL_SECONDS: Final = 0.1
+"""How often a spool that is in use looks at the disk, which writes can fill within a second."""
 _V2_IS_OPEN: Final = (
     "the v2 API accepts requests without credentials, also after 'auth enable', because --enable-v2 or"
     " ETCD_ENABLE_V2 is set; remove that setting, or enable the authentication of the v2 API"
@@ -69,6 +74,12 @@ _TEXTS: Final = {
         " prevent that: the database file can be larger than the quota.",
         True,
     ),
+    "response-space": (
+        "Calls with large responses fail for lack of temporary space",
+        "Free space on the member's disk, paginate large ranges, or stop the clients that do not read their"
+        " responses.",
+        False,
+    ),
     "clock-drift": (
         "The clocks of the members differ",
         "Synchronize the clocks, for example with NTP. Until then, point-in-time recovery and reads at a time"
@@ -109,6 +120,7 @@ class JobChecks:
         self._ignores_v3_auth: Final = ignores_v3_auth
         self._clock_drifts: Final = clock_drifts
         self._full_disks: list[str] = []
+        self._spool_failure = ""
         self._was_exposed: bool | None = None
         ports = [tls for tls in (security.clients, security.peers) if tls is not None]
         self._contexts: Final = [tls.context for tls in ports]
@@ -120,7 +132,8 @@ class JobChecks:
         ]
         self._warn_of_open_v2()
         loop = asyncio.get_running_loop()
-        self._tasks: Final = loop.create_task(self._run()), loop.create_task(self._watch_disks(folders))
+        jobs = self._run(), self._watch_disks(folders), self._shrink_spool()
+        self._tasks: Final = [loop.create_task(job) for job in jobs]
 
     def stop(self) -> None:
         """End the checks."""
@@ -150,6 +163,17 @@ class JobChecks:
                     partial(_lacks_of_space, folders), "kvorum-disks", daemon=True
                 )
 
+    async def _shrink_spool(self) -> None:
+        spool = self._node.reader.spool
+        while True:
+            await asyncio.sleep(_SPOOL_SECONDS if spool.file_bytes else _PERIOD_SECONDS)
+            try:
+                while spool.return_space():
+                    await checkpoint(scheduler_of(self._node.timers).long, spool)
+                self._spool_failure = ""
+            except OSError as error:
+                self._spool_failure = f"cannot shrink the temporary file: {error.strerror}"
+
     async def _retry(self) -> None:
         for context in self._contexts:
             await context.fresh()
@@ -169,6 +193,7 @@ class JobChecks:
         )
         return {
             "disk-space": self._full_disks,
+            "response-space": [self._node.reader.spool.failure, self._spool_failure],
             "clock-drift": ["; ".join(drifts)],
             "audit-log": [audit.failure for audit in audits],
             "log-output": [one.failure for one in self._outputs],

@@ -14,6 +14,7 @@ TEMPLATE: Final = ResponseTemplate(
     frames.encode_fields([(":status", "200"), ("content-type", "application/grpc")]),
     frames.encode_fields([("grpc-status", "0")]),
     frames.encode_fields([(":status", "200"), ("grpc-status", "8")]),
+    ("/svc/Method",),
 )
 REQUEST: Final = [
     (":method", "POST"),

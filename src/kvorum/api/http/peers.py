@@ -257,7 +257,7 @@ class PeerApi:
     def _describe_in_steps(self, lease_id: int) -> Steps[list[Piece]]:
         """Return a lease's TTL and keys, once the leases have the keys of the store's revision."""
         yield from self.reader.wait_for_lease_keys()
-        return (yield from self.leases.describe_in_steps(lease_id, self.reader.spool.keep))
+        return (yield from self.leases.describe_in_steps(lease_id, self.reader.spool.for_read()))
 
     async def _caught_up(self) -> bool:
         """Wait a moment until this member has applied what is committed now. Returns whether it has."""

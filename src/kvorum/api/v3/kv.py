@@ -179,7 +179,7 @@ class KvService:
     def _read_in_steps(self, call: UnaryCall, request: RangeOp | TxnOp) -> Steps[tuple[int, list[Piece]]]:
         if self._users.enabled:  # permissions may have changed while the read waited for its turn
             self._gate.check_request(call, request)
-        keep = self._reader.spool.keep
+        keep = self._reader.spool.for_read()
         if isinstance(request, RangeOp):
             return ranges.execute_in_steps(self._reader.view(), request, keep)
         return txn.read_in_steps(self._reader.view(), request, keep)

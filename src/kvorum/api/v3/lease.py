@@ -175,7 +175,7 @@ class LeaseService:
         if self.gate.users.enabled:
             self.gate.check_lease_keys(call, [lease_id])
         revision = self.reader.revision
-        return revision, (yield from self.leases.describe_in_steps(lease_id, self.reader.spool.keep))
+        return revision, (yield from self.leases.describe_in_steps(lease_id, self.reader.spool.for_read()))
 
     async def _ttl_from_leader(self, call: UnaryCall, request: LeaseTimeToLiveRequest) -> bytes:
         """Return the leader's answer, without header and keys. Raises EtcdError."""
@@ -213,7 +213,7 @@ class LeaseService:
             return revision, [missing.SerializeToString()]
         return revision, [
             described,
-            *(yield from self.leases.keys_in_steps(lease_id, self.reader.spool.keep)),
+            *(yield from self.leases.keys_in_steps(lease_id, self.reader.spool.for_read())),
         ]
 
     def list_leases(self, call: UnaryCall, body: bytes) -> None:
@@ -235,7 +235,7 @@ class LeaseService:
             if self.gate.users.enabled:
                 self.gate.check_lease_keys(call, some)
             sorter.add(lessor.expiries(some))
-        writer = PieceWriter(self.reader.spool.keep)
+        writer = PieceWriter(self.reader.spool.for_read())
         for number, part in enumerate(sorter.parts()):
             if number:
                 yield

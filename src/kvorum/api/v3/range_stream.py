@@ -163,14 +163,14 @@ class RangeStreams:
         if call.is_congested or backlog.unsent_bytes >= limits.MAX_UNSENT_BYTES:
             return False
         self.gate.check_range(call, request.key, request.range_end)
-        view, keep = self.reader.view(), self.reader.spool.keep
+        view, spool = self.reader.view(), self.reader.spool
         if not ranges.is_by_key(request):
             # One chunk has all sorted keys. etcd sorts each chunk alone, and then misses some keys.
-            revision, pieces = yield from ranges.execute_in_steps(view, request, keep)
+            revision, pieces = yield from ranges.execute_in_steps(view, request, spool.for_read())
             pieces.insert(0, self.responder.header(revision))
             call.queue_pieces([_RANGE_RESPONSE_TAG + varint(sum(map(len, pieces))), *pieces])
             return True
-        chunks = _Chunks(partial(keep, most_bytes=limits.KEPT_STREAM_BYTES), self.chunk_bytes)
+        chunks = _Chunks(spool.for_read(limits.KEPT_STREAM_BYTES), self.chunk_bytes)
         revision, count, more = yield from ranges.find_in_steps(view, request, chunks.add)
         chunks.end_chunk(self.responder.header(revision), count, more)
         while chunks.messages and isinstance(chunks.messages[0], bytes):

@@ -55,7 +55,9 @@ _OVERFLOW_BLOCK: Final = status_block(8, "grpc: too many unread answers on this 
 _FOREIGN_ORIGIN_BLOCK: Final = status_block(
     PERMISSION_DENIED, "the call comes from a web page whose origin is not allowed (see --cors)", True, 403
 )
-_TEMPLATE: Final = ResponseTemplate(RESPONSE_HEADER_BLOCK, OK_TRAILER_BLOCK, _OVERFLOW_BLOCK)
+_TEMPLATE: Final = ResponseTemplate(
+    RESPONSE_HEADER_BLOCK, OK_TRAILER_BLOCK, _OVERFLOW_BLOCK, ("/etcdserverpb.KV/Range",)
+)
 _HTTP_PLAN: Final = CallPlan()
 """The plan of all requests for HTTP routes."""
 _TIMER_GRAIN_SECONDS: Final = 0.002

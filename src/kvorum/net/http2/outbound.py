@@ -148,7 +148,7 @@ class Outbound:
             return
         if stream.state == CLOSED:
             return
-        if self.unsent >= limits.MAX_UNSENT_BYTES:
+        if self.unsent >= limits.MAX_UNSENT_BYTES and stream.request.path in self.template.refusable:
             self._finish(stream, self.template.overflow)
             return
         self.send_headers(stream, self.template.headers)
@@ -159,7 +159,7 @@ class Outbound:
         """Answer as ``respond`` does, with a message of ``length`` bytes that is never joined in memory."""
         if stream.state == CLOSED:
             return
-        if self.unsent >= limits.MAX_UNSENT_BYTES:
+        if self.unsent >= limits.MAX_UNSENT_BYTES and stream.request.path in self.template.refusable:
             self._finish(stream, self.template.overflow)
             return
         self.send_headers(stream, self.template.headers)

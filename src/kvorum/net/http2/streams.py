@@ -112,15 +112,27 @@ class ResponseTemplate:
 
     Such an answer is HEADERS, one DATA frame with one length-prefixed message, and HEADERS with END_STREAM.
     ``overflow`` is the block of an answer without a message. It is sent when MAX_UNSENT_BYTES are queued
-    already.
+    already, but only for the paths in ``refusable``, because any other call may have had an effect.
     """
 
-    __slots__ = ("head_start", "headers", "overflow", "pack_head", "pack_tail", "tail_start", "trailers")
+    __slots__ = (
+        "head_start",
+        "headers",
+        "overflow",
+        "pack_head",
+        "pack_tail",
+        "refusable",
+        "tail_start",
+        "trailers",
+    )
 
-    def __init__(self, headers: bytes, trailers: bytes, overflow: bytes) -> None:
+    def __init__(
+        self, headers: bytes, trailers: bytes, overflow: bytes, refusable: tuple[str, ...] = ()
+    ) -> None:
         self.headers: Final = headers
         self.trailers: Final = trailers
         self.overflow: Final = overflow
+        self.refusable: Final = refusable
         head = frames.frame(frames.HEADERS, frames.END_HEADERS, 0, headers)
         tail = frames.frame(frames.HEADERS, frames.END_HEADERS | frames.END_STREAM, 0, trailers)
         self.head_start: Final = head[:5]

@@ -5,7 +5,8 @@ the store can change it, and nothing waits for its client. The file is never syn
 read soon stays in the kernel's cache.
 
 All responses share one file, because a file for each could use up the descriptors that the log needs. The
-file consists of blocks, which are reused, and it is closed when none of them is in use.
+file consists of blocks, which are reused. It shrinks by moving its last blocks into free ones, because not
+every file system can punch holes.
 """
 
 import errno
@@ -13,15 +14,17 @@ import os
 import shutil
 import tempfile
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
 from typing import IO, Final, final
 
 from crc32c import crc32c
 
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
-from kvorum.base.pieces import Piece
+from kvorum.base.pieces import Keep, Piece
 from kvorum.errors import DATA_LOSS, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.runtime.memory import MemoryBudget
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
@@ -35,41 +38,92 @@ _SHORT_PIECE_BYTES: Final = 4096
 _BLOCK_MEMORY_BYTES: Final = 200
 _CLOSED_AT_ONCE_BYTES: Final = 8 * 1024 * 1024
 """A larger file is closed in a thread, because the kernel takes long to free its pages."""
+_SHRINK_STEP_BLOCKS: Final = 16
+_REPORTED_SECONDS: Final = 60.0
+"""How long a refused or ended call counts as a problem."""
+_DISK_IS_LOW: Final = "the member's disk is nearly full"
+
+
+@final
+@dataclass(slots=True, eq=False)
+class _Block:
+    offset: int
+    size: int
+    checksum: int
+
+
+@final
+@dataclass(slots=True, eq=False)
+class _Response:
+    """The unread blocks of a response. ``failure`` says why they were taken from it."""
+
+    blocks: set[_Block] = field(default_factory=set)
+    progress_at: float = 0.0
+    failure: str = ""
+
+    def check(self) -> None:
+        if self.failure:
+            raise EtcdError(RESOURCE_EXHAUSTED, f"etcdserver: {self.failure}")
 
 
 @final
 class Spool:
-    """Decides where the pieces of responses wait for their clients. The ``keep`` methods are ``Keep``s.
+    """Decides where the pieces of responses wait for their clients.
 
-    Invariant: each block below ``file_bytes`` is in ``_free``, or counts in ``used_bytes``.
+    Invariant: each block below ``file_bytes`` is in ``_free``, or is in ``_used`` and in one response.
     """
 
     def __init__(
-        self, directory: str, memory: MemoryBudget, database_bytes: Callable[[], int], log: Logger
+        self,
+        directory: str,
+        memory: MemoryBudget,
+        database_bytes: Callable[[], int],
+        log: Logger,
+        clock: Callable[[], float],
     ) -> None:
         self._directory: Final = directory
         self._memory: Final = memory
         self._database_bytes: Final = database_bytes
         self._log: Final = log
+        self._clock: Final = clock
         self._file: IO[bytes] | None = None
         self._free: Final[list[int]] = []
+        self._used: Final[dict[int, _Block]] = {}
+        self._reads: Final[dict[_Response, None]] = {}
+        """The responses that have blocks and may lose them."""
+        self._postponed: list[tuple[_Response, list[_Block]]] | None = None
+        """While blocks move: what a garbage collection has freed meanwhile."""
+        self._last_failure = "", 0.0
         self._lock: Final = threading.RLock()  # a garbage collection can free a piece on any thread
         self.file_bytes = 0
         self.used_bytes = 0
         self.reserved_bytes = 0
         """The expected responses of writes that are not applied yet."""
 
-    def keep(self, data: bytes, size: int, most_bytes: int | None = None) -> Piece:
-        """Keep a piece of a read's response, of which ``most_bytes`` may stay in memory.
+    @property
+    def failure(self) -> str:
+        """Why a call was recently refused or ended, or ""."""
+        text, until = self._last_failure
+        return text if self._clock() < until else ""
 
-        Raises:
-            EtcdError: RESOURCE_EXHAUSTED: the spool or the disk is full, or the disk fails.
+    def for_read(self, most_bytes: int | None = None) -> Keep:
+        """Return what keeps the response of one read, of which ``most_bytes`` may stay in memory.
+
+        It raises RESOURCE_EXHAUSTED if the spool or the disk is full, or if the disk fails.
         """
-        if self._fits_memory(data, size, limits.KEPT_RESPONSE_BYTES if most_bytes is None else most_bytes):
+        return partial(
+            self._keep, _Response(), limits.KEPT_RESPONSE_BYTES if most_bytes is None else most_bytes
+        )
+
+    def _keep(self, response: _Response, most_bytes: int, data: bytes, size: int) -> Piece:
+        response.check()
+        response.progress_at = self._clock()
+        if self._fits_memory(data, size, most_bytes):
             return data
         try:
-            self._check_room(self.reserved_bytes + len(data))
-            return self._store(data)
+            self._make_room(self.reserved_bytes + len(data))
+            self._reads[response] = None
+            return self._store(response, data)
         except OSError as error:
             cause = error.strerror
         raise self._refusal(cause)
@@ -79,16 +133,16 @@ class Spool:
         if self._fits_memory(data, size, limits.KEPT_WRITE_RESPONSE_BYTES):
             return data
         try:
-            self._check_room(len(data), is_committed=True)
-            return self._store(data)
+            self._make_room(len(data), is_committed=True)
+            return self._store(_Response(), data)
         except OSError as error:
             self._log.warn("kept the large response of a write in memory", error=error.strerror)
             return data
 
     def reserve(self, size: int) -> None:
-        """Set space aside for the response to a write, before it is proposed. Raises as ``keep``."""
+        """Set space aside for the response to a write, before it is proposed. Raises EtcdError."""
         try:
-            self._check_room(self.reserved_bytes + size)
+            self._make_room(self.reserved_bytes + size)
         except OSError as error:
             raise self._refusal(error.strerror) from None
         self.reserved_bytes += size
@@ -98,42 +152,117 @@ class Spool:
         self.reserved_bytes -= size
 
     def _refusal(self, cause: str | None) -> EtcdError:
+        cause = f"{cause} (unread responses hold {human_bytes(self.used_bytes)})"
+        self._last_failure = f"refused a call: {cause}", self._clock() + _REPORTED_SECONDS
         self._log.warn("refused a call with a large response", error=cause, path=self._directory)
         return EtcdError(RESOURCE_EXHAUSTED, f"etcdserver: no temporary space for a large response: {cause}")
 
     def _fits_memory(self, data: bytes, size: int, most_bytes: int) -> bool:
-        """Allow only a quarter of the pool of responses, so that kept pieces never close a connection."""
+        """Stay well below the limits at which a connection is closed, or its reads are refused."""
         if size <= _ALWAYS_KEPT_BYTES or len(data) <= _SHORT_PIECE_BYTES:
             return True
         responses = self._memory.responses
         used = responses.used + max(self._memory.partial_responses.used, size)
-        return size <= most_bytes and used <= responses.limit // 4
+        return size <= most_bytes and used <= min(responses.limit // 4, limits.MAX_UNSENT_BYTES // 2)
 
-    def _check_room(self, size: int, *, is_committed: bool = False) -> None:
-        """Raise OSError unless ``size`` more bytes fit. A committed write may have outgrown its estimate."""
+    def _make_room(self, size: int, *, is_committed: bool = False) -> None:
+        """End stalled reads until ``size`` more bytes fit. Raises OSError if that is not enough."""
+        while cause := self._lack_of_room(size, is_committed):
+            if not self._end_a_read(limits.STALLED_RESPONSE_SECONDS, cause):
+                raise OSError(errno.ENOSPC, cause)
+
+    def _lack_of_room(self, size: int, is_committed: bool) -> str:
+        """Return why ``size`` more bytes do not fit. A committed write may have outgrown its estimate."""
         needed = self.used_bytes + size
         limit = max(limits.SPOOL_BYTES, limits.SPOOL_DATABASES * self._database_bytes())
         if needed > (2 * limit if is_committed else limit):
-            raise OSError(errno.ENOSPC, f"unread responses would exceed {human_bytes(limit)}")
+            return f"unread responses would exceed {human_bytes(limit)}"
         if needed > self.file_bytes:
-            disk = shutil.disk_usage(self._directory)
-            spare = min(limits.LOW_DISK_BYTES, limits.LOW_DISK_SHARE * disk.total)
-            if disk.free - (needed - self.file_bytes) < max(spare, 0 if is_committed else needed):
-                raise OSError(errno.ENOSPC, "the member's disk is nearly full")
+            free, spare = self._disk_space()
+            if free - size < max(spare, 0 if is_committed else needed):
+                return _DISK_IS_LOW
+        return ""
 
-    def _store(self, data: bytes) -> Piece:
+    def _folder(self) -> str:
+        """Return the place for a new file. The keys of a deleted data directory must still be readable."""
+        return self._directory if os.path.isdir(self._directory) else tempfile.gettempdir()
+
+    def _disk_space(self) -> tuple[int, float]:
+        """Return the free bytes, with those in the file, and how many the member needs. Raises OSError."""
+        with self._lock:
+            file = self._file
+            disk = shutil.disk_usage(self._folder() if file is None else file.fileno())
+        spare = min(limits.LOW_DISK_BYTES, limits.LOW_DISK_SHARE * disk.total)
+        return disk.free + self.file_bytes - self.used_bytes, spare
+
+    def _end_a_read(self, idle_seconds: float, cause: str) -> bool:
+        """Free the read that has been idle for longest, if for ``idle_seconds``. Returns whether it did."""
+        now = self._clock()
+        read = min(self._reads.copy(), key=lambda one: one.progress_at, default=None)
+        if read is None or now - read.progress_at < idle_seconds:
+            return False
+        read.failure = (
+            f"dropped a large response that was not read for {now - read.progress_at:.0f} s: {cause}"
+        )
+        self._last_failure = read.failure, now + _REPORTED_SECONDS
+        self._log.warn("ended a read to free temporary space", error=read.failure)
+        with self._lock:
+            blocks, read.blocks = read.blocks, set()
+            self._reads.pop(read, None)
+            self._release(blocks)
+        return True
+
+    def return_space(self) -> bool:
+        """Shrink the file by one step, or end a read if the disk runs low. Returns whether to continue.
+
+        Raises:
+            OSError: the disk fails. The responses are unchanged.
+        """
+        if self._reads:
+            free, spare = self._disk_space()
+            if free < 2 * spare:
+                self._end_a_read(0 if free < spare else limits.STALLED_RESPONSE_SECONDS, _DISK_IS_LOW)
+        self._close_if_empty()
+        with self._lock:
+            postponed = self._postponed = []
+            try:
+                return self._shrink()
+            finally:
+                self._postponed = None
+                for response, blocks in postponed:
+                    self.free(response, blocks)
+
+    def _shrink(self) -> bool:
+        if self._file is None or not self._free:
+            return False
+        handle = self._file.fileno()
+        self._free.sort(reverse=True)
+        for _ in range(min(_SHRINK_STEP_BLOCKS, len(self._free))):
+            last = self.file_bytes - _BLOCK_BYTES
+            if block := self._used.get(last):
+                _write(handle, os.pread(handle, block.size, last), self._free[-1])
+                block.offset = self._free.pop()
+                self._used[block.offset] = self._used.pop(last)
+            else:
+                self._free.remove(last)
+            self.file_bytes = last
+        os.ftruncate(handle, self.file_bytes)
+        return True
+
+    def _store(self, response: _Response, data: bytes) -> Piece:
         """Write data to free blocks. Raises OSError."""
         view = memoryview(data)
         parts = [view[at : at + _BLOCK_BYTES] for at in range(0, len(data), _BLOCK_BYTES)]
-        blocks = [(self._allocate(), len(part), crc32c(part)) for part in parts]
-        piece = _SpooledPiece(self, blocks[::-1], len(data))  # which frees them after an error, too
+        blocks = [_Block(self._allocate(), len(part), crc32c(part)) for part in parts]
+        self._used.update({block.offset: block for block in blocks})
+        response.blocks.update(blocks)
+        piece = _SpooledPiece(self, response, blocks[::-1], len(data))  # which frees them after an error, too
         if self._file is None:
             self._file = tempfile.TemporaryFile(  # noqa: SIM115
-                buffering=0, dir=self._directory, prefix=TEMPORARY_PREFIX
+                buffering=0, dir=self._folder(), prefix=TEMPORARY_PREFIX
             )
-        for part, (offset, size, _) in zip(parts, blocks, strict=True):
-            if os.pwrite(self._file.fileno(), part, offset) < size:
-                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        for part, block in zip(parts, blocks, strict=True):
+            _write(self._file.fileno(), part, block.offset)
         return piece
 
     def _allocate(self) -> int:
@@ -144,25 +273,42 @@ class Spool:
             self.file_bytes += _BLOCK_BYTES
             return self.file_bytes - _BLOCK_BYTES
 
-    def take(self, offset: int, size: int, checksum: int) -> bytes:
+    def take(self, response: _Response, block: _Block) -> bytes:
         """Read a block and free it. Raises as ``DeferredPiece.read``."""
+        response.check()
+        response.progress_at = self._clock()
         assert self._file is not None, "the file is open while a block is in use"
         try:
-            data = os.pread(self._file.fileno(), size, offset)
-            if crc32c(data) != checksum:
+            data = os.pread(self._file.fileno(), block.size, block.offset)
+            if crc32c(data) != block.checksum:
                 raise OSError(errno.EIO, "wrong checksum")
         except OSError as error:
             text = f"etcdserver: cannot read the temporary file of a large response: {error.strerror}"
             raise EtcdError(DATA_LOSS, text) from None
         finally:
-            self.free([offset])
+            self.free(response, [block])
         return data
 
-    def free(self, offsets: list[int]) -> None:
-        """Give up blocks, and with the last one the file."""
+    def free(self, response: _Response, blocks: list[_Block]) -> None:
+        """Give up blocks, unless the response has lost them already."""
         with self._lock:
-            self._free.extend(offsets)
-            self.used_bytes -= _BLOCK_BYTES * len(offsets)
+            if self._postponed is not None:
+                self._postponed.append((response, blocks))
+            elif not response.failure:
+                response.blocks.difference_update(blocks)
+                if not response.blocks:
+                    self._reads.pop(response, None)
+                self._release(blocks)
+                self._close_if_empty()
+
+    def _release(self, blocks: Iterable[_Block]) -> None:
+        for block in blocks:
+            del self._used[block.offset]
+            self._free.append(block.offset)
+            self.used_bytes -= _BLOCK_BYTES
+
+    def _close_if_empty(self) -> None:
+        with self._lock:
             if self.used_bytes:
                 return
             file, size = self._file, self.file_bytes
@@ -175,6 +321,11 @@ class Spool:
         _close(file)
 
 
+def _write(handle: int, data: bytes | memoryview, offset: int) -> None:
+    if os.pwrite(handle, data, offset) < len(data):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+
 def _close(file: IO[bytes] | None) -> None:
     if file is not None:
         with suppress(OSError):  # its data is not needed
@@ -185,12 +336,13 @@ def _close(file: IO[bytes] | None) -> None:
 class _SpooledPiece:
     """A ``DeferredPiece``. Like bytes in memory, it is freed with its last reference."""
 
-    __slots__ = ("_blocks", "_left", "_spool", "memory_bytes")
+    __slots__ = ("_blocks", "_left", "_response", "_spool", "memory_bytes")
 
-    def __init__(self, spool: Spool, blocks: list[tuple[int, int, int]], size: int) -> None:
+    def __init__(self, spool: Spool, response: _Response, blocks: list[_Block], size: int) -> None:
         self._spool: Final = spool
+        self._response: Final = response
         self._blocks: Final = blocks
-        """The offset, size and checksum of each unread block, the next one last."""
+        """The unread blocks, the next one last."""
         self._left = size
         self.memory_bytes: Final = _BLOCK_MEMORY_BYTES * len(blocks)
 
@@ -198,10 +350,10 @@ class _SpooledPiece:
         return self._left
 
     def read(self) -> bytes:
-        data = self._spool.take(*self._blocks.pop())
+        data = self._spool.take(self._response, self._blocks.pop())
         self._left -= len(data)
         return data
 
     def __del__(self) -> None:
         if self._blocks:
-            self._spool.free([offset for offset, _, _ in self._blocks])
+            self._spool.free(self._response, self._blocks)
