@@ -156,7 +156,7 @@ GRPC: Final = {
     "/etcdserverpb.KV/RangeStream": V3_KEYS,
     "/etcdserverpb.KV/Txn": V3_KEYS,
     "/etcdserverpb.Lease/LeaseGrant": V3_USER,
-    "/etcdserverpb.Lease/LeaseKeepAlive": V3_USER,
+    "/etcdserverpb.Lease/LeaseKeepAlive": V3_KEYS,
     "/etcdserverpb.Lease/LeaseLeases": V3_KEYS,
     "/etcdserverpb.Lease/LeaseRevoke": V3_KEYS,
     "/etcdserverpb.Lease/LeaseTimeToLive": V3_USER,
@@ -203,6 +203,7 @@ GATEWAY: Final = {
 }
 """The gRPC method of each route of the JSON gateway."""
 HTTP["clients"].update({"* /v3/": OPEN, **{route: GRPC.get(path, OPEN) for route, path in GATEWAY.items()}})
+HTTP["clients"].update({f"* {route.split()[1]}": OPEN for route in GATEWAY})  # other methods get 501
 
 ASKED: Final[dict[str, Message]] = {
     **REQUESTS,
