@@ -10,7 +10,7 @@ from kvorum.errors import EtcdError
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import requests
 from kvorum.state.request_numbers import V2
-from kvorum.storage.v2.comparison import TreeSummary, hash_tree, raising_requests, right_members
+from kvorum.storage.v2.comparison import TreeSummary, announcement, hash_tree, raising_requests, right_members
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.request import V2Request
 from tests.support.simulated import leader_of, simulate
@@ -26,6 +26,14 @@ async def write(member, request):
     if isinstance(outcome := await done, Exception):
         raise outcome
     return outcome
+
+
+async def quorum_read(member, path):
+    """Return the value, or the cause of the error."""
+    done = asyncio.get_running_loop().create_future()
+    member.process.run(lambda: v2(member).quorum_get(path, False, False, done.set_result))
+    outcome = await done
+    return outcome.cause if isinstance(outcome, V2Error) else outcome.node.value
 
 
 def state(member):
@@ -133,6 +141,58 @@ def test_without_a_majority_no_value_is_discarded(tmp_path):
         await settle(cluster, 4)
         assert [v2(member).peek("/1/owner") for member in cluster.members] == [*"abc"]
         assert [*map(problems, cluster.members)] == [["v2-differs"]] * 3
+        for member in cluster.members:
+            assert "no majority is known to agree" in await quorum_read(member, "/1/owner")
+            assert "before you add or replace" in member.require().node.problems.current()[0].advice
+
+    simulate(scenario, tmp_path, streams=True)
+
+
+def test_quorum_reads_fail_until_an_absent_voter_settles_the_difference(tmp_path):
+    async def scenario(cluster):
+        await diverge(cluster, (0, 0, 0), "aab")
+        absent, *others = cluster.members
+        absent.stop()
+        await asyncio.sleep(15)
+        for member in others:
+            assert "differ" in await quorum_read(member, "/1/owner")
+        absent.start()
+        await asyncio.sleep(10)
+        assert [await quorum_read(member, "/1/owner") for member in cluster.members] == [*"aaa"]
+
+    simulate(scenario, tmp_path, streams=True)
+
+
+@pytest.mark.parametrize(("leads", "value"), [((2, 2, 0), None), ((0, 1, 9), None), ((0, 0, 3), "own")])
+def test_a_member_that_missed_the_first_write_needs_no_majority_to_get_it_right(tmp_path, leads, value):
+    async def scenario(cluster):
+        first, second, late = cluster.members
+        await diverge(cluster, leads, (None, None, value))
+        late.stop()
+        await asyncio.sleep(4)
+        swap = V2Request("PUT", "/1/lock", "new")
+        swap.prev_index = (await write(first, V2Request("PUT", "/1/lock", "old"))).index
+        await write(second, swap)
+        first.crash(power=False)
+        late.start()
+        await asyncio.sleep(8)
+        assert [await quorum_read(member, "/1/lock") for member in (second, late)] == ["new"] * 2
+        assert state(late) == state(second)
+        assert ({"path": "/1/owner", "value": "own"} in saved(late)) == bool(value)
+
+    simulate(scenario, tmp_path, streams=True)
+
+
+def test_an_outdated_announcement_has_no_effect(tmp_path):
+    async def scenario(cluster):
+        await diverge(cluster, (0, 1, 2))
+        first = cluster.members[0]
+        node, index = first.require().node, v2(first).index
+        for lead in (0, 2):
+            body = announcement(index + lead, node.store.consistent_index, of_majority=True).encode()
+            first.process.run(lambda body=body: node.proposer.propose(V2, body, lambda _: None))
+        await asyncio.sleep(1)
+        assert [state(member)[0] for member in cluster.members] == [index] * 3
 
     simulate(scenario, tmp_path, streams=True)
 
@@ -173,7 +233,7 @@ def test_neither_learners_nor_absent_voters_decide(trees, right):
 
 
 def test_raising_the_index_is_no_write_of_a_client():
-    for request in raising_requests(5, 1):
+    for request in (*raising_requests(5, 1), announcement(5, 9, of_majority=True)):
         assert not requests.changes_data(
             Entry(1, 1, ENTRY_NORMAL, requests.encode(V2, request.encode(), b"\1"))
         )

@@ -147,6 +147,41 @@ def test_a_member_of_the_last_release_gets_the_index_of_its_equal(form, tmp_path
     check_same_state(cluster)
 
 
+@pytest.mark.slow
+def test_a_second_start_lets_converted_members_write_while_another_is_down(form):
+    """The remedy in migrate.md: etcd has not recorded that the members converted earlier have a v2 store."""
+    cluster = form([process.etcd37()] * 3, SNAPSHOTS)
+    convert(cluster, [process.kvorum()] * 3)
+    first, _, late = cluster.members
+    replace(cluster, first, process.kvorum())
+    late.stop()
+    cluster.wait_leader()
+    v2_set(first, "/owner", value="old")
+    v2_set(first, "/owner", value="new", prevIndex=v2_get(first, "/owner")["modifiedIndex"])
+    first.stop()
+    late.start()
+    v2_set(late, "/owner", value="newer", prevValue="new")
+
+
+@pytest.mark.slow
+def test_quorum_reads_fail_until_the_member_that_differs_is_removed(form):
+    cluster = form(2, SNAPSHOTS)
+    right, wrong = cluster.members
+    many(right, 60)
+    assert swap(cluster, right, "/owner") == ["new"] * 2
+    wrong.stop()
+    with closing(Store.open(str(database_of(wrong.data_dir)), clock=lambda: 0.0)) as store:
+        Replica(store, silent_log()).v2.set("/1/owner", value="other")
+    wrong.start()
+    with keys_of(cluster.members) as clients:
+        wait_until(
+            lambda: all(b"no majority" in keys.ask("GET", "/owner", quorum="true")[2] for keys in clients),
+            "quorum reads name the cause",
+        )
+        cluster.remove(wrong)
+        wait_until(lambda: clients[0].has("/owner"), "the difference has ended")
+
+
 def raise_index(member, count):
     """Raise one member's v2 index behind the cluster's back."""
     member.stop()
@@ -204,6 +239,25 @@ def test_a_scrub_repairs_a_large_v2_tree_and_leaves_the_member_in_service(form, 
     assert swap(cluster, wrong, "/owner") == ["new"] * 3
     check_same_state(cluster)
     assert "".join(wrong.log_lines).count("archived a full snapshot") == 1
+
+
+@pytest.mark.slow
+def test_a_repair_replays_the_announcement_of_the_index(form, tmp_path, kvorumutl):  # noqa: F811
+    cluster = form(3)
+    *others, late = cluster.members
+    wait_version(cluster, "3.7.0")
+    for member in others:
+        raise_index(member, 5)
+    late.stop()
+    cluster.wait_leader()
+    v2_set(others[0], "/owner", value="old")
+    late.start()
+    expected = check_same_state(cluster)
+    for member in cluster.members:
+        database_of(member.data_dir).unlink()
+    done = kvorumutl("repair", late.data_dir, "--out", tmp_path / "repaired", "--yes", "--force-new-cluster")
+    assert done.status == 0, done.stderr
+    assert state_in(tmp_path / "repaired")["v2 keys"] == expected["v2 keys"]
 
 
 @pytest.mark.slow

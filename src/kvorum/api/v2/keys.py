@@ -33,6 +33,7 @@ class KeyOperations:
         self._v2: Final = v2
         self._responses: Final = responses
         self._polls: Final = polls
+        self.check_undisputed: Final[Callable[[], None]] = v2.check_undisputed
 
     async def _list(self, request: HttpRequest, parsed: V2Request, is_allowed: IsAllowed) -> HttpResponse:
         """Answer a read of very many nodes."""
@@ -127,7 +128,8 @@ class KeysHandler:
         """Catch up, then read locally. Permissions and the size of a directory may change meanwhile."""
         try:
             await self._up_to_date()
-        except EtcdError as error:
+            self._keys.check_undisputed()
+        except (V2Error, EtcdError) as error:
             return self._responses.outcome(request, error)
         parsed.quorum = parsed.wait = False  # etcd ignores ``wait`` here
         answer = self._run(request, parsed, no_value=False)

@@ -130,7 +130,7 @@ class Replica:
     ) -> None:
         self.store: Final = store
         self.cluster: Final = Cluster(cluster_id, member_id, store, max_learners=max_learners)
-        self.v2: Final = V2Store(store, lambda: 0)
+        self.v2: Final = V2Store(store, lambda: 0, log_index=lambda: store.consistent_index)
         self.cluster.mirror = V2Members(self.v2)
         self.lessor: Final = Lessor(
             store.table(b"lease"), minimum_ttl=NodeOptions().minimum_lease_ttl_seconds

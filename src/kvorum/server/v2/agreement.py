@@ -8,7 +8,8 @@ A member compares itself with the others before it proposes its first v2 write, 
 whenever a member has started or left. A cluster without v2 clients thus gets no v2 requests into its log, at
 which etcd 3.6 would panic.
 
-1. The first look compares the indexes, and the hashes of small trees. Other members go on writing.
+1. The first look compares the indexes, and the hashes of small trees. Other members go on writing. If the
+   trees are unused and a member does not answer, the index is announced in the log.
 2. If trees that are in use differ, all members refuse v2 writes while they hash their whole trees, and
    ``right_members`` chooses one.
 3. Log entries raise the index of that tree to the highest of all members (``storage/v2/comparison.py``).
@@ -38,12 +39,14 @@ from kvorum.runtime.timers import pause
 from kvorum.server.maintenance.peer_hashes import OTHER_CLUSTER, PeerRequests
 from kvorum.server.node import Node
 from kvorum.server.v2.recovery import V2_TREE_SECONDS, TreeRecovery
+from kvorum.server.v2.store import LACKS_WRITES
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.storage import small_files
 from kvorum.storage.layout import V2_REPLACED_PREFIX
 from kvorum.storage.v2 import comparison
 from kvorum.storage.v2.comparison import TreeSummary
+from kvorum.storage.v2.request import V2Request
 from kvorum.storage.v2.store import V2Store
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.telemetry.logging import Logger, hex_id
@@ -62,8 +65,9 @@ _ATTEMPTS: Final = 6
 _SWAPS_AT_ONCE: Final = 500
 _PROBLEM: Final = "v2-differs"
 _ADVICE: Final = (
-    "Start and upgrade all members: each then takes the v2 keys of a majority. If no majority has the same"
-    " keys, decide which member is right, and replace the others."
+    "Settle this before you add or replace a member, which may copy the wrong keys and vote for them. Start"
+    " and upgrade all members: each then takes the v2 keys of a majority. If no majority has the same keys,"
+    " decide which member is right, and remove all that differ from it before you add any."
 )
 
 
@@ -110,6 +114,7 @@ class TreeAgreement:
         http.route("POST", PATH, self._answer, max_body_bytes=limits.PEER_PROBE_BYTES, long_poll=True)
         self._node.problems.clear(_PROBLEM)
         self._v2.agreement, self._is_running = self, True
+        self._recovery.save_values = self._save_values
 
     def stop(self) -> None:
         """End a running comparison."""
@@ -123,6 +128,7 @@ class TreeAgreement:
         v2 = self._v2
         if self._task is not None or not self._is_running:
             return
+        self._recovery.start()  # an announcement may have left the tree incomplete
         if self._members_seen != v2.members.changes:
             self._members_seen, self._unused_at, self._is_confirmed = v2.members.changes, -1, False
             self._retry_at, self._retry_seconds = 0.0, _RETRY_SECONDS
@@ -130,7 +136,7 @@ class TreeAgreement:
             is_early = self._node.timers.time() < self._retry_at or not v2.is_complete
             if self._is_confirmed or is_early or self._unused_at == v2.index:
                 return
-            if comparison.is_unused(v2.store) and not v2.differs:
+            if comparison.is_unused(v2.store) and not (v2.differs or v2.dispute):
                 self._unused_at = v2.index
                 return
         self._task = asyncio.get_running_loop().create_task(self._run())
@@ -151,9 +157,10 @@ class TreeAgreement:
         failure: EtcdError | None = None
         try:
             if v2.is_complete:  # or else ``TreeRecovery`` is at work
-                if is_suspected or v2.differs or not await self._agree_on_index():
+                if is_suspected or v2.differs or v2.dispute or not await self._agree_on_index():
                     await self._agree_on_tree()
                 if self._is_confirmed:
+                    v2.dispute = ""
                     node.problems.clear(_PROBLEM)
         except EtcdError as error:
             failure = error
@@ -179,7 +186,7 @@ class TreeAgreement:
                 for tree in trees.values()
             ):
                 self._confirm(trees)
-                if self._is_confirmed or attempt:
+                if (self._is_confirmed or attempt) and await self._announce_index(trees):
                     return True
             elif all(tree.is_unused for tree in trees.values()):
                 leads = [tree.v2_index - index_at(tree.log_index) for tree in trees.values()]
@@ -197,9 +204,8 @@ class TreeAgreement:
                 right = comparison.right_members(trees, self._voters())
                 if not right:
                     names = ", ".join(hex_id(one) for one, tree in trees.items() if tree.nodes != own.nodes)
-                    raise _UnrepairedError(
-                        f"the v2 keys of {names} differ, and no majority is known to agree"
-                    )
+                    v2.dispute = f"the v2 keys of {names} differ, and no majority is known to agree"
+                    raise _UnrepairedError(v2.dispute)
                 wrong = [one for one in cluster.others() if one.id in trees and one.id not in right]
                 if cluster.local_id not in right:
                     v2.differs = True
@@ -233,12 +239,15 @@ class TreeAgreement:
         node = self._node
         await node.reader.catch_up()
         generation, others = node.store.generation, node.cluster.others()
+        was_complete = self._v2.is_complete
         own = await self._summary(0, action)
         answers = await asyncio.gather(*(self._summary_of(one, action, own.log_index) for one in others))
         trees = {one.id: tree for one, tree in zip(others, answers, strict=True) if tree is not None}
         await node.reader.catch_up()
         if node.store.generation != generation:
             raise EtcdError(UNAVAILABLE, "this member has just received a snapshot; try again")
+        if not (was_complete and self._v2.is_complete):  # such a tree has no vote
+            raise EtcdError(UNAVAILABLE, LACKS_WRITES)
         return own, {**trees, node.cluster.local_id: own}
 
     async def _summary(self, log_index: int, action: str) -> TreeSummary:
@@ -258,16 +267,32 @@ class TreeAgreement:
                 await asyncio.sleep(0)
         return summary
 
+    async def _announce_index(self, trees: dict[int, TreeSummary]) -> bool:
+        """Log the index if a member has not confirmed it. Returns False if it may have changed meanwhile."""
+        node, v2 = self._node, self._v2
+        is_first_write = v2.waiting and comparison.is_unused(v2.store) and v2.peer_without_v2() is None
+        if not is_first_write or node.cluster.members.keys() <= trees.keys():
+            return True
+        own = await self._summary(0, _LOOK)
+        request = comparison.announcement(own.v2_index, own.log_index, of_majority=self._is_confirmed)
+        return own.is_unused and await self._propose([request]) is None
+
+    async def _propose(self, requests: list[V2Request]) -> object:
+        """Propose requests, and return the outcome of the last one. Raises EtcdError."""
+        for request in requests:
+            applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
+            self._node.proposer.propose(request_numbers.V2, request.encode(), partial(settle, applied))
+        result = await applied
+        if result.error is not None:
+            raise result.error
+        return result.value
+
     async def _raise_index(self, index: int, lag: int) -> None:
         """Raise the members that have ``index`` or more, until they are level with those ``lag`` ahead."""
         self._log.info("raising the v2 index of the members that lag", lowest=index, highest=index + lag)
         while lag and self._v2.peer_without_v2() is None:
             count = min(lag, _SWAPS_AT_ONCE)
-            for request in comparison.raising_requests(index, count):
-                applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-                self._node.proposer.propose(request_numbers.V2, request.encode(), partial(settle, applied))
-            if (error := (await applied).error) is not None:
-                raise error
+            await self._propose(comparison.raising_requests(index, count))
             index, lag = index + count + 2, lag - count
 
     async def _copy(self, sources: list[MemberInfo]) -> None:

@@ -138,6 +138,8 @@ class TreeRecovery:
         self._wall_clock: Final = wall_clock
         self._headers: Final = ((_CLUSTER, hex_id(cluster.id)),)
         self._task: asyncio.Task[None] | None = None
+        self.save_values: Callable[[V2Store, int], str] = lambda _tree, _changed_at: "none"
+        """Saves the own values that another tree lacks, and returns where. Runs in a thread."""
 
     def start(self) -> None:
         """Complete the tree in the background, if it lacks writes. Later calls do nothing meanwhile."""
@@ -173,7 +175,7 @@ class TreeRecovery:
                 continue
             if is_unused(fetched[0]) and not is_unused(store):
                 trees[at] = _NO_TREE  # the member has run etcd 3.7, which has discarded its keys
-            elif await self._replace(*fetched):
+            elif await self._save_own_values(fetched[0]) and await self._replace(*fetched):
                 self._log.info("got the v2 tree of another member", remote_peer_id=hex_id(member.id))
                 return True
         newest = max(zip(trees, [member.id for member in others], strict=True), default=(_NO_TREE, 0))
@@ -254,6 +256,18 @@ class TreeRecovery:
         return None
 
     # --- this member --------------------------------------------------------------------------------------
+
+    async def _save_own_values(self, tree: V2Store) -> bool:
+        """Save what ``tree`` lacks, unless it is a later state of the own tree. Returns False on failure."""
+        store = self._v2.store
+        if store.lacks_after == 0 and not is_unused(store):
+            try:
+                saved = await asyncio.to_thread(self.save_values, tree, store.changed_at)
+            except (OSError, RuntimeError) as error:  # the latter if an entry changes the tree meanwhile
+                self._log.warn("cannot save the v2 values that only this member has", error=error)
+                return False
+            self._log.warn("saved the v2 values that only this member has", replaced_values=saved)
+        return True
 
     async def _replace(self, tree: V2Store, index: int) -> bool:
         """Replace the own tree by one from a log index, unless later entries may have changed it."""

@@ -108,6 +108,8 @@ class V2Server:
         """Whether the tree must be replaced by that of the other members. Requests are refused until then."""
         self.replaced_at = 0
         """The log index at which that has last happened in this process."""
+        self.dispute = ""
+        """Why it is unknown which member has the right tree, if it is. Quorum reads fail with this cause."""
         self._is_compared = False
         self._cluster: Final = cluster
         self._position: Final = position
@@ -144,6 +146,11 @@ class V2Server:
             raise V2Error(RAFT_INTERNAL, WRONG_DATA)
         if self.store.lacks_after is not None:
             raise V2Error(RAFT_INTERNAL, LACKS_WRITES)
+
+    def check_undisputed(self) -> None:
+        """Raise V2Error, RAFT_INTERNAL, if a quorum read could have another result on another member."""
+        if self.dispute:
+            raise V2Error(RAFT_INTERNAL, self.dispute)
 
     def hold_writes(self, seconds: float = V2_HOLD_SECONDS) -> None:
         """Refuse writes for a while: another member copies the tree, and must not miss any meanwhile.
@@ -277,6 +284,7 @@ class V2Server:
         """
         if request.quorum:
             await self._linearizable_read()
+            self.check_undisputed()
 
         def begin() -> Steps[tuple[deque[bytes], int]]:
             self.check_complete()
@@ -299,6 +307,7 @@ class V2Server:
                 done(error)
                 return
             try:
+                self.check_undisputed()
                 outcome: Outcome = self.get(path, recursive, ordered)
             except V2Error as refusal:
                 outcome = refusal

@@ -11,6 +11,7 @@ from collections.abc import Generator
 from typing import Final, Protocol, TypeAlias, final
 
 from kvorum.base.steps import Steps, finish
+from kvorum.storage.v2.comparison import INDEX_KEY, apply_announcement
 from kvorum.storage.v2.errors import KEY_IS_PRESERVED, V2Error
 from kvorum.storage.v2.event import GET, V2Event
 from kvorum.storage.v2.paths import clean
@@ -83,6 +84,8 @@ class V2Applier:
         request = parsed if isinstance(parsed, V2Request) else V2Request.decode(body)
         method = request.method
         if method == "SYNC":
+            if request.path == INDEX_KEY:
+                return apply_announcement(self._store, request)
             return self._expire(request.time)
         is_write = method in ("PUT", "POST", "DELETE")
         if is_write and (clean(request.path) + "/").startswith(_BELOW_MEMBERS_TREE):

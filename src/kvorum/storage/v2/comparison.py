@@ -1,10 +1,13 @@
 """What members need to compare their v2 trees, and the requests that give them the same index.
 
-No request sets the index, and a new kind of request would divide members that know it from those that do not.
+No request of etcd sets the index, and a new one would divide members that know it from those that do not.
 But a key that all members have just set carries each member's own index, so a compare-and-swap on that key
 succeeds only on the members with one particular index, and increments it. A series of them raises the members
 that lag and leaves the others alone. Every release that has a v2 store applies it in the same way, and so
 does every replay of the log.
+
+The index of a member that does not answer is unknown, so it cannot be raised. That member finds an
+announcement of the others' index in the log, before the first write of a client.
 """
 
 import json
@@ -14,7 +17,7 @@ from hashlib import sha256
 from typing import Final, NamedTuple
 
 from kvorum.base.steps import Steps, interruptible
-from kvorum.storage.v2.errors import V2Error
+from kvorum.storage.v2.errors import TEST_FAILED, V2Error
 from kvorum.storage.v2.node import TreeNode
 from kvorum.storage.v2.request import V2Request
 from kvorum.storage.v2.store import V2Store
@@ -45,6 +48,34 @@ def raising_requests(index: int, count: int) -> list[V2Request]:
     for prev_index, swap in enumerate(swaps, index + 1):
         swap.prev_index = prev_index
     return [V2Request("PUT", INDEX_KEY), *swaps, V2Request("DELETE", INDEX_KEY)]
+
+
+def announcement(index: int, log_index: int, *, of_majority: bool) -> V2Request:
+    """Return a request that states the index of an unused tree after a log entry.
+
+    For etcd and older releases, it removes the keys that had expired by 1970, and thus has no effect.
+    The arguments are in fields that they ignore in such a request.
+    """
+    request = V2Request("SYNC", INDEX_KEY)
+    request.prev_index, request.expiration, request.recursive = index, log_index, of_majority
+    return request
+
+
+def apply_announcement(store: V2Store, request: V2Request) -> V2Error | None:
+    """Adopt the announced index, or give up a used tree that has another. Returns an error if it is outdated.
+
+    A store that knows no log indexes ignores it, like the member of etcd whose log it converts.
+    """
+    index, log_index, of_majority = request.prev_index, request.expiration, request.recursive
+    if not 0 < store.changed_at <= log_index:
+        return V2Error(TEST_FAILED, INDEX_KEY, store.index)
+    store.mark_changed()  # of two concurrent announcements, all members follow the first
+    if store.index != index and store.lacks_after is None:
+        if is_unused(store):
+            store.adopt_index(index)
+        elif of_majority:
+            store.declare_incomplete()
+    return None
 
 
 @contextmanager

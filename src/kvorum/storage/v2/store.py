@@ -573,6 +573,20 @@ class V2Store:
             self.hub.close_watchers()
         self.hub.resume(history, self.index)
 
+    def adopt_index(self, index: int) -> None:
+        """Continue at another index. The history cannot have a gap, so it begins again."""
+        self.index = index
+        if self.index_changes is not None:
+            self.index_changes.append((self._log_index(), index))
+        self._records.put_state(index, self.stats)
+        self._records.replace_events(())
+        self.hub.close_watchers()
+        self.hub.history = EventHistory()
+
+    def mark_changed(self) -> None:
+        """Note that the present entry may change the tree of some member."""
+        self.changed_at = self._log_index()
+
     def declare_incomplete(self) -> None:
         """Note that this tree may lack any write."""
         self.lacks_after = 0
