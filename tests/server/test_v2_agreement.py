@@ -179,6 +179,7 @@ def test_a_member_that_missed_the_first_write_needs_no_majority_to_get_it_right(
         assert [await quorum_read(member, "/1/lock") for member in (second, late)] == ["new"] * 2
         assert state(late) == state(second)
         assert ({"path": "/1/owner", "value": "own"} in saved(late)) == bool(value)
+        assert bool(v2(late).replaced_at) == bool(value), "the archive needs a new base"
 
     simulate(scenario, tmp_path, streams=True)
 

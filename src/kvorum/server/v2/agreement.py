@@ -115,6 +115,7 @@ class TreeAgreement:
         self._node.problems.clear(_PROBLEM)
         self._v2.agreement, self._is_running = self, True
         self._recovery.save_values = self._save_values
+        self._recovery.note_replaced = self._note_replaced
 
     def stop(self) -> None:
         """End a running comparison."""
@@ -297,7 +298,7 @@ class TreeAgreement:
 
     async def _copy(self, sources: list[MemberInfo]) -> None:
         """Replace the own tree by that of the first member that sends it, unless an entry changes it."""
-        node, store = self._node, self._v2.store
+        store = self._v2.store
         changed_at = store.changed_at
         for source in sources:
             if (fetched := await self._recovery.fetch(source)) is not None:
@@ -312,8 +313,7 @@ class TreeAgreement:
         def replace() -> Steps[None]:
             if store.changed_at == changed_at and store.is_newest(tree, log_index):
                 yield from store.replace_in_steps(tree)
-                self._v2.replaced_at = node.store.consistent_index
-                self._drop_log(node.store.consistent_index)  # it leads to the old tree
+                self._note_replaced()
                 self._log.warn(
                     "replaced the v2 tree, which differed from that of the other members",
                     remote_peer_id=hex_id(source.id),
@@ -321,6 +321,11 @@ class TreeAgreement:
                 )
 
         await self._recovery.between_entries(replace)
+
+    def _note_replaced(self) -> None:
+        """Keep the archive and the other members from replaying the log, which leads to the old tree."""
+        index = self._v2.replaced_at = self._node.store.consistent_index
+        self._drop_log(index)
 
     def _save_values(self, tree: V2Store, changed_at: int) -> str:
         """Write the values that ``tree`` lacks to a file, and return its path or "none". Runs in a thread."""

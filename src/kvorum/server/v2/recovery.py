@@ -140,6 +140,8 @@ class TreeRecovery:
         self._task: asyncio.Task[None] | None = None
         self.save_values: Callable[[V2Store, int], str] = lambda _tree, _changed_at: "none"
         """Saves the own values that another tree lacks, and returns where. Runs in a thread."""
+        self.note_replaced: Callable[[], None] = lambda: None
+        """Called when the tree was replaced by one that is not a later state of it."""
 
     def start(self) -> None:
         """Complete the tree in the background, if it lacks writes. Later calls do nothing meanwhile."""
@@ -275,7 +277,10 @@ class TreeRecovery:
 
         def replace() -> Steps[None]:
             if store.lacks_after is not None and store.is_newest(tree, index):
+                differed = store.lacks_after == 0
                 yield from store.replace_in_steps(tree)
+                if differed:
+                    self.note_replaced()
 
         return await self.between_entries(replace)
 
