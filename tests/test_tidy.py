@@ -68,6 +68,17 @@ def test_code_that_belongs_in_one_place(rule: rules.OnlyIn) -> None:
     )
 
 
+def test_no_pattern_repeats_a_group_possessively() -> None:
+    """CPython before 3.11.5 continues at the wrong position if the last repetition fails halfway (gh-106052).
+
+    Debian 12 has 3.11.2. Atomic groups, and possessive repeats of one character, are right there.
+    """
+    none_of(
+        f"{name_of(path)}:{line}: {text} (put the repeat into an atomic group)"
+        for path, line, text in matches(r"(?<!\\)(?:\\\\)*\)(?:[*+?]|\{+[\w,]+\}+)\+", PYTHON)
+    )
+
+
 def compiled_functions() -> Iterator[tuple[Path, ast.FunctionDef | ast.AsyncFunctionDef]]:
     """Yield the functions of the modules that ``make install`` compiles."""
     settings = tomllib.loads(text_of(ROOT / "pyproject.toml"))["tool"]["hatch"]["build"]["targets"]["wheel"]

@@ -38,8 +38,8 @@ _MAX_BRACKETS: Final = 500
 """A change of a hundred members has about four hundred brackets."""
 _MAX_RESPONSE_BYTES: Final = 256 * 1024
 """A list of members has a few KiB. Parsing JSON of this size can take 30 ms."""
-_STRING: Final = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+)*+"?', re.DOTALL)
-"""A string of JSON. Brackets in it do not count, because clients choose the URLs."""
+_STRING: Final = re.compile(r'"[^"]*"?')
+"""A string of JSON without escaped quotes. Its brackets do not count, because clients choose the URLs."""
 
 _MAY_RETURN: Final = re.compile(rb'{"kvorumMayReturn":true(?:,"fork":\[([0-9]{1,19}),([0-9]{1,19})\])?}')
 """The context of an automatic removal. etcd and older releases never read the context of a removal."""
@@ -62,7 +62,8 @@ def read_json(text: bytes | str) -> Any:
     """
     if isinstance(text, bytes):
         text = text.decode("utf-8", "surrogatepass")
-    brackets = sum(map(_STRING.sub("", text).count, "[{"))
+    plain = text.replace(r"\\", "").replace(r"\"", "")
+    brackets = sum(map(_STRING.sub("", plain).count, "[{"))
     if brackets > _MAX_BRACKETS:
         raise ValueError(f"{brackets} brackets")
     return json.loads(text)

@@ -14,7 +14,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, NamedTuple, final
 
 _BLOCK: Final = re.compile(
-    rb"(?:^|(?<=-----))[ \t]*-----BEGIN ([A-Z0-9 #]+)-----((?:(?!-----).)*+)-----END \1-----",
+    rb"(?:^|(?<=-----))[ \t]*-----BEGIN ([A-Z0-9 #]+)-----(?>(.*?)-----)END \1-----",
     re.MULTILINE | re.DOTALL,
 )
 _LINE_BYTES: Final = 64
