@@ -10,7 +10,7 @@ SOURCE := pyproject.toml scripts/compile_modules.py $(shell find src -name '*.py
 .PHONY: help run install wheels \
 	dev peers check docs reference proto lock screenshot clean \
 	test test-long test-compiled test-guides test-portable test-lowest test-types test-browser \
-	slow sim differential soak power-cuts damage ecosystem test-kubernetes test-helm test-windows \
+	slow sim differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
 
 ##@ Run and install
@@ -206,6 +206,9 @@ test-kubernetes: dist/kubernetes $(VENV)/.dev ## the guide "Kubernetes on Kvorum
 
 test-helm: dist/kubernetes $(VENV)/.dev ## the Helm chart with a real API server and controllers (needs micromamba and make peers)
 	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest -m 'slow or not slow' tests/system/deploy/helm
+
+test-hosts: dist/kubernetes $(VENV)/.dev ## deploy/ under real systemd and a real kubelet, in a QEMU guest (needs root on Debian, micromamba and make peers)
+	PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m tests.system.hosts $(ARGS)
 
 # Python for Windows, with the packages that the client and the console need.
 dist/windows: | $(VENV)/.run
