@@ -8,6 +8,7 @@ PYTEST_DONT_REWRITE: without this word, pytest warns if a program imports Kvorum
 import importlib
 import os
 import re
+import sys
 
 __version__ = "0.1.0"
 
@@ -19,6 +20,11 @@ ETCD_VERSION = _ASKED if re.fullmatch(r"3\.[4-7]\.[0-9]{1,4}", _ASKED) else "3.7
 ``KVORUM_ETCD_VERSION`` sets an older one. Members of that release can then join the cluster, as long as all
 members report it.
 """
+
+_COMMANDS = ("kvorum", "kvorumctl", "kvorumutl", "etcd", "etcdctl", "etcdutl")
+if os.getpid() == 1 and sys.argv and os.path.basename(sys.argv[0]) in _COMMANDS:
+    # In a container, a command needs its handler before the slow imports. Other programs keep their signals.
+    importlib.import_module("kvorum.runtime.system.process_end").end_at_sigterm()
 
 TYPE_CHECKING = False  # importing ``typing`` would delay every command
 if not TYPE_CHECKING:

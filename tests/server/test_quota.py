@@ -83,7 +83,7 @@ def test_health_checks_read_each_type_of_alarm_once(tmp_path: Path) -> None:
         for member in (1, 2, 3):
             request = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=member, alarm=pb.NOSPACE)
             client.call("etcdserverpb.Maintenance/Alarm", request, pb.AlarmResponse)
-        assert inside.call(NodeHealth(inside.node, 1.0).alarms) == ["NOSPACE"]
+        assert inside.call(NodeHealth(inside.node, 1.0, None).alarms) == ["NOSPACE"]
 
 
 def test_waiting_puts_that_keep_their_values_are_limited(tmp_path: Path) -> None:

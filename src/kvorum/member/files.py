@@ -32,7 +32,7 @@ def make_private(path: str, log: Logger, *, synced: bool = True) -> None:
     """
     if os.path.isdir(path):
         mode = stat.S_IMODE(os.stat(path).st_mode)
-        if mode != PRIVATE_MODE:
+        if mode & ~stat.S_ISGID != PRIVATE_MODE:  # a pod's fsGroup sets this bit, which grants no access
             log.warn(
                 "check file permission",
                 error=f"directory {quote(path)} exist, but the permission is"

@@ -140,6 +140,8 @@ class Member:
         self._scrubber: Scrubber
         self.node: Node
         self.driver: Driver
+        self.find_fault: Callable[[], Awaitable[str]]
+        """Returns why ``/health`` fails, or ""."""
 
     @property
     def rejoins(self) -> bool:
@@ -535,7 +537,9 @@ class Member:
         audit.register(grpc)
         TimingService(interceptors.slow_calls, self._revision_clock).register(grpc)
         ReflectionService(grpc).install()
-        health = HealthHandlers(NodeHealth(node, float(config.request_timeout.seconds)), self.log)
+        view = NodeHealth(node, float(config.request_timeout.seconds), self._transport.connections)
+        health = HealthHandlers(view, self.log)
+        self.find_fault = partial(health.find_fault, set(), serializable=False)
         install_version(http, node.cluster)
         assert self._parts is not None, "opened before"
         raft = self._parts.raft

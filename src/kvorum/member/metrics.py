@@ -9,6 +9,7 @@ from typing import Any, Final, final
 
 from kvorum import ETCD_VERSION
 from kvorum.api.http.health import HealthHandlers
+from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.feature_gates import GATES, FeatureGates
 from kvorum.errors import DATA_LOSS, EtcdError
 from kvorum.member.bootstrap import DiskMetrics, MemberParts
@@ -42,7 +43,8 @@ _PROXY_METRICS: Final = (
 class NodeHealth:
     """The node's state, for the health endpoints."""
 
-    def __init__(self, node: Node, request_timeout_seconds: float) -> None:
+    def __init__(self, node: Node, request_timeout_seconds: float, peers: PeerTransport) -> None:
+        self._peers: Final = peers
         self._node: Final = node
         self.request_timeout_seconds: Final = request_timeout_seconds
 
@@ -65,6 +67,15 @@ class NodeHealth:
             return False
         others = (voter for voter in voters if voter != node.cluster.local_id)
         return sum(node.stalls.active_since(voter) is not None for voter in others) < majority(len(voters))
+
+    def set_terminating(self, is_terminating: bool) -> None:
+        """Tell the other members whether this one only waits for its turn to stop."""
+        self._peers.is_terminating = is_terminating
+
+    def has_staying_peer(self) -> bool:
+        """Return whether another voter is connected, and is not terminating."""
+        peers = (self._peers.peer(voter.id) for voter in self._node.cluster.voters())
+        return any(peer and peer.link.status.is_active and not peer.is_terminating for peer in peers)
 
     def alarms(self) -> Sequence[str]:
         """Return the names of raised alarms, one for each type."""

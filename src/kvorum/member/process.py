@@ -25,7 +25,8 @@ from kvorum.net.sockets import ListenError
 from kvorum.runtime.garbage import collect_all, keep_collections_short
 from kvorum.runtime.out_of_memory import has_ended_callback
 from kvorum.runtime.system import kept_files
-from kvorum.runtime.system.process_end import end_process
+from kvorum.runtime.system.health_socket import answer_health_checks
+from kvorum.runtime.system.process_end import end_at, end_process
 from kvorum.runtime.system.systemd import notify_ready
 from kvorum.server.maintenance.corruption import CorruptionError
 from kvorum.state.auth.tokens import TokenOptionsError
@@ -41,6 +42,9 @@ SWITCH_INTERVAL_SECONDS: Final = 0.0005
 batch."""
 
 _REJOIN_STOP_SECONDS: Final = 60.0
+_STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+_SIGNAL_TURNS: Final = 3
+"""Turns of the event loop within which a signal that has arrived reaches its callback."""
 
 _UNDERSTOOD: Final = (
     DamageError,
@@ -99,7 +103,7 @@ async def _run(
         if not received_signal.done():
             received_signal.set_result(number)
 
-    for number in (signal.SIGTERM, signal.SIGINT):
+    for number in _STOP_SIGNALS:
         loop.add_signal_handler(number, note_signal, number)
     end_at_crash_of_database(str(config.database_path), log)
     member = Member(config, log)
@@ -115,6 +119,8 @@ async def _run(
     if starting.done() and (failure := starting.exception()) is not None and not member.rejoins:
         if isinstance(failure, FullClusterError) and config.discovery_fallback == "proxy":
             await member.stop()
+            if ending := await _release_signals(received_signal):
+                return ending
             raise failure
         return _failed_to_start(config, log, failure), None
     if starting.done() and not member.failed.done():
@@ -139,8 +145,9 @@ async def _run(
 
 
 def _announce(member: Member, ready: Callable[[Config], None] | None) -> None:
-    """Tell systemd, the caller or the user that the member serves clients."""
+    """Tell the supervisor, the caller or the user that the member serves clients."""
     notify_ready()
+    answer_health_checks(member.find_fault)
     if ready is not None:
         ready(member.config)
     elif (member.console_command or member.console_address) and _may_print_text(member.config):
@@ -166,6 +173,20 @@ async def _stop_to_rejoin(
     except Exception as error:
         member.log.error("failed to stop the member", error=error)
         _exit_now(member.log, member.failed.result())
+    return await _release_signals(received_signal)
+
+
+async def _release_signals(
+    received_signal: asyncio.Future[signal.Signals],
+) -> tuple[int, signal.Signals] | None:
+    """Take the signals from a loop that ends, which would lose them. Returns the ending if one has come."""
+    for number in _STOP_SIGNALS:
+        end_at(number)
+    for _ in range(_SIGNAL_TURNS):
+        await asyncio.sleep(0)
+    for number in _STOP_SIGNALS:
+        asyncio.get_running_loop().remove_signal_handler(number)  # this also resets the handler
+        end_at(number)
     return (0, received_signal.result()) if received_signal.done() else None
 
 

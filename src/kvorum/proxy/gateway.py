@@ -12,6 +12,7 @@ from kvorum.net.sockets import listen_tcp
 from kvorum.proxy.endpoints import EndpointError, SrvDiscovery, discover, gateway_endpoints, host_and_port
 from kvorum.proxy.load_balancer import GatewayEndpoint
 from kvorum.proxy.tcp import Gateway
+from kvorum.runtime.system.health_socket import answer_health_checks
 from kvorum.runtime.system.systemd import notify_ready
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.redaction import without_credentials
@@ -41,6 +42,7 @@ async def start(values: Mapping[str, Value], log: Logger) -> int:
     delay = values["retry-delay"]
     assert isinstance(delay, Duration)
     notify_ready()
+    answer_health_checks()
     await Gateway(listening, remotes, delay.seconds, log).run()
     return 0
 

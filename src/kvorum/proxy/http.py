@@ -29,6 +29,7 @@ from kvorum.proxy.limits import PROXY_EMPTY_REFRESH_SECONDS, PROXY_GRACE_SECONDS
 from kvorum.proxy.metrics import HttpProxyMetrics
 from kvorum.proxy.process import serve
 from kvorum.proxy.security import member_tls, serving_tls
+from kvorum.runtime.system.health_socket import answer_health_checks
 from kvorum.runtime.system.systemd import notify_ready
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.redaction import without_credentials
@@ -120,6 +121,7 @@ class HttpProxy:
         self._listener.start()
         self._refreshing = asyncio.get_running_loop().create_task(self._refresh_forever())
         notify_ready()
+        answer_health_checks()
 
     async def stop(self) -> None:
         """Let running requests finish for a moment, then close."""

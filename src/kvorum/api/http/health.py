@@ -45,6 +45,12 @@ class HealthView(Protocol):
     def is_needed(self) -> bool:
         """Return whether the cluster has a quorum now, and would lose it if this member stopped."""
 
+    def set_terminating(self, is_terminating: bool) -> None:
+        """Tell the other members whether this one only waits for its turn to stop."""
+
+    def has_staying_peer(self) -> bool:
+        """Return whether another voter is connected, and is not terminating."""
+
     def alarms(self) -> Sequence[str]:
         """Return the names of raised alarms, one for each type: ``NOSPACE``, ``CORRUPT``."""
 
@@ -65,6 +71,7 @@ class HealthHandlers:
     def __init__(self, view: HealthView, logger: Logger) -> None:
         self._view: Final = view
         self._logger: Final = logger
+        self._terminating_waits = 0
         self.successes = 0
         self.failures = 0
         self.last_result: Final[dict[tuple[str, str], int]] = {}
@@ -96,7 +103,7 @@ class HealthHandlers:
         """
         query = request.query()
         serializable = query.get("serializable", [""])[0] == "true"
-        reason = await self._find_fault(set(query.get("exclude", ())), serializable=serializable)
+        reason = await self.find_fault(set(query.get("exclude", ())), serializable=serializable)
         healthy = "false" if reason else "true"
         text = json.dumps({"health": healthy, "reason": reason}, separators=(",", ":"), ensure_ascii=False)
         if reason:
@@ -106,7 +113,7 @@ class HealthHandlers:
         self.successes += 1
         return HttpResponse(200, text.encode(), (TEXT_PLAIN,))
 
-    async def _find_fault(self, excluded: set[str], *, serializable: bool) -> str:
+    async def find_fault(self, excluded: set[str], *, serializable: bool) -> str:
         """Return what is wrong, in etcd's words, or an empty text."""
         for alarm in self._view.alarms():
             if alarm not in excluded:
@@ -126,7 +133,8 @@ class HealthHandlers:
         """Answer ``/stopz``, which stops nothing itself.
 
         With ``wait=SECONDS``, the response is delayed until the member can stop, because a ``preStop`` hook
-        of Kubernetes sends one request and does not retry.
+        of Kubernetes sends one request and does not retry. With ``terminating=true``, the member will be
+        stopped in any case. If that holds for all connected voters, no wait can save the quorum.
         """
         wait = request.query().get("wait", ["0"])[0]
         if not (wait.isascii() and wait.isdigit() and float(wait) <= limits.STOP_WAIT_SECONDS):
@@ -135,11 +143,24 @@ class HealthHandlers:
             self._logger.warn("delaying the response to /stopz", reason=_NEEDED, timeout=f"{float(wait):g}s")
         try:
             async with asyncio.timeout(float(wait)):
-                while self._view.is_needed():  # noqa: ASYNC110 - no event announces a connection
-                    await asyncio.sleep(_STOP_POLL_SECONDS)
+                await self._wait_for_turn(is_terminating=request.query().get("terminating") == ["true"])
         except TimeoutError:
             return error_response(503, _NEEDED)
         return HttpResponse(200, b"ok\n", (TEXT_PLAIN, NO_SNIFF))
+
+    async def _wait_for_turn(self, *, is_terminating: bool) -> None:
+        view = self._view
+        self._terminating_waits += is_terminating
+        view.set_terminating(self._terminating_waits > 0)
+        try:
+            while view.is_needed():
+                if is_terminating and not view.has_staying_peer():
+                    self._logger.warn("all connected members are terminating; giving up the quorum")
+                    return
+                await asyncio.sleep(_STOP_POLL_SECONDS)  # no event announces a connection
+        finally:
+            self._terminating_waits -= is_terminating
+            view.set_terminating(self._terminating_waits > 0)
 
     # --- livez, readyz --------------------------------------------------------------------------------------
 

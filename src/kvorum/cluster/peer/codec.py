@@ -55,6 +55,14 @@ def link_heartbeat() -> Message:
     return Message(MSG_HEARTBEAT)
 
 
+def terminating_heartbeat() -> bytes:
+    """Return the heartbeat of a ``message`` stream whose sender only waits for its turn to stop (``/stopz``).
+
+    etcd ignores the field. A request would not do: the names of pods vanish with their Service.
+    """
+    return frame(Message(MSG_HEARTBEAT, reject=True))
+
+
 def is_link_heartbeat(message: Message) -> bool:
     """Return whether a message is the stream's heartbeat and not one of Raft's."""
     return message.type == MSG_HEARTBEAT and message.from_ == NONE and message.to == NONE
@@ -204,12 +212,14 @@ class _Held:
 class MessageDecoder:
     """Decodes a ``message`` stream."""
 
-    __slots__ = ("_held", "_limit")
+    __slots__ = ("_held", "_limit", "is_terminating")
 
     def __init__(self, limit_bytes: int = limits.PEER_MESSAGE_BYTES) -> None:
         self._held: Final = _Held()
         self._limit: Final = limit_bytes
         self._held.keep(b"", 8)
+        self.is_terminating = False
+        """Whether the last heartbeat was a ``terminating_heartbeat``."""
 
     def feed(self, data: bytes) -> list[Message]:
         """Add bytes. Returns the messages that are now complete, without heartbeats. Raises StreamError."""
@@ -227,7 +237,9 @@ class MessageDecoder:
                 break
             at += 8 + size
             message = _message(data[at - size : at])
-            if not is_link_heartbeat(message):
+            if is_link_heartbeat(message):
+                self.is_terminating = message.reject
+            else:
                 messages.append(message)
         self._held.keep(data[at:], need)
         return messages

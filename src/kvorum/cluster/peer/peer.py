@@ -19,6 +19,7 @@ from kvorum.cluster.peer.codec import (
     MessageEncoder,
     MsgAppDecoder,
     MsgAppEncoder,
+    terminating_heartbeat,
 )
 from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.interfaces import LocalMember
@@ -81,11 +82,12 @@ class Peer:
         )
         self.message_writer: Final = StreamWriter(link, MESSAGE_STREAM, MessageEncoder)
         self._snapshots: Final = SnapshotSender(link)
+        self._decoder = MessageDecoder()
         self._readers: Final = (
             StreamReader(
                 link, MSGAPP_STREAM, MSGAPP_PATH, lambda: MsgAppDecoder(local, remote), self._receive
             ),
-            StreamReader(link, MESSAGE_STREAM, MESSAGE_PATH, MessageDecoder, self._receive),
+            StreamReader(link, MESSAGE_STREAM, MESSAGE_PATH, self._new_decoder, self._receive),
         )
         self.prober: Final = Prober(link)
         self.applies_v2: bool | None = None
@@ -116,10 +118,10 @@ class Peer:
         self.msgapp_writer.flush()
         self.message_writer.flush()
 
-    def send_heartbeat(self) -> None:
+    def send_heartbeat(self, is_terminating: bool) -> None:
         """Keep the streams alive, and close those that have stalled."""
         self.msgapp_writer.send_heartbeat()
-        self.message_writer.send_heartbeat()
+        self.message_writer.send_heartbeat(terminating_heartbeat() if is_terminating else b"")
 
     def update(self, urls: Sequence[Url]) -> None:
         """Set the member's URLs. Open streams stay open."""
@@ -138,6 +140,15 @@ class Peer:
         self.prober.stop()
         link.status.stop()
         link.log.info("stopped remote peer", remote_peer_id=link.name)
+
+    @property
+    def is_terminating(self) -> bool:
+        """Whether the member only waits for its turn to stop."""
+        return self._decoder.is_terminating
+
+    def _new_decoder(self) -> MessageDecoder:
+        self._decoder = MessageDecoder()
+        return self._decoder
 
     def _receive(self, messages: list[Message]) -> None:
         link = self.link

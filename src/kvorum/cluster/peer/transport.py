@@ -86,6 +86,8 @@ class PeerTransport:
         self._peers: Final[dict[int, Peer]] = {}
         self._remotes: Final[dict[int, Remote]] = {}
         self._stopped = False
+        self.is_terminating = False
+        """Whether the streams' heartbeats say that this member only waits for its turn to stop."""
         self._handlers: Final = RaftHandlers(
             identity, self, member, self.metrics, self._tasks, log, wall_clock, gate or PeerGate()
         )
@@ -244,7 +246,7 @@ class PeerTransport:
             limits.PEER_HEARTBEAT_SECONDS, self._send_heartbeats
         )
         for peer in self._peers.values():
-            peer.send_heartbeat()
+            peer.send_heartbeat(self.is_terminating)
 
     def _link(self, member_id: int, urls: Sequence[Url | str]) -> Link:
         return Link(

@@ -205,7 +205,7 @@ class StreamWriter:
             if self._stats is not None:
                 self._stats.succeeded(len(batch), perf_counter() - began)
 
-    def send_heartbeat(self) -> None:
+    def send_heartbeat(self, special: bytes = b"") -> None:
         """Send a heartbeat, or close the stream if the peer has stopped reading. Call this regularly."""
         stream = self._stream
         if stream is None:
@@ -213,7 +213,7 @@ class StreamWriter:
         if stream.is_stalled():
             self._end("heartbeat", "i/o timeout")
         elif stream.is_writable:
-            self._write(stream, self._encoder.heartbeat)
+            self._write(stream, special or self._encoder.heartbeat)
 
     def lost(self, stream: OutgoingStream, reason: BaseException | str) -> None:
         """Handle the loss of a connection."""

@@ -42,6 +42,7 @@ from kvorum.proxy.grpc.watching import WatchProxy
 from kvorum.proxy.limits import PROXY_GRACE_SECONDS, PROXY_REQUEST_BYTES, PROXY_SYNC_SECONDS
 from kvorum.proxy.metrics import GrpcProxyMetrics
 from kvorum.proxy.security import own_certificate
+from kvorum.runtime.system.health_socket import answer_health_checks
 from kvorum.runtime.system.systemd import notify_ready
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.redaction import without_credentials
@@ -149,6 +150,7 @@ class GrpcProxy:
         listener.start()
         log.info("started gRPC proxy", address=values["listen-addr"])
         notify_ready()
+        answer_health_checks()
 
     async def stop(self) -> None:
         """Let running calls finish for a moment, then close."""
