@@ -14,11 +14,18 @@ RUN make install INTO=/opt/kvorum
 RUN /opt/kvorum/bin/kvorum --version | grep -x 'Build: compiled' || { cat dist/compile.log; exit 1; }
 
 FROM python:3.12-slim
+# The base has no bytecode, and a container cannot write any, so each start would compile the standard library.
+RUN python -c "import compileall, os, re; assert compileall.compile_dir(os.path.dirname(os.__file__), \
+    rx=re.compile('/(site-packages|tests?|idlelib|lib2to3)/'), quiet=1)"
 COPY --from=build /opt/kvorum /opt/kvorum
-RUN useradd --system --uid 10001 --home-dir /var/lib/kvorum --create-home kvorum
+# OpenShift runs a container as a random user in group 0.
+RUN useradd --system --uid 10001 --home-dir /var/lib/kvorum --create-home kvorum \
+    && chgrp 0 /var/lib/kvorum && chmod g=u /var/lib/kvorum
 RUN cd /opt/kvorum/bin && mv kvorum etcd && ln -s kvorumctl etcdctl && ln -s kvorumutl etcdutl
 RUN ln -s /opt/kvorum/bin/etcd* /usr/local/bin
 COPY deploy/entrypoint.sh /opt/kvorum/bin/kvorum
+COPY deploy/healthcheck /opt/kvorum/bin/healthcheck
+ENV KVORUM_HEALTH_SOCKET=kvorum-health
 ENV PATH=/opt/kvorum/bin:$PATH
 # kubeadm's files belong to root. For its manifest, build with --build-arg RUN_AS=0.
 ARG RUN_AS=10001
@@ -32,5 +39,5 @@ EXPOSE 2379 2380
 LABEL org.opencontainers.image.title="Kvorum" \
       org.opencontainers.image.description="An etcd server. Port 2379: clients, without TLS and authentication unless set up; port 2380: other members." \
       org.opencontainers.image.licenses="Apache-2.0"
-HEALTHCHECK --interval=10s --timeout=6s --start-period=30s CMD ["kvorumctl", "endpoint", "health"]
+HEALTHCHECK --interval=10s --timeout=6s --start-period=30s CMD ["/opt/kvorum/bin/healthcheck"]
 ENTRYPOINT ["kvorum"]

@@ -3,9 +3,17 @@
 # defaults cannot be in ENV or CMD. This script adds them where neither is given.
 set -eu
 
+# The kernel drops a signal for which process 1 has no handler. A blocked one waits until Python has started.
+trap 'exit 143' TERM
+run() {
+  [ $$ != 1 ] || exec env --block-signal=TERM "$@"
+  exec "$@"
+}
+
 # etcd's image has no entry point, so its commands begin with a program.
 case ${1-} in
-  etcd | etcdctl | etcdutl | kvorum | kvorumctl | kvorumutl | /*) exec "$@" ;;
+  etcd | etcdctl | etcdutl | kvorumctl | kvorumutl | /usr/local/bin/etcd) run "$@" ;;
+  kvorum | /*) exec "$@" ;;
 esac
 
 if [ $# = 0 ]; then
@@ -16,4 +24,4 @@ case " $* " in
   *" --data-dir"[=\ ]* | *" -data-dir"[=\ ]*) ;;
   *) export ETCD_DATA_DIR="${ETCD_DATA_DIR:-/var/lib/kvorum/data}" ;;
 esac
-exec /opt/kvorum/bin/etcd "$@"
+run /opt/kvorum/bin/etcd "$@"

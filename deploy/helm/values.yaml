@@ -25,7 +25,8 @@ autoRepair: true
 # The leader removes a member that is unreachable for this long (--auto-remove-after), which completes a scale-down.
 removeAfterSeconds: 120
 
-# More flags of the members, without the dashes. For example: {auto-compaction-retention: 1h}
+# More flags of the members, without the dashes. For example: {auto-defrag: true}
+# The chart adds auto-compaction-retention: 1h unless you set it. 0 keeps all revisions.
 flags: {}
 
 # Each section needs either a Secret with tls.crt, tls.key and ca.crt, or an issuer of cert-manager.
@@ -105,6 +106,7 @@ priorityClassName: ""
 serviceAccountName: ""
 podLabels: {}
 podAnnotations: {}
+# On OpenShift, which assigns the IDs, a new release leaves out those that are 10001.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10001

@@ -43,6 +43,33 @@ archive-recipient: {{ join "," . }}
 {{- end }}
 {{- end -}}
 
+{{/* The flags that "flags" can replace. In another mode of compaction, 1h would mean something else. */}}
+{{- define "kvorum.defaultFlags" -}}
+{{- $flags := .Values.flags | default dict -}}
+{{- $given := pick $flags "auto-compaction-retention" "experimental-auto-compaction-retention" -}}
+{{- if and (not $given) (eq (dig "auto-compaction-mode" "periodic" $flags | toString) "periodic") -}}
+auto-compaction-retention: 1h
+{{- end -}}
+{{- end -}}
+
+{{/*
+OpenShift assigns the IDs, and refuses the default ones. A release that already has a user keeps it, because
+only that user can read its files.
+*/}}
+{{- define "kvorum.podSecurityContext" -}}
+{{- $context := deepCopy (.Values.podSecurityContext | default dict) -}}
+{{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
+  {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kvorum.name" .) -}}
+  {{- $kept := dig "spec" "template" "spec" "securityContext" dict $live -}}
+  {{- range $field := list "runAsUser" "runAsGroup" "fsGroup" -}}
+    {{- if and (eq (int (get $context $field)) 10001) (not (hasKey $kept $field)) -}}
+      {{- $_ := unset $context $field -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- toJson $context -}}
+{{- end -}}
+
 {{- define "kvorum.archiveMount" -}}/var/lib/kvorum-archive{{- end -}}
 
 {{/* What the pods of the members and of the Job have in common. */}}
@@ -55,7 +82,7 @@ enableServiceLinks: false
 {{ $field }}: {{ toJson . }}
 {{- end }}
 {{- end }}
-{{- with .Values.podSecurityContext }}
+{{- with include "kvorum.podSecurityContext" . | fromJson }}
 securityContext: {{ toJson . }}
 {{- end }}
 {{- with .Values.image.pullSecrets }}
@@ -125,7 +152,7 @@ spec:
     - name: kvorum
       {{- include "kvorum.containerSettings" . | nindent 6 }}
       args:
-        {{- range $flags := list (include "kvorum.flags" . | fromYaml) .Values.flags }}
+        {{- range $flags := list (include "kvorum.flags" . | fromYaml) (include "kvorum.defaultFlags" . | fromYaml) .Values.flags }}
         {{- range $flag, $value := $flags }}
         {{- /* Helm would print a large number with an exponent. JSON does not. */}}
         - {{ printf "--%s=%s" $flag (ternary (toString $value) (toJson $value) (kindIs "string" $value)) | quote }}
@@ -174,10 +201,10 @@ spec:
         httpGet: {path: /readyz, port: metrics}
         periodSeconds: 5
         timeoutSeconds: 5
-      # The member continues to vote until the others have a quorum without it.
+      # The member continues to vote until the others have a quorum without it, or are all terminating too.
       lifecycle:
         preStop:
-          httpGet: {path: "/stopz?wait={{ $wait }}", port: metrics}
+          httpGet: {path: "/stopz?wait={{ $wait }}&terminating=true", port: metrics}
       resources: {{ toJson .Values.resources }}
       volumeMounts:
         - {name: data, mountPath: /var/lib/kvorum}
