@@ -79,6 +79,18 @@ def test_no_pattern_repeats_a_group_possessively() -> None:
     )
 
 
+@pytest.mark.parametrize(
+    ("pattern", "places", "instead"),
+    [
+        (r"\bposixpath\.normpath\(", ("",), "base/urls.py"),
+        (r"\basyncio\.timeout(?:_at)?\(", ("client/", "etcd3/"), "runtime/timeouts.py"),  # in users' tasks
+    ],
+)
+def test_functions_with_faults_in_old_pythons_are_avoided(pattern, places, instead) -> None:
+    files = [path for path in SOURCE if in_package(path).startswith(places) and in_package(path) != instead]
+    none_of(f"{name_of(path)}:{line}: {text} (use {instead})" for path, line, text in matches(pattern, files))
+
+
 def compiled_functions() -> Iterator[tuple[Path, ast.FunctionDef | ast.AsyncFunctionDef]]:
     """Yield the functions of the modules that ``make install`` compiles."""
     settings = tomllib.loads(text_of(ROOT / "pyproject.toml"))["tool"]["hatch"]["build"]["targets"]["wheel"]

@@ -6,6 +6,7 @@ This module is pure and resolves no names. Source of behaviour: etcd ``client/pk
 ``embed.checkBindURLs``; parse errors have the texts of Go's ``net/url``.
 """
 
+import posixpath
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -180,6 +181,14 @@ def is_valid_for_etcd(url: Url) -> bool:
 def parse_urls(texts: Iterable[str]) -> tuple[Url, ...]:
     """Parse URLs and return them sorted by their text, which is etcd's order."""
     return tuple(sorted((parse_url(text) for text in texts), key=str))
+
+
+def normal_path(path: str) -> str:
+    """Return ``posixpath.normpath(path)``, which CPython before 3.11.5 ends at the first NUL (gh-106242)."""
+    if "\0" not in path:
+        return posixpath.normpath(path)
+    escaped = path.replace("%", "%1").replace("\0", "%0")
+    return posixpath.normpath(escaped).replace("%0", "\0").replace("%1", "%")
 
 
 def check_syntax(text: str) -> None:

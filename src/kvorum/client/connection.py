@@ -22,6 +22,7 @@ from kvorum.client.security import context_of, server_name_of
 from kvorum.net import forward_proxy, host_names
 from kvorum.net.http2.client import ClientCall, ClientEngine
 from kvorum.net.http2.frames import encode_fields
+from kvorum.runtime import timeouts
 
 _USER_AGENT: Final = "kvorum"
 _POLLRDHUP: Final[int] = getattr(select, "POLLRDHUP", 0)
@@ -117,7 +118,7 @@ class MemberConnection(asyncio.Protocol):
         loop = asyncio.get_running_loop()
         connection = cls(address, options)
         try:
-            async with asyncio.timeout(options.connect_seconds):
+            async with timeouts.after(options.connect_seconds):
                 context = options.context if address.secured is not False else None
                 if address.secured is not False and options.latest_context is not None:
                     context = await options.latest_context()
@@ -263,7 +264,7 @@ class MemberConnection(asyncio.Protocol):
         if transport is None:
             return
         try:
-            async with asyncio.timeout(CLOSE_SECONDS):
+            async with timeouts.after(CLOSE_SECONDS):
                 await self._closed.wait()
         except TimeoutError:
             transport.abort()

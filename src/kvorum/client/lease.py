@@ -11,6 +11,7 @@ from kvorum.client.mistakes import NOT_GRANTED, warn
 from kvorum.client.renewals import Grant, clock
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.session import ClientSession
@@ -138,5 +139,5 @@ class AsyncLease:
         grant = self._grant
         while grant is not None and not grant.lost:
             with suppress(TimeoutError):
-                async with asyncio.timeout(max(0.0, grant.expires_at - clock())):
+                async with timeouts.after(max(0.0, grant.expires_at - clock())):
                     await grant.ended.wait()

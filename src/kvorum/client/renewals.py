@@ -18,6 +18,7 @@ from kvorum.client.calls import ClientStream
 from kvorum.client.errors import AuthenticationError, EtcdError
 from kvorum.errors import PERMISSION_DENIED
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.runtime import timeouts
 from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
@@ -205,7 +206,7 @@ class Renewals:
             next_at = min(late_at, self._due[0][0] if self._due else inf)
             pause = None if next_at == inf else max(next_at - now, limits.RENEWAL_PAUSE_SECONDS)
             with suppress(TimeoutError):
-                async with asyncio.timeout(pause):
+                async with timeouts.after(pause):
                     await self._changed.wait()
 
     def _postpone_refused(self) -> bool:

@@ -31,6 +31,7 @@ from kvorum.errors import (
 )
 from kvorum.net.http2.frames import encode_fields
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.portal import Portal
@@ -304,7 +305,7 @@ class ClientSession:
         lock, now = self._login_locks[channel], asyncio.get_running_loop().time
         deadline = None if timeout_seconds is None else now() + timeout_seconds
         try:
-            async with asyncio.timeout_at(deadline):
+            async with timeouts.at(deadline):
                 await lock.acquire()
         except TimeoutError:
             raise channel.no_login() from None

@@ -35,6 +35,7 @@ from kvorum.errors import (
 )
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.session import ClientSession
@@ -220,7 +221,7 @@ class AsyncWatch:
             await self._wait_begun(is_block=False)
         start = self._next
         try:
-            async with asyncio.timeout(wait_seconds) as waiting:
+            async with timeouts.after(wait_seconds) as waiting:
                 while not self._events and not self._closed and self._next == start:
                     if self._progress_answers > answers:
                         break
@@ -311,7 +312,7 @@ class AsyncWatch:
         if not self._next:
             self._written = self._session.revision
         try:
-            async with asyncio.timeout(self._timeout_seconds):
+            async with timeouts.after(self._timeout_seconds):
                 while not self._created and not self._closed:
                     self._events.extend(await self._receive())
                 if 0 < self._next <= self._written and not self._closed:

@@ -9,6 +9,7 @@ from kvorum.client.calls import ClientStream, wait_readable
 from kvorum.client.channel import MemberPool
 from kvorum.client.connection import MemberConnection
 from kvorum.client.slow_read import is_silent
+from kvorum.runtime import timeouts
 
 
 @final
@@ -55,7 +56,7 @@ class WatchAttempts:
                 await wait_readable([*self.streams.values()])
             elif now < self._patient_until:
                 with suppress(TimeoutError):
-                    async with asyncio.timeout_at(self._patient_until):
+                    async with timeouts.at(self._patient_until):
                         await wait_readable([*self.streams.values()])
             elif self._are_silent():
                 self.avoid_members(pool)

@@ -15,6 +15,7 @@ from kvorum.client import forks
 from kvorum.client.address import Address
 from kvorum.client.errors import error_of
 from kvorum.errors import DEADLINE_EXCEEDED
+from kvorum.runtime import timeouts
 
 _LOGGER: Final = logging.getLogger(__name__)
 STARTING: Final[set["WatchStart"]] = set()
@@ -95,7 +96,7 @@ async def wait_for_watches(addresses: Sequence[Address], timeout_seconds: float 
     deadline = None if timeout_seconds is None else loop.time() + timeout_seconds
     members = {address._replace(secured=None) for address in addresses}
     try:
-        async with asyncio.timeout_at(deadline):
+        async with timeouts.at(deadline):
             for start in STARTING.copy():
                 if start.loop is loop and start.addresses & members:
                     await start.ended.wait()

@@ -244,6 +244,7 @@ def test_random_bytes_are_a_form_or_an_error(data: bytes) -> None:
         ("/v2/keys/_hidden", "/1/_hidden"),
         ("/v2/keys/.hidden", "/1/.hidden"),
         ("/v2/keys/a..b", "/1/a..b"),
+        ("/v2/keys/.a\0b/%0%1/c/..", "/1/.a\0b/%0%1"),
     ],
 )
 def test_paths(path: str, wanted: str) -> None:

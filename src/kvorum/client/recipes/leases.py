@@ -10,6 +10,7 @@ from kvorum.client.errors import EtcdError, LeaseNotFoundError
 from kvorum.client.recipes.waiting import is_outage
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -48,7 +49,7 @@ async def revoke(client: "AsyncClient", lease: "AsyncLease", seconds: float | No
     renewals.spawn(_retry(client, lease, tried)).add_done_callback(lambda _: tried.set())
     if seconds != 0:
         with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
+            async with timeouts.after(seconds):
                 await tried.wait()
 
 

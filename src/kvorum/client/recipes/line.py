@@ -19,6 +19,7 @@ from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import Wait, is_deletion, is_outage, shown
 from kvorum.client.results import KeyValue, KeyValues, key_values, txn_result
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -151,7 +152,7 @@ class Place:
         self._stop_guard()
         try:
             with suppress(UnavailableError, TimeoutError):
-                async with asyncio.timeout(self._lease.remaining / 3):  # the key must not expire meanwhile
+                async with timeouts.after(self._lease.remaining / 3):  # the key must not expire meanwhile
                     is_lost = is_lost or await self._client.get(self.key) is None
         finally:
             await self.leave()
@@ -168,7 +169,7 @@ class Place:
 
     async def _wait_ended(self, seconds: float) -> None:
         with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
+            async with timeouts.after(seconds):
                 await self._ended.wait()
 
     async def _watch_key(self, after_seconds: float) -> None:
@@ -186,7 +187,7 @@ class Place:
         wait = Wait(self._client, self.subject)
         while not self._lease.lost:
             try:
-                async with asyncio.timeout(self._lease.remaining):
+                async with timeouts.after(self._lease.remaining):
                     found = await self._client.range(self.key, keys_only=True)
                     if (
                         not found

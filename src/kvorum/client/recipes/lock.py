@@ -12,6 +12,7 @@ from kvorum.client.recipes.leases import lost
 from kvorum.client.recipes.line import Place
 from kvorum.client.recipes.misuse import Unused, caller, log_once
 from kvorum.client.recipes.waiting import Wait, shown
+from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -108,7 +109,7 @@ class AsyncLock:
             text = "a task or thread that has %s asks for it again; the lock is not reentrant, so it waits"
             log_once(self._client, text, place.subject)
         try:
-            async with asyncio.timeout(wait_seconds):
+            async with timeouts.after(wait_seconds):
                 await self._sharing.acquire()
         except TimeoutError:
             return False

@@ -14,6 +14,7 @@ from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import is_outage, shown
 from kvorum.client.watch import AsyncWatch, Event
 from kvorum.errors import CANCELLED
+from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -152,7 +153,7 @@ class Mirror(Generic[T]):
         """
         self._check_following()
         try:
-            async with asyncio.timeout_at(until):
+            async with timeouts.at(until):
                 await self._news.wait()
         except TimeoutError:
             return False

@@ -16,6 +16,7 @@ from kvorum.client.recipes.leases import lost, revoke, revoke_now
 from kvorum.client.recipes.misuse import Unused
 from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.watch import Event
+from kvorum.runtime import timeouts
 from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
@@ -193,7 +194,7 @@ class AsyncRegistration:
 
         while not self._lease.lost and not is_removed:
             with suppress(TimeoutError):
-                async with asyncio.timeout(self._lease.remaining):
+                async with timeouts.after(self._lease.remaining):
                     found = await wait.outlast(lambda client: client.range(self._key))
                     if not found:
                         self._is_listed = False
@@ -202,7 +203,7 @@ class AsyncRegistration:
                     await wait.change(self._key, found.revision, wanted=note)
         self._is_listed = False
         with suppress(TimeoutError):
-            async with asyncio.timeout(self._lease.ttl):  # the next renewal shows whether the lease has ended
+            async with timeouts.after(self._lease.ttl):  # the next renewal shows whether the lease has ended
                 await self._lease.wait_lost()
         if not self._lease.lost:
             _LOGGER.warning("another client has deleted %s; the instance stays unlisted", self._subject)

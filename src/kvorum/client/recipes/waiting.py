@@ -19,6 +19,7 @@ from kvorum.client.errors import (
 )
 from kvorum.client.keys import Keys, Text
 from kvorum.client.watch import Event
+from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -156,7 +157,7 @@ class Wait:
         try:
             with suppress(TimeoutError, CompactedError, FutureRevisionError):
                 async with (
-                    asyncio.timeout(seconds),
+                    timeouts.after(seconds),
                     self._client.watch(keys, start_revision=revision + 1) as watch,
                 ):
                     async for event in watch:

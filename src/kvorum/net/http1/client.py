@@ -34,7 +34,7 @@ from kvorum.net.http1.client_connection import (
 )
 from kvorum.net.sockets import keep_alive
 from kvorum.net.tls.dial import ClientHandshake, ClientTls, HandshakeError
-from kvorum.runtime import failpoint
+from kvorum.runtime import failpoint, timeouts
 
 PEER_IDLE_CONNECTIONS: Final = 4
 """Kept-alive connections to one address that wait for the next request."""
@@ -281,7 +281,7 @@ class HttpClient:
             OSError: no complete answer arrived in time. The text is one line.
         """
         try:
-            async with asyncio.timeout(timeout_seconds) as deadline:
+            async with timeouts.after(timeout_seconds) as deadline:
                 progress = renewal(deadline, timeout_seconds) if is_transfer else lambda: None
                 if is_transfer and isinstance(body, bytes) and len(body) > _PIECE_BYTES:
                     size = len(body)
@@ -329,7 +329,7 @@ class HttpClient:
             try:
                 connection.write(_request_head(method, key, path, headers, body, size))
                 await _send(connection, body, size, stall_seconds)
-                async with asyncio.timeout(answer_seconds):
+                async with timeouts.after(answer_seconds):
                     response.head = await connection.head()
             except OSError:
                 is_broken = connection.failure is not None and not connection.answered
@@ -366,7 +366,7 @@ class HttpClient:
     async def wait_closed(self) -> None:
         """Wait, after ``close``, until the transports are closed."""
         try:
-            async with asyncio.timeout(limits.PEER_CLOSE_SECONDS):
+            async with timeouts.after(limits.PEER_CLOSE_SECONDS):
                 while self._closing:
                     self._closed.clear()
                     await self._closed.wait()
@@ -405,7 +405,7 @@ class HttpClient:
 
     async def _connect(self, key: Url) -> ClientConnection:
         try:
-            async with asyncio.timeout(self._connect_seconds) as deadline:
+            async with timeouts.after(self._connect_seconds) as deadline:
                 connection = await self._dial(key, deadline)
         except TimeoutError as error:
             raise NotSentError(f"dial tcp {key.address}: i/o timeout") from error
