@@ -1,6 +1,6 @@
 """The probes of a member that has no quorum, or whose disk hangs, and ``/stopz``."""
 
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import closing, suppress
 
 import pytest
@@ -85,3 +85,19 @@ def test_stopz_waits_until_the_others_have_a_quorum(tmp_path):
         absent.kill()
         follower.kill()
         assert ask(f"{leader.url}/stopz?wait=60", timeout=90)[0] == 200, "there is no quorum to lose"
+
+
+@pytest.mark.long
+def test_terminating_members_do_not_wait_for_each_other(tmp_path):
+    cluster = Cluster(tmp_path)
+    with ThreadPoolExecutor() as pool, closing(cluster):
+        cluster.form([kvorum()] * 2)
+        first, second = cluster.members
+        delayed = pool.submit(ask, f"{first.url}/stopz?wait=60&terminating=true", timeout=90)
+        first.wait_log("delaying the response to /stopz")
+        assert ask(f"{second.url}/stopz?wait=2", timeout=90)[0] == 503, "a script may still keep this one"
+        assert not delayed.done()
+        last = pool.submit(ask, f"{second.url}/stopz?wait=60&terminating=true", timeout=90)
+        for answer in as_completed(hooks := {delayed: first, last: second}):
+            assert answer.result()[0] == 200
+            hooks[answer].kill()

@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+import sys
 from pathlib import Path
 from string import Template
 
@@ -21,6 +22,7 @@ IMAGE = dict(instructions())
 def container(network, name):
     """Return a machine on which the last stage of the Dockerfile has run, without its user."""
     machine, steps = network.add(name), instructions()
+    (machine.root / "opt/kvorum/bin/python3").symlink_to(Path(sys.executable).resolve())
     for word, rest in steps[max(at for at, step in enumerate(steps) if step[0] == "FROM") :]:
         if word == "COPY" and not rest.startswith("--from"):
             source, target = rest.split()

@@ -65,8 +65,7 @@ def test_the_steps_of_the_image(tmp_path: Path) -> None:
         [program, *flags, *extra], env=environment, cwd=tmp_path, stderr=subprocess.DEVNULL
     ) as member:
         try:
-            health = next(rest for word, rest in steps if word == "HEALTHCHECK").partition("CMD")[2]
-            probe = [str(place / "bin" / "kvorumctl"), *json.loads(health)[1:]]
+            probe = [str(place / "bin" / "kvorumctl"), "endpoint", "health"]
             wait_until(
                 lambda: subprocess.run(
                     probe, env=environment | {"ETCDCTL_ENDPOINTS": f"127.0.0.1:{client}"},
@@ -82,6 +81,15 @@ def test_the_steps_of_the_image(tmp_path: Path) -> None:
         finally:
             member.terminate()
     assert (data / "member").is_dir()
+
+
+def test_the_build_context_has_only_what_the_image_copies() -> None:
+    rules = (ROOT / ".dockerignore").read_text().splitlines()
+    copies = [rest.split() for word, rest in instructions() if word == "COPY" and "--from" not in rest]
+    assert "*" in rules
+    assert {rule[1:] for rule in rules if rule.startswith("!")} == {
+        one for copy in copies for one in copy[:-1]
+    }
 
 
 def unit(name: str) -> configparser.RawConfigParser:

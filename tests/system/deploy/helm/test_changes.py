@@ -1,11 +1,13 @@
 """A real API server accepts the chart, and the chart refuses unsafe changes. No member runs in these pods."""
 
 import re
+import subprocess
 
 import pytest
 
+from tests.support import peers
 from tests.support.waiting import wait_until
-from tests.system.deploy.helm.chart import EVERYTHING, SECURE, RefusedError, render
+from tests.system.deploy.helm.chart import CHART, EVERYTHING, SECURE, RefusedError, render
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
@@ -155,3 +157,11 @@ def test_a_rollback_removes_no_member(api, server_side):
     assert api.get("ConfigMap", "kvorum-peers")["data"]["initial-cluster"].count("=") == 3
     assert api.call("DELETE", "Secret", "sh.helm.release.v1.kvorum.v5")  # Helm has left this revision pending
     deploy(api, {"replicas": 5})
+
+
+def test_the_rendered_chart_scales_with_kubectl(api):
+    apply = peers.program("kubectl"), f"--kubeconfig={api.kubeconfig}", "apply", "--filename=-"
+    for replicas in (3, 5, 3):
+        text = api.helm("template", "kvorum", CHART, values={"replicas": replicas})
+        subprocess.run(apply, input=text, text=True, check=True, env={"HOME": str(api.directory)})
+        assert api.get("StatefulSet", "kvorum")["spec"]["replicas"] == replicas

@@ -188,3 +188,18 @@ def test_the_archive_restores_a_cluster_that_has_lost_all_volumes(node, prepare)
     restart_container(node, "kvorum-0")
     settle(node, 3)
     assert {node.pods[name].ctl("get", "colour") for name in PODS} == {"colour\ngreen\n"}
+
+
+def test_an_uninstall_waits_for_no_quorum(node, api):
+    deploy(node, {}, 3)
+    node.guards_quorum = False
+    first, *others = (node.pods[name] for name in PODS)
+    first.is_lost = True
+    first.process.terminate()
+    for pod in others:
+        node.wait(lambda pod=pod: not pod.machine.get("http://localhost:2381/stopz"), "a needed member")
+    node.publish = lambda: None  # the names vanish with the Service
+    node.network.hosts.write_text("127.0.0.1 localhost\n")
+    api.helm("uninstall", "kvorum")
+    node.wait(lambda: not api.pods(), "the end of the pods")
+    assert any("all connected members are terminating" in pod.machine.log.read_text() for pod in others)

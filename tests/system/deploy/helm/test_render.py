@@ -151,3 +151,22 @@ def test_the_schema_knows_each_value_and_no_other():
 def test_a_wrong_value_is_refused(setting, message):
     with pytest.raises(RefusedError, match=re.escape(message)):
         helm("template", CHART, f"--set={setting}")
+
+
+@pytest.mark.parametrize(
+    ("flags", "retentions"),
+    [({}, ["1h"]), ({"auto-compaction-retention": 0}, ["0"]), ({"auto-compaction-mode": "revision"}, [])],
+)
+def test_members_compact_unless_the_flags_say_otherwise(flags, retentions):
+    (container,) = template(render({"flags": flags}))["spec"]["containers"]
+    assert re.findall(r"compaction-retention=(\S+)", " ".join(container["args"])) == retentions
+
+
+def test_openshift_assigns_the_ids_that_the_values_do_not_set():
+    values = EVERYTHING | {"podSecurityContext": {"fsGroup": 7}}
+    text = helm("template", CHART, "--api-versions=security.openshift.io/v1", values=values)
+    assert re.findall(r'"(runAsUser|runAsGroup|fsGroup)"', text) == ["fsGroup"] * 2
+
+
+def test_nothing_that_kubectl_would_apply_is_immutable():
+    assert not any(one.get("immutable") for one in render().values())
