@@ -10,6 +10,7 @@ SOURCE := pyproject.toml scripts/compile_modules.py $(shell find src -name '*.py
 .PHONY: help run install wheels \
 	dev peers check docs reference proto lock screenshot clean \
 	test test-long test-compiled test-guides test-portable test-lowest test-types test-browser \
+	test-debian test-newest test-rest \
 	slow sim differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
 
@@ -95,11 +96,15 @@ screenshot: dist/browser $(VENV)/.dev ## write docs/images again, and pictures o
 clean: ## remove everything that these targets made
 	rm -rf $(VENV) installed dist .ecosystem default.etcd bench/out
 
-##@ Tests that CI runs
+##@ Tests that CI covers
 
 # Six workers on two cores: members often wait for elections, leases and disks. More would take longer, because
 # each worker imports all tests and starts members of its own.
-PYTEST := $(BIN)/python -m pytest -n 6 --dist worksteal
+WORKERS := -n 6 --dist worksteal
+PYTEST  := $(BIN)/python -m pytest $(WORKERS)
+
+# The test files below the paths $(1), without those that match the patterns $(2). Both are relative to tests.
+files = $(filter-out $(addprefix tests/,$(2)),$(sort $(shell find $(addprefix tests/,$(1)) -name 'test_*.py')))
 
 # Most of the CPU time goes into tests that a change seldom breaks: the simulator, most clusters, proxies,
 # tools, comparisons with etcd, full disks, floods and very many keys. They have the marker `long`.
@@ -110,13 +115,13 @@ test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, e
 	$(PYTEST) -m 'long and not slow'
 
 # The compiled modules run instead of the source, because PYTHONPATH comes first.
-test-compiled: TESTS := $(addprefix tests/, raft storage/wal storage/mvcc state/apply proto base runtime \
+COMPILED := raft storage/wal storage/mvcc state/apply proto base runtime \
 	net/grpc net/http1 net/http2 net/test_listener.py api/http api/json member server \
 	$(addprefix storage/v2/test_, apply.py dump.py hub.py member.py request.py store.py) \
 	api/v2/test_key_request.py api/v2/test_users.py api/v3/test_kv_checks.py api/load \
 	$(addprefix state/auth/test_, store.py lease_keys.py tokens.py) system/e2e/test_auth.py \
-	state/lease state/watch system/cluster/test_failures.py console/test_served.py \
-	system/docs/test_pages.py::test_the_simulator_as_a_teacher)
+	state/lease state/watch system/cluster/test_failures.py console/test_served.py
+test-compiled: TESTS := $(addprefix tests/, $(COMPILED) system/docs/test_pages.py::test_the_simulator_as_a_teacher)
 test-compiled: dist/unpacked $(VENV)/.dev ## compile, and run the tests of the compiled modules and of the packages
 	PYTHONPATH=$(CURDIR)/dist/unpacked $(PYTEST) $(TESTS)
 	$(BIN)/python -m pytest -m slow tests/system/docs/test_wheels.py -k 'both_packages or compiles or a_minute'
@@ -133,8 +138,9 @@ test-guides: dist/examples $(VENV)/.run $(VENV)/.dev ## the slow tests of the gu
 
 # tests/system/portable hides what other systems lack, so that the fallbacks run.
 # The tests of scheduling and of the garbage collector are costly, and reach no further fallback.
-test-portable: TESTS := $(addprefix tests/, storage/wal telemetry storage/snapshot runtime member server \
-	system/cluster/test_failures.py) --ignore-glob '*/test_long_*' --ignore tests/runtime/test_garbage.py
+PORTABLE = $(call files, storage/wal telemetry storage/snapshot runtime member server \
+	system/cluster/test_failures.py, server/test_long_% runtime/test_garbage.py)
+test-portable: TESTS = $(PORTABLE)
 test-portable: $(VENV)/.run $(VENV)/.dev ## the tests that touch the system, without what only Linux has
 	PYTHONPATH=$(CURDIR)/tests/system/portable $(PYTEST) $(TESTS)
 
@@ -144,12 +150,50 @@ dist/lowest: pyproject.toml | $(VENV)/.run
 	$(PIP) install --no-warn-conflicts --target $@.new $$($(BIN)/python scripts/lowest_versions.py)
 	mv $@.new $@
 
-test-lowest: TESTS := $(addprefix tests/, proto storage/mvcc/test_backend.py storage/wal/test_writer.py \
+LOWEST := proto storage/mvcc/test_backend.py storage/wal/test_writer.py \
 	net/http1/test_http1.py api/json/test_websocket.py net/tls/test_clients.py state/auth/test_tokens.py \
 	state/auth/test_passwords.py cluster/discovery/test_dns.py config/test_config.py api/v2/test_recovery.py \
-	client/test_calls.py cluster/peer/test_host_names.py)
+	client/test_calls.py cluster/peer/test_host_names.py
+test-lowest: TESTS := $(addprefix tests/, $(LOWEST))
 test-lowest: dist/lowest $(VENV)/.dev ## some tests with the oldest versions of all dependencies that pyproject.toml allows
 	PYTHONPATH=$(CURDIR)/dist/lowest $(PYTEST) $(TESTS)
+
+# Make the target an environment like .venv, for the Python $(1). Debian's may lack pip, so that of .venv installs.
+define environment
+$(1) -m venv --clear --without-pip $(@D)
+$(PIP) --python $(@D) install --no-compile --require-hashes -r requirements/dev.lock
+$(PIP) --python $(@D) install --no-deps --no-build-isolation -e .
+endef
+
+dist/debian/.dev: requirements/dev.lock pyproject.toml | $(VENV)/.run
+	$(call environment,/usr/bin/python3)
+	$(PIP) --python $(@D) install --no-compile --no-warn-conflicts $$($(BIN)/python scripts/lowest_versions.py)
+	touch $@
+
+DEBIAN = $(call files, $(LOWEST) net/tls client config api/v2 base cluster/test_rules.py, \
+	$(addprefix client/test_, failover.py forks.py large_answers.py recipes_queue.py))
+test-debian: TESTS = $(DEBIAN)
+test-debian: dist/debian/.dev ## test-lowest, TLS, the client, flags and the v2 API on /usr/bin/python3, which is 3.11.2 on Debian 12
+	@dist/debian/bin/python -m pytest $(WORKERS) $(TESTS)
+
+# The last version among the classifiers. python-gil excludes the free-threaded build.
+dist/newest/.dev: RELEASE = $(lastword $(shell sed -nE 's/.*Python :: (3\.[0-9]+).*/\1/p' pyproject.toml))
+dist/newest/.dev: requirements/dev.lock pyproject.toml | $(VENV)/.run
+	rm -rf dist/python
+	micromamba create -q -y -p $(CURDIR)/dist/python --override-channels -c conda-forge python=$(RELEASE) python-gil
+	$(call environment,dist/python/bin/python)
+	touch $@
+
+NEWEST = $(PORTABLE) $(call files, net/tls client embed)
+test-newest: TESTS = $(NEWEST)
+test-newest: dist/newest/.dev ## test-portable, TLS, the client and embedded members on the newest supported Python (needs micromamba)
+	@PYTHONPATH=$(CURDIR)/tests/system/portable dist/newest/bin/python -m pytest $(WORKERS) $(TESTS)
+
+# These files have tests that the compiled build or the fallbacks leave out.
+PARTLY = $(shell grep -rlE 'needs_(interpreted_modules|etcds_locks)' tests --include 'test_*.py')
+test-rest: COVERED = $(filter-out $(PARTLY), $(call files, $(COMPILED) test_tidy.py) $(DEBIAN) $(NEWEST))
+test-rest: $(VENV)/.run $(VENV)/.dev ## the tests of test and test-long that test-compiled, test-debian and test-newest do not run
+	@$(PYTEST) $(addprefix --ignore=,$(COVERED))
 
 # basedpyright is pyright with its own Node.js, so it downloads nothing when it runs. It has 280 MB.
 dist/pyright: requirements/types.lock | $(VENV)/.run

@@ -12,7 +12,7 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-latest
-    # Debian 12 has etcd 3.4.23, which the tests of the v2 API compare Kvorum with.
+    # Debian 12 has etcd 3.4.23, which the tests of the v2 API compare Kvorum with, and Python 3.11.2.
     container:
       image: python:3.11-bookworm
       # The tests of deploy/ create private networks and mounts.
@@ -28,7 +28,7 @@ jobs:
         with:
           go-version: "1.26"
           cache: false
-      # `make peers` installs MinIO with it.
+      # `make peers` installs MinIO with it, and `make test-newest` a Python.
       - uses: mamba-org/setup-micromamba@v2
       # The checkout belongs to another user than the container's, and some tests clone it.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
