@@ -42,6 +42,7 @@ RUN: Final = {
     **dict.fromkeys(GUIDES),  # tests/system/operating/test_docs.py
 }
 """The documents whose commands tests run, with their headings (None: all of them)."""
+WITH_SCRIPTS = ("README.md", "CONTRIBUTING.md", "docs/operating/backups.md")  # the last: test_encryption.py
 
 
 def test_each_command_of_a_document_is_run_somewhere() -> None:
@@ -52,7 +53,7 @@ def test_each_command_of_a_document_is_run_somewhere() -> None:
                 headings = RUN[name]
                 assert headings is None or block.heading in headings, f"{name}:{block.line}: is not run"
             if block.language in ("sh", "bash"):
-                assert name in ("README.md", "CONTRIBUTING.md"), f"{name}:{block.line}: is not run"
+                assert name in WITH_SCRIPTS, f"{name}:{block.line}: is not run"
 
 
 def test_commands_of_the_manual_fit_on_the_screen() -> None:
