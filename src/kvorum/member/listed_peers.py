@@ -53,12 +53,15 @@ class ListedPeers:
         self._tasks: Final = Tasks(log)
         self._is_settled = False
 
-    def begin(self) -> None:
-        """Begin to report problems. Raises ConfigError if the files belong to another member."""
+    async def begin(self) -> None:
+        """Begin to report problems. Raises ConfigError if the files belong to another member or cluster."""
         local = self._node.cluster.local
         is_taken = any(one.name == self._name for one in self._node.cluster.others())
         if is_taken and local is not None and local.name not in ("", self._name):
             raise ConfigError(f"the data directory belongs to the member {local.name}, not to {self._name}")
+        # Once a lone copy has elected itself, it has a history of its own, and self-repair makes it wait.
+        if not self._node.cluster.others() and (strangers := await self._strangers()):
+            raise ConfigError(strangers)
         self._tasks.spawn(self._watch())
 
     async def settle(self, failed: asyncio.Future[BaseException]) -> None:
