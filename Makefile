@@ -10,7 +10,7 @@ SOURCE := pyproject.toml scripts/compile_modules.py $(shell find src -name '*.py
 .PHONY: help run install wheels \
 	dev peers check docs reference proto lock screenshot clean \
 	test test-long test-compiled test-guides test-portable test-lowest test-types test-browser \
-	test-debian test-newest test-rest \
+	test-debian test-newest \
 	slow sim differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
 
@@ -191,9 +191,9 @@ test-newest: dist/newest/.dev ## test-portable, TLS, the client and embedded mem
 
 # These files have tests that the compiled build or the fallbacks leave out.
 PARTLY = $(shell grep -rlE 'needs_(interpreted_modules|etcds_locks)' tests --include 'test_*.py')
-test-rest: COVERED = $(filter-out $(PARTLY), $(call files, $(COMPILED) test_tidy.py) $(DEBIAN) $(NEWEST))
-test-rest: $(VENV)/.run $(VENV)/.dev ## the tests of test and test-long that test-compiled, test-debian and test-newest do not run
-	@$(PYTEST) $(addprefix --ignore=,$(COVERED))
+COVERED = $(filter-out $(PARTLY), $(call files, $(COMPILED)) $(DEBIAN) $(NEWEST))
+# With REST=1, test and test-long leave out what test-compiled, test-debian and test-newest run.
+test test-long: export PYTEST_ADDOPTS += $(if $(REST),$(addprefix --ignore=,$(COVERED)))
 
 # basedpyright is pyright with its own Node.js, so it downloads nothing when it runs. It has 280 MB.
 dist/pyright: requirements/types.lock | $(VENV)/.run
