@@ -505,10 +505,10 @@ def send_early_progress(_original: Function) -> Function:
 def retry_every_post(original: Callable[..., Any]) -> Function:
     """Retry every POST when the connection breaks before the response."""
 
-    async def post(client: Any, url: Any, path: str, body: Any = b"", **options: Any) -> Any:
-        return await original(client, url, path, body, **{**options, "repeatable": True})
+    async def request(*arguments: Any, **options: Any) -> Any:
+        return await original(*arguments, **{**options, "repeatable": True})
 
-    return post
+    return request
 
 
 def keep_ignored_snapshots(_original: Function) -> Function:

@@ -538,7 +538,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "post-again": Bug(
         "a follower sends a proposal to the leader again when the connection breaks before the answer",
-        ((HttpClient, "post", bug_patches.retry_every_post),),
+        ((HttpClient, "request", bug_patches.retry_every_post),),
         ("linearizability",), 20, _BREAKS,
     ),
     "keep-ignored-snapshots": Bug(
