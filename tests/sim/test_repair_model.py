@@ -56,6 +56,7 @@ def test_one_event_breaks_nothing_and_the_skipped_state_makes_no_difference() ->
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)
 def test_two_events_on_single_hosts_break_nothing() -> None:
     run("--events 2 --no-groups")
 

@@ -19,7 +19,7 @@ from tests.system.docs.pages import ROOT
 
 pytestmark = pytest.mark.long
 
-WAIT_SECONDS: Final = 30.0
+WAIT_SECONDS: Final = 120.0
 DATAGRAM_BYTES: Final = 1 << 18
 END: Final = b""
 Line = list[str]

@@ -13,7 +13,7 @@ from tests.support.client import Client, op_put
 from tests.support.cluster import LOOSE, Cluster, forming
 from tests.support.ports import free_port
 from tests.support.process import kvorum
-from tests.support.streams import KeepAliveCall, WatchCall
+from tests.support.streams import KeepAliveCall, WatchCall, metric
 from tests.support.waiting import wait_until
 from tests.support.workload import everything, many
 from tests.system.cluster.test_catching_up import left_over
@@ -27,12 +27,15 @@ def test_the_names_are_those_of_etcd() -> None:
     assert failpoint.ETCD_NAMES.keys() - {"peerUnreachable"} == set(NAMES)
 
 
-def read_long_history(client: Client) -> None:
+def read_long_history(client: Client, url: str) -> None:
     """Write more than one batch of a compaction and more than a watcher's queue, and read it as streams."""
     puts = [op_put(b"long/%d" % number, bytes(1000)) for number in range(100)]
     revisions = [client.txn(success=puts).header.revision for _ in range(150)]
     with WatchCall(client) as watch:
         watch.create(b"long/", b"long0", start_revision=revisions[0])
+        sent = []
+        while len(sent) < 20 or sent[-20] != sent[-1]:  # a client that keeps up would never fill the queue
+            sent.append(metric(url, "etcd_debugging_mvcc_events_total"))
         watch.events(len(puts) * len(revisions))
         watch.nothing_before_progress()
     stream = client.channel.unary_stream("/etcdserverpb.KV/RangeStream")
@@ -62,7 +65,7 @@ def test_every_place_is_reached(tmp_path: Path) -> None:
                 renewals.send(pb.LeaseKeepAliveRequest(ID=lease))
                 renewals.take()
             client.time_to_live(lease)
-        read_long_history(client)
+        read_long_history(client, follower.url)
         client.compact(client.put(b"k", b"v").header.revision, physical=True)
         client.call("etcdserverpb.Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse)
         counts = {name: [ask(port, "GET", f"{name}/count") for port in ports] for name in NAMES}

@@ -25,7 +25,6 @@ from tests.support.client import op_delete, op_put
 from tests.support.ports import free_port
 from tests.support.process import Member, serving
 from tests.support.waiting import wait_until
-from tests.system.differential.streams import WAIT_SECONDS
 
 pytestmark = pytest.mark.long
 
@@ -44,6 +43,8 @@ PATHS: Final = {
 }
 OWN, OTHERS, MISSING = 1, 2, 3
 """Leases: one with a key that alice may write, one with a key of root, and one that does not exist."""
+WAIT_SECONDS: Final = 200.0
+"""For the whole life of a stream, which may have to outlast a token."""
 TOKEN_SECONDS: Final = 6
 """Long enough to open all streams on a busy machine."""
 UNREADABLE: Final = b"{\xff}"
