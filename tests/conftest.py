@@ -29,6 +29,7 @@ settings.load_profile("kvorum")
 
 collect_ignore = [] if find_spec("playwright") else ["system/browser"]  # `make test-browser` installs it
 collect_ignore += [] if find_spec("basedpyright") else ["system/types"]  # `make test-types` installs it
+collect_ignore += ["system/hosts"]  # `make test-hosts` names its files, and gives them a private network
 
 _POSITION: Final = pytest.StashKey[int]()
 

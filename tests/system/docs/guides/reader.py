@@ -53,34 +53,40 @@ def _cache_bytecode():
 def follow(name: str, text: str, directory: Path) -> None:
     """Run a guide. Raises AssertionError at the first step that does not do what the page says."""
     _cache_bytecode()
-    steps = [(block.line, block) for block in blocks(text)]
-    steps += [(text.count("\n", 0, found.start()) + 1, found) for found in _COMMENT.finditer(text)]
     with Network(directory, all_users=True) as network:
         (directory / "backup").mkdir()
         network.run("mount", "-t", "tmpfs", "nfs", directory / "backup")
-        reader = _Reader(network, bare="<!-- given bare hosts -->" in text)
-        try:
-            for reader.line, step in sorted(steps, key=lambda step: step[0]):
-                if isinstance(step, Block):
-                    reader.read_block(step)
-                else:
-                    reader.read_comment(step[1], step[2])
-            assert reader.pending is None, f"no block follows {reader.pending}"
-        except AssertionError as error:
-            logs = "".join(host.logs() for host in reader.hosts.values())
-            raise AssertionError(f"{name}:{reader.line}: {error}\n{logs}") from None
+        hosts = {name: Host(network, name) for name in (*_THREE, "host4")}
+        for host in () if "<!-- given bare hosts -->" in text else hosts.values():
+            host.install("kvorum", (ROOT / "deploy/systemd/kvorum.service").read_text())
+            (host.root / "etc/kvorum").mkdir()
+        follow_on(hosts, name, text)
+
+
+def follow_on(hosts, name, text):
+    """Run a guide on these hosts, which are given by name."""
+    steps = [(block.line, block) for block in blocks(text)]
+    steps += [(text.count("\n", 0, found.start()) + 1, found) for found in _COMMENT.finditer(text)]
+    reader = _Reader(hosts)
+    try:
+        for reader.line, step in sorted(steps, key=lambda step: step[0]):
+            if isinstance(step, Block):
+                reader.read_block(step)
+            else:
+                reader.read_comment(step[1], step[2])
+        assert reader.pending is None, f"no block follows {reader.pending}"
+    except AssertionError as error:
+        logs = "".join(host.logs() for host in hosts.values())
+        raise AssertionError(f"{name}:{reader.line}: {error}\n{logs}") from None
 
 
 class _Reader:
-    def __init__(self, network, bare):
-        self.hosts = {name: Host(network, name) for name in (*_THREE, "host4")}
+    def __init__(self, hosts):
+        self.hosts = hosts
         self.line = 0
         self.pending = None  # a comment that applies to the next block
         self._words = {}
         self._tool = "kvorumctl"
-        for host in () if bare else self.hosts.values():
-            host.install("kvorum", (ROOT / "deploy/systemd/kvorum.service").read_text())
-            (host.root / "etc/kvorum").mkdir()
         self._export("ETCDCTL_COMMAND_TIMEOUT=20s ETCDCTL_DIAL_TIMEOUT=20s")
 
     def read_block(self, block):
