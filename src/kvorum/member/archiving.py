@@ -65,6 +65,8 @@ class Archiving:
         store = self._store
         try:
             histories = await beside_loop(partial(histories_in, store))
+            if not histories:
+                await beside_loop(store.create)  # this fails below the mount point of a missing disk
         except (ArchiveError, OSError) as error:
             return f"the archive may have the cluster's data, but cannot be read: {error}"
         if not histories:

@@ -234,6 +234,16 @@ def test_no_empty_cluster_begins_beside_an_archive_with_history(unformed, tmp_pa
     assert not (member.data_dir / "member").exists()
 
 
+def test_no_empty_cluster_begins_before_the_disk_of_the_archive_is_mounted(unformed, tmp_path):
+    (tmp_path / "share").symlink_to("/proc")  # a mount point in which not even root may write
+    member = add(unformed, [f"--archive-url={tmp_path}/share/archive"])
+    member.start(wait=False).wait_log("the archive may have the cluster's data")
+    assert not (member.data_dir / "member").exists()
+    (tmp_path / "share").unlink()
+    (tmp_path / "share").mkdir()
+    member.wait_ready()
+
+
 def test_a_member_joins_beside_a_leader_of_etcd(unformed):
     cluster = unformed
     cluster.flags = FAST
