@@ -106,7 +106,8 @@ priorityClassName: ""
 serviceAccountName: ""
 podLabels: {}
 podAnnotations: {}
-# On OpenShift, which assigns the IDs, a new release leaves out those that are 10001.
+# On OpenShift, which assigns the IDs, a new StatefulSet leaves out those that are 10001, unless this is true.
+keepIdsOnOpenShift: false
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10001

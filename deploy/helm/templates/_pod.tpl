@@ -58,7 +58,7 @@ only that user can read its files.
 */}}
 {{- define "kvorum.podSecurityContext" -}}
 {{- $context := deepCopy (.Values.podSecurityContext | default dict) -}}
-{{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
+{{- if and (.Capabilities.APIVersions.Has "security.openshift.io/v1") (not .Values.keepIdsOnOpenShift) -}}
   {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kvorum.name" .) -}}
   {{- $kept := dig "spec" "template" "spec" "securityContext" dict $live -}}
   {{- range $field := list "runAsUser" "runAsGroup" "fsGroup" -}}

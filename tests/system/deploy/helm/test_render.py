@@ -166,6 +166,9 @@ def test_openshift_assigns_the_ids_that_the_values_do_not_set():
     values = EVERYTHING | {"podSecurityContext": {"fsGroup": 7}}
     text = helm("template", CHART, "--api-versions=security.openshift.io/v1", values=values)
     assert re.findall(r'"(runAsUser|runAsGroup|fsGroup)"', text) == ["fsGroup"] * 2
+    values |= {"keepIdsOnOpenShift": True}
+    text = helm("template", CHART, "--api-versions=security.openshift.io/v1", values=values)
+    assert text.count('"runAsUser":10001') == 2
 
 
 def test_nothing_that_kubectl_would_apply_is_immutable():
