@@ -184,13 +184,15 @@ dist/newest/.dev: requirements/dev.lock pyproject.toml | $(VENV)/.run
 	$(call environment,dist/python/bin/python)
 	touch $@
 
-NEWEST = $(PORTABLE) $(call files, net/tls client embed)
+NEWEST = $(PORTABLE) $(call files, net/tls client embed, embed/test_peers.py)
 test-newest: TESTS = $(NEWEST)
 test-newest: dist/newest/.dev ## test-portable, TLS, the client and embedded members on the newest supported Python (needs micromamba)
 	@PYTHONPATH=$(CURDIR)/tests/system/portable dist/newest/bin/python -m pytest $(WORKERS) $(TESTS)
 
 # These files have tests that the compiled build or the fallbacks leave out.
 PARTLY = $(shell grep -rlE 'needs_(interpreted_modules|etcds_locks)' tests --include 'test_*.py')
+# These must also run as most users do: with the locks and syncs of Linux, and with the pinned dependencies.
+PARTLY += $(call files, embed storage/snapshot client/test_forks.py $(LOWEST))
 COVERED = $(filter-out $(PARTLY), $(call files, $(COMPILED)) $(DEBIAN) $(NEWEST))
 # With REST=1, test and test-long leave out what test-compiled, test-debian and test-newest run.
 test test-long: export PYTEST_ADDOPTS += $(if $(REST),$(addprefix --ignore=,$(COVERED)))
