@@ -161,10 +161,10 @@ def coredns(target):
 _INPUTS = {
     debian: ((), ()),
     guest: ((debian,), ()),
-    host: ((guest,), (*_SOURCE, FILES)),
+    host: ((guest,), (*_SOURCE, FILES, __file__)),
     base: ((debian,), ("deploy/Dockerfile",)),
     image: ((base,), (*_SOURCE, ".dockerignore", "deploy/entrypoint.sh", "deploy/healthcheck")),
-    node: ((guest, image), (FILES,)),
+    node: ((guest, image), (FILES, __file__)),
     coredns: ((), ()),
 }
 """For each step, the steps and the files of the project that it uses."""

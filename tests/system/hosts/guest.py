@@ -59,6 +59,12 @@ class Guest(ExitStack):
                 process.kill()
         self._qemu = self._shell = None
 
+    def reboot(self):
+        self.send("systemctl poweroff")
+        self._qemu.wait(PATIENCE_SECONDS)
+        self.power_off()
+        self.power_on()
+
     def _ssh(self, command):
         settings, key = FILES / "etc/ssh/ssh_config.d/guests.conf", CACHE / "guest/root/.ssh/id_ed25519"
         return ["ssh", "-F", settings, "-i", key, f"root@{self.address}", command]

@@ -48,7 +48,8 @@ class Kubernetes(ControlPlane):
         cluster = config["clusters"][0]["cluster"]
         cluster |= {"server": cluster["server"].replace("127.0.0.1", GATEWAY), "tls-server-name": "localhost"}
         self.node.write("/etc/kubernetes/kubeconfig", json.dumps(config))
-        self.node.run("modprobe br_netfilter && sysctl net.ipv4.ip_forward=1 && systemctl start containerd")
+        self.node.run("modprobe -a br_netfilter nf_conntrack && sysctl net.ipv4.ip_forward=1")
+        self.node.run("systemctl start containerd")
         for program, flag in (
             ("kubelet", "--config=/etc/kubernetes/kubelet.yaml"),
             ("kube-proxy", "--iptables-min-sync-period=5s"),

@@ -38,10 +38,10 @@ def test_a_volume_keeps_the_data(node):
     arguments = "-p 127.0.0.1:2379:2379 -v kvorum:/var/lib/kvorum kvorum"
     first = start(node, arguments)
     assert node.run(f"docker exec {first} etcdctl put colour green --command-timeout=60s") == "OK"
-    assert stop(node, first) in (0, 143)
+    assert stop(node, first) == 0
     second = start(node, arguments)
     assert "Z3JlZW4=" in node.run("""curl -s 127.0.0.1:2379/v3/kv/range -d '{"key": "Y29sb3Vy"}'""")
-    assert stop(node, second) in (0, 143)
+    assert stop(node, second) == 0
 
 
 def test_the_health_check_with_tls_authentication_another_port_and_a_random_user(node, tmp_path):
@@ -62,17 +62,16 @@ def test_the_health_check_with_tls_authentication_another_port_and_a_random_user
     checks = f"docker inspect -f '{{{{json .State.Health.Log}}}}' {container}"
     node.run("enabled=$(date -u +%FT%T.999)")
     node.until(f"{checks} | jq -e --arg t $enabled '.[-1] | .Start > $t and .ExitCode == 0'")
-    assert stop(node, container) in (0, 143)
+    assert stop(node, container) == 0
 
 
 def test_a_stop_during_the_imports_is_not_lost(node):
     container = node.run("docker run -d kvorum")
-    assert stop(node, container) in (0, 143)
+    assert stop(node, container) == 143
     assert "ready to serve" not in node.run(f"docker logs {container}")
 
 
 def test_a_start_compiles_no_module(node):
-    said = node.run(
-        "docker run --rm -e PYTHONVERBOSE=1 kvorum kvorumctl version 2>&1 | grep 'code object from'"
-    )
+    container = start(node, "-e PYTHONVERBOSE=1 kvorum")
+    said = node.run(f"docker logs {container} 2>&1 | grep 'code object from'")
     assert [line for line in said.splitlines() if ".pyc" not in line] == []

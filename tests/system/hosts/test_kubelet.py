@@ -65,6 +65,10 @@ def settle(api, connect, replicas=3):
     return {member.name: member.id for member in members}
 
 
+def is_ready(pod):
+    return any(container["ready"] for container in pod["status"].get("containerStatuses", ()))
+
+
 def listens(pod):
     with suppress(OSError, KeyError), socket.create_connection((pod["status"]["podIP"], 2381), 5):
         return True
@@ -72,17 +76,23 @@ def listens(pod):
 
 
 def watch_quorum(api, connect, ended):
-    """Check every two seconds that a majority of the voters runs. Returns the number of checks."""
-    checks = 0
+    """Check every two seconds that a majority of the voters runs. Returns the number of checks.
+
+    A pod counts once it has been ready, because it may not have its member's data before.
+    """
+    checks, were_ready = 0, set()
     with connect(ENDPOINTS) as client:
         members = retried(client.members.list)
         while not ended.wait(2):
-            running = {pod["metadata"]["name"] for pod in api.pods() if listens(pod)}
+            pods = {pod["metadata"]["uid"]: pod for pod in api.pods()}
+            were_ready |= {uid for uid in pods if is_ready(pods[uid])}
+            running = {pods[uid]["metadata"]["name"] for uid in were_ready & set(pods) if listens(pods[uid])}
             with suppress(UnavailableError, DeadlineExceededError):
                 members = client.members.list(serializable=True)
             voters = {member.name for member in members if not member.is_learner}
             assert 2 * len(voters & running) > len(voters), f"of the voters {voters}, only {running} run"
             checks += 1
+    assert checks
     return checks
 
 
@@ -111,7 +121,7 @@ def delete_pod(api, name):
 
 def test_the_installation_requires_a_password(api, connect):
     settle(api, connect)
-    with connect(ENDPOINTS, user="", password="") as client, pytest.raises(EtcdError, match="user name"):
+    with connect(ENDPOINTS, user="", password="") as client, pytest.raises(EtcdError, match="denied"):
         client.get("colour")
     assert api.kubectl("exec", "kvorum-0", "--", "id", "-u") == f"{USER}\n"
 
@@ -151,9 +161,12 @@ def test_scaling_to_five_and_back_restarts_no_member(api, connect):
 
 @pytest.mark.usefixtures("connect")
 def test_an_uninstallation_waits_for_no_quorum(api):
+    api.kubectl("cordon", api.node.name)
+    api.kubectl("delete", "pod", "kvorum-2")  # now each of the others is needed for the quorum
     api.helm("uninstall", "kvorum")
     api.kubectl("wait", "--for=delete", "pods", "--all", "--timeout=200s")  # the hook would wait for 250 s
     assert api.get("PersistentVolumeClaim", "data-kvorum-0")
+    api.kubectl("uncordon", api.node.name)
 
 
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])

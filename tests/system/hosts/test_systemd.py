@@ -23,6 +23,7 @@ from tests.system.hosts.recorder import recording, retried
 
 GUIDE = "docs/operating/production.md"
 ENDPOINTS = [f"https://10.0.0.{number}:2379" for number in (1, 2, 3)]
+DRILL = "/opt/kvorum/bin/kvorumutl archive verify --restore /mnt/backup/kvorum"
 READY = "curl -sf http://localhost:2381/readyz"
 
 
@@ -131,7 +132,16 @@ def test_a_hard_reset_of_all_hosts_and_a_boot_without_a_quorum(hosts, connect):
             host.until("systemctl is-active kvorum")
     assert voters(connect) == before
     assert [unit(host, "NRestarts") for host in hosts[:3]] == ["0"] * 3
-    first.until("/opt/kvorum/bin/kvorumutl archive verify --restore /mnt/backup/kvorum")
+    first.until(f"{DRILL} | grep 'restored revision {max(recorder.revisions.values())} '")
+
+
+def test_a_shutdown_stops_the_member_before_its_archive_is_unmounted(hosts):
+    host = hosts[0]
+    host.reboot()
+    host.until(READY)
+    said = host.run("journalctl -b -1 -o cat -t systemd")
+    assert said.index("Mounted mnt-backup.mount") < said.index("Starting kvorum.service")
+    assert said.index("kvorum.service: Deactivated successfully") < said.index("Unmounting mnt-backup.mount")
 
 
 def test_a_member_stays_within_memory_max_under_overload(hosts, connect, files):
