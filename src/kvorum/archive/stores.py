@@ -104,10 +104,11 @@ class FolderStore:
         self.root: Final = root
 
     def create(self) -> None:
-        """Create the folder, but not its parents."""
+        """Create the folder, but not its parents, and check that it is writable."""
         with self._errors():
             self.root.mkdir(0o700, exist_ok=True)
             sync_path(self.root.parent)
+            tempfile.TemporaryFile(dir=self.root).close()
 
     def put(self, name: str, data: bytes) -> None:
         """Write a file durably, for its owner only. Some room stays free, because members may need it."""

@@ -67,8 +67,9 @@ class Archiving:
             histories = await beside_loop(partial(histories_in, store))
             if not histories:
                 await beside_loop(store.create)  # this fails below the mount point of a missing disk
+                histories = await beside_loop(partial(histories_in, store))  # it may be mounted by now
         except (ArchiveError, OSError) as error:
-            return f"the archive may have the cluster's data, but cannot be read: {error}"
+            return f"the archive may have the cluster's data, but is not mounted or not accessible: {error}"
         if not histories:
             return ""
         return (

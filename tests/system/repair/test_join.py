@@ -234,9 +234,10 @@ def test_no_empty_cluster_begins_beside_an_archive_with_history(unformed, tmp_pa
     assert not (member.data_dir / "member").exists()
 
 
-def test_no_empty_cluster_begins_before_the_disk_of_the_archive_is_mounted(unformed, tmp_path):
+@pytest.mark.parametrize("folder", ["share/archive", "share"])
+def test_no_empty_cluster_begins_before_the_disk_of_the_archive_is_mounted(unformed, tmp_path, folder):
     (tmp_path / "share").symlink_to("/proc")  # a mount point in which not even root may write
-    member = add(unformed, [f"--archive-url={tmp_path}/share/archive"])
+    member = add(unformed, [f"--archive-url={tmp_path}/{folder}"])
     member.start(wait=False).wait_log("the archive may have the cluster's data")
     assert not (member.data_dir / "member").exists()
     (tmp_path / "share").unlink()
