@@ -188,7 +188,8 @@ def stalled_reader(host, context):
 def test_systemd_does_not_restart_a_removed_member(hosts, connect):
     host = hosts[2]
     with connect(ENDPOINTS[:2]) as client:
-        client.members.remove(voters(connect)[host.name])
+        leaving = voters(connect)[host.name]
+        retried(lambda: client.members.remove(leaving) or True)  # refused for 5 s after a peer reconnects
     wait_for(lambda: unit(host, "SubState") == "dead", "the exit")
     host.run("systemctl start kvorum || true")
     assert unit(host, "SubState") in ("dead", "failed")
