@@ -48,10 +48,11 @@ _ON_CHANGE: Final = """check_callbacks(callback, on_error, blocking=True)
 """The callbacks of the blocking client run in threads, so ``subscription.py`` has both forms."""
 _TRANSACTIONS: Final = {
     "AsyncClient.transact": """return transact_blocking(
-        self._inner, lambda txn: function(Transaction.wrap(self._portal, txn)), attempts, self._portal.run
+        self._inner, lambda txn: function(Transaction.wrap(self._portal, txn)), when, attempts,
+        self._portal.run
     )""",
     "AsyncTransaction.__aiter__": "return BlockingLoop(self._inner, self.__next__)",
-    "AsyncTransaction.put": "self._inner.put(key, value, lease=lease)",
+    "AsyncTransaction.put": "self._inner.put(key, value, lease=lease, ttl=ttl)",
     "AsyncTransaction.delete": "self._inner.delete(key)",
     "AsyncTransaction.rollback": "self._inner.rollback()",
 }

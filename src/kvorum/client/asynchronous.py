@@ -27,7 +27,7 @@ from kvorum.client.recipes.lock import AsyncLock
 from kvorum.client.recipes.queue import AsyncQueue
 from kvorum.client.recipes.registry import AsyncRegistry
 from kvorum.client.recipes.semaphore import AsyncSemaphore
-from kvorum.client.recipes.transaction import AsyncTransaction, transact
+from kvorum.client.recipes.transaction import AsyncTransaction, create, transact
 from kvorum.client.results import (
     DeleteResult,
     KeyValue,
@@ -282,6 +282,17 @@ class AsyncClient:
             return put_result(await put_expiring(self._session, request, ttl, self._timeout))
         return put_result(await self._session.call("KV/Put", request, pb.PutResponse, self._timeout))
 
+    async def create(
+        self, key: Text, value: Text, *, lease: SupportsIndex = 0, ttl: Ttl | None = None
+    ) -> bool:
+        """Set a key only if it does not exist, and return whether this call has created it.
+
+        ``lease`` and ``ttl`` are as in ``put``. A key that exists keeps its value and its expiry.
+        """
+        if lease is NOT_GRANTED:
+            warn_not_granted()
+        return await create(self, key, value, index(lease), ttl)
+
     async def get_json(self, key: Text, default: Any = None) -> Any:
         """Return the value of a key, parsed as JSON, or ``default`` if the key does not exist."""
         found = await self.get(key)
@@ -500,6 +511,7 @@ class AsyncClient:
         self,
         function: Callable[[AsyncTransaction], Awaitable[T]],
         *,
+        when: Sequence[Comparison] = (),
         attempts: int = limits.TRANSACTION_ATTEMPTS,
     ) -> T:
         """Call a function that reads and writes keys, commit its writes atomically, and return its result.
@@ -513,20 +525,23 @@ class AsyncClient:
             number = await etcd.transact(next_id)
 
         All reads show one revision. The function is called again if another client changes a key that it has
-        read before its writes are committed, or if that revision is compacted, so it should have no other
-        effects. If it raises an exception, nothing is written.
+        read before its writes are committed, or if a compaction or a restore removes that revision, so it
+        should have no other effects. If it raises an exception, nothing is written.
 
         Args:
             function: Gets the transaction, which is valid until the function returns.
+            when: Conditions that the commit checks atomically, even if there are no writes: the ``held`` of
+                a lock, a leadership or a job, or any other comparison.
             attempts: The maximum number of times to call the function.
 
         Raises:
+            ConditionFailedError: A condition is false. Nothing was written, and there is no further attempt.
             ConflictError: Other clients have changed the keys in each attempt. Nothing was written.
             UnavailableError, DeadlineExceededError: No member has responded. If this was the commit, the
                 writes may have been executed, and a note of the exception says so.
             TypeError: The function is of the wrong kind for this client, or a generator.
         """
-        return await transact(self, function, attempts)
+        return await transact(self, function, when, attempts)
 
     def transaction(self, *, attempts: int = limits.TRANSACTION_ATTEMPTS) -> AsyncTransaction:
         """Return a transaction that reads, computes and writes, as a loop. Prefer ``transact``.

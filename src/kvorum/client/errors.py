@@ -11,9 +11,10 @@ from kvorum import errors as known
 from kvorum.errors import DEADLINE_EXCEEDED, PERMISSION_DENIED, UNAUTHENTICATED, UNAVAILABLE, EtcdError
 
 __all__ = [
-    "AuthenticationError", "CompactedError", "ConflictError", "DeadlineExceededError", "EtcdError",
-    "FutureRevisionError", "KeyNotFoundError", "LeaseNotFoundError", "NoSpaceError", "PermissionDeniedError",
-    "RequestTooLargeError", "UnavailableError", "cleanup_errors", "error_of", "is_temporary",
+    "AuthenticationError", "CompactedError", "ConditionFailedError", "ConflictError", "DeadlineExceededError",
+    "EtcdError", "FutureRevisionError", "KeyNotFoundError", "LeaseNotFoundError", "NoSpaceError",
+    "PermissionDeniedError", "RequestTooLargeError", "UnavailableError", "cleanup_errors", "error_of",
+    "is_temporary",
 ]  # fmt: skip
 
 
@@ -63,6 +64,11 @@ class LeaseNotFoundError(EtcdError):
 @final
 class ConflictError(EtcdError):
     """Other clients have changed what a transaction has read, in each of its attempts. It has not written."""
+
+
+@final
+class ConditionFailedError(EtcdError):
+    """A condition in the ``when`` of ``transact`` is false, such as ``lock.held``. Nothing was written."""
 
 
 @final

@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from numbers import Real
@@ -10,13 +11,14 @@ from typing import TYPE_CHECKING, SupportsIndex, TypeAlias
 
 from kvorum.client import limits
 from kvorum.client.errors import (
+    ConditionFailedError,
     EtcdError,
     LeaseNotFoundError,
     PermissionDeniedError,
     RequestTooLargeError,
     error_of,
 )
-from kvorum.errors import DEADLINE_EXCEEDED, ERR_EMPTY_KEY
+from kvorum.errors import DEADLINE_EXCEEDED, ERR_EMPTY_KEY, ERR_TOO_MANY_OPS
 from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -72,11 +74,53 @@ async def put_expiring(
             continue  # it has expired during a pause or an outage, and nothing was written
         except EtcdError as error:
             if _is_refusal(error):
-                with suppress(EtcdError):  # then it expires
-                    unused = pb.LeaseRevokeRequest(ID=request.lease)
-                    await session.call("Lease/LeaseRevoke", unused, pb.LeaseRevokeResponse, left())
+                await _revoke(session, request.lease, left())
             raise
     raise error_of(DEADLINE_EXCEEDED, "the key was not written: each lease expired before the put arrived")
+
+
+async def write_expiring(
+    session: "ClientSession",
+    ttls: Collection[int],
+    write: Callable[[Mapping[int, int]], Awaitable[bool]],
+    timeout_seconds: float | None,
+) -> bool:
+    """Call ``write`` with the ID of a new lease for each TTL. It returns whether it has written.
+
+    The leases are revoked if it certainly has not. The timeout is for each call.
+    """
+    tries = limits.GRANTS if ttls else 1
+    while True:
+        leases: dict[int, int] = {}
+        used = False
+        try:
+            for ttl in sorted(ttls, reverse=True):
+                leases[ttl] = (await grant(session, ttl, 0, timeout_seconds)).ID
+            used = True  # also after a cancellation
+            used = await write(leases)
+        except LeaseNotFoundError:
+            used, tries = False, tries - 1
+            if not tries:
+                raise
+        except EtcdError as error:
+            used = used and not _is_refusal(error)
+            raise
+        else:
+            return used
+        finally:
+            if not used:
+                await asyncio.gather(*(_revoke(session, lease, timeout_seconds) for lease in leases.values()))
+
+
+async def _revoke(session: "ClientSession", lease_id: int, timeout_seconds: float | None) -> None:
+    with suppress(EtcdError):  # then it expires
+        request = pb.LeaseRevokeRequest(ID=lease_id)
+        await session.call("Lease/LeaseRevoke", request, pb.LeaseRevokeResponse, timeout_seconds)
+
+
+def is_oversized(error: EtcdError) -> bool:
+    """Return whether a request was refused for its bytes or the number of its operations."""
+    return isinstance(error, RequestTooLargeError) or error.message == ERR_TOO_MANY_OPS.message
 
 
 def _is_refusal(error: EtcdError) -> bool:
@@ -84,5 +128,5 @@ def _is_refusal(error: EtcdError) -> bool:
 
     NoSpaceError is no such error: etcd executes the put that exceeds the quota.
     """
-    refused = isinstance(error, PermissionDeniedError | RequestTooLargeError)
+    refused = isinstance(error, PermissionDeniedError | ConditionFailedError) or is_oversized(error)
     return refused or error.message == ERR_EMPTY_KEY.message

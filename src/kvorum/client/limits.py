@@ -108,6 +108,8 @@ LONGEST_CHECK_SECONDS: Final = 2.0
 TRANSACTION_ATTEMPTS: Final = 100
 """How often a transaction is tried. Its pauses then add up to about half a minute. A program that needs more
 has too many clients at the same keys."""
+COMPARED_BYTES: Final = 32 * 1024
+"""The size of the values that a commit compares. Larger ones would fill the WAL, and are read again."""
 FIRST_CONFLICT_SECONDS: Final = 0.002
 """The longest pause after the first conflict of a transaction, about the time of one write. It doubles each
 time, and the pause is a random part of it."""

@@ -230,6 +230,15 @@ class Client(Blocking[AsyncClient]):
             self._inner.put(key, value, lease=lease, previous=previous, ttl=ttl, keep_lease=keep_lease)
         )
 
+    def create(self, key: Text, value: Text, *, lease: SupportsIndex = 0, ttl: Ttl | None = None) -> bool:
+        """Set a key only if it does not exist, and return whether this call has created it.
+
+        ``lease`` and ``ttl`` are as in ``put``. A key that exists keeps its value and its expiry.
+        """
+        if lease is NOT_GRANTED:
+            warn_not_granted()
+        return self._portal.run(self._inner.create(key, value, lease=lease, ttl=ttl))
+
     def get_json(self, key: Text, default: Any = None) -> Any:
         """Return the value of a key, parsed as JSON, or ``default`` if the key does not exist."""
         return self._portal.run(self._inner.get_json(key, default))
@@ -430,7 +439,11 @@ class Client(Blocking[AsyncClient]):
         return Cached.wrap(self._portal, self._inner.cached(start, decode, wait_seconds=wait_seconds))
 
     def transact(
-        self, function: Callable[[Transaction], T], *, attempts: int = limits.TRANSACTION_ATTEMPTS
+        self,
+        function: Callable[[Transaction], T],
+        *,
+        when: Sequence[Comparison] = (),
+        attempts: int = limits.TRANSACTION_ATTEMPTS,
     ) -> T:
         """Call a function that reads and writes keys, commit its writes atomically, and return its result.
 
@@ -443,21 +456,28 @@ class Client(Blocking[AsyncClient]):
             number = etcd.transact(next_id)
 
         All reads show one revision. The function is called again if another client changes a key that it has
-        read before its writes are committed, or if that revision is compacted, so it should have no other
-        effects. If it raises an exception, nothing is written.
+        read before its writes are committed, or if a compaction or a restore removes that revision, so it
+        should have no other effects. If it raises an exception, nothing is written.
 
         Args:
             function: Gets the transaction, which is valid until the function returns.
+            when: Conditions that the commit checks atomically, even if there are no writes: the ``held`` of
+                a lock, a leadership or a job, or any other comparison.
             attempts: The maximum number of times to call the function.
 
         Raises:
+            ConditionFailedError: A condition is false. Nothing was written, and there is no further attempt.
             ConflictError: Other clients have changed the keys in each attempt. Nothing was written.
             UnavailableError, DeadlineExceededError: No member has responded. If this was the commit, the
                 writes may have been executed, and a note of the exception says so.
             TypeError: The function is of the wrong kind for this client, or a generator.
         """
         return transact_blocking(
-            self._inner, lambda txn: function(Transaction.wrap(self._portal, txn)), attempts, self._portal.run
+            self._inner,
+            lambda txn: function(Transaction.wrap(self._portal, txn)),
+            when,
+            attempts,
+            self._portal.run,
         )
 
     def transaction(self, *, attempts: int = limits.TRANSACTION_ATTEMPTS) -> Transaction:

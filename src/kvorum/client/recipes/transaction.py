@@ -5,7 +5,7 @@ import inspect
 import random
 import sys
 import warnings
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import count
 from opcode import opname
@@ -14,12 +14,22 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, Final, Generic, Self, SupportsIndex, TypeVar, final
 
 from kvorum.client import limits
-from kvorum.client.errors import CompactedError, ConflictError, DeadlineExceededError, UnavailableError
-from kvorum.client.keys import Text, encode
-from kvorum.client.mistakes import UNSPECIFIED, warn
-from kvorum.client.operations import Delete, Put, mod_revision
+from kvorum.client.errors import (
+    CompactedError,
+    ConditionFailedError,
+    ConflictError,
+    DeadlineExceededError,
+    EtcdError,
+    FutureRevisionError,
+    UnavailableError,
+)
+from kvorum.client.expiry import Ttl, is_oversized, ttl_seconds, write_expiring
+from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
+from kvorum.client.mistakes import UNSPECIFIED, warn, warn_of_single_key
+from kvorum.client.operations import Comparison, Delete, Put, Txn
+from kvorum.client.recipes.reads import Reads, includes
 from kvorum.client.results import KeyValue
-from kvorum.errors import ABORTED
+from kvorum.errors import ABORTED, ERR_TOO_MANY_OPS, FAILED_PRECONDITION
 from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
@@ -46,38 +56,39 @@ class AsyncTransaction:
     abandons writes, there is a RuntimeWarning: use ``transact`` to commit them, or ``rollback`` to discard
     them. Because the body can run several times, it should have no other effects. A process that is paused in
     the body does no harm: it begins again, or the loop raises CompactedError if its revision was compacted.
+    After a restore, a read in the loop may also raise FutureRevisionError or ConflictError.
 
-    The members allow 128 keys that are read and 128 writes, unless ``--max-txn-ops`` is higher.
+    A transaction that writes may read 128 keys and write 128, unless ``--max-txn-ops`` is higher. A range
+    counts as its keys and one more. Each condition in ``when`` lowers both limits by one.
 
     Raises, at the end of the body:
         ConflictError: Other clients have changed the keys in each of the attempts.
         UnavailableError, DeadlineExceededError: The connection has failed. The writes may have been executed.
     """
 
-    def __init__(self, client: "AsyncClient", attempts: int) -> None:
+    def __init__(self, client: "AsyncClient", attempts: int, when: Sequence[Comparison] = ()) -> None:
+        self._when: Final = when
         self._client: Final = client
         self._attempts: Final = attempts
         self._attempt = 0
         """The number of the running attempt. 0 before and after the loop."""
-        self._revision = 0
-        """The revision that this attempt reads, or 0 before its first read."""
-        self._reads: Final[dict[bytes, KeyValue | None]] = {}
+        self._reads = Reads(client)
         self._writes: Final[dict[bytes, Put | Delete]] = {}
         self._left = False
         """Whether the program has left the loop in the middle of the running attempt."""
-        self._compacted: CompactedError | None = None
+        self._outdated: EtcdError | None = None
         """The error of a read, which the function of ``transact`` may have caught."""
 
     def __repr__(self) -> str:
         if not self._attempt or self._left:
-            return f"<AsyncTransaction not running, revision={self._revision}>"
+            return f"<AsyncTransaction not running, revision={self.revision}>"
         counts = f"reads={len(self._reads)}, writes={len(self._writes)}"
-        return f"<AsyncTransaction attempt={self._attempt}, revision={self._revision}, {counts}>"
+        return f"<AsyncTransaction attempt={self._attempt}, revision={self.revision}, {counts}>"
 
     @property
     def revision(self) -> int:
         """The revision that the transaction reads, and after its end the one that it has written."""
-        return self._revision
+        return self._reads.revision
 
     def __aiter__(self) -> AsyncIterator["AsyncTransaction"]:
         return _AsyncLoop(self, self.__anext__)
@@ -93,8 +104,7 @@ class AsyncTransaction:
         if self._attempt:
             await pause_after_conflict(self._attempt)
         self._attempt += 1
-        self._revision = 0
-        self._reads.clear()
+        self._reads = Reads(self._client)
         self._writes.clear()
         return self
 
@@ -112,19 +122,25 @@ class AsyncTransaction:
         written = self._writes.get(name)
         if written is not None:
             return _written(written)
-        while name not in self._reads:
-            revision = self._revision
-            try:
-                found = await self._client.range(name, revision=revision)
-            except CompactedError as error:
-                self._compacted = error
-                raise
-            self._revision = self._revision or found.revision
-            if self._revision == (revision or found.revision):  # a concurrent read may have chosen another
-                self._reads[name] = found[0] if found else None
-        return self._reads[name]
+        found = await self._read(key_range(name))
+        return found[0] if found else None
 
-    def put(self, key: Text, value: Text, *, lease: SupportsIndex = UNSPECIFIED) -> None:
+    async def range(self, keys: Keys) -> list[KeyValue]:
+        """Return the keys of a range, such as ``prefix("seats/")``, in order, and otherwise like ``get``.
+
+        The result reflects the puts and deletions of this transaction. It is a conflict if another client
+        creates, changes or deletes any key of the range before the commit.
+        """
+        warn_of_single_key(keys)
+        self._check_running()
+        wanted = key_range(keys)
+        found: dict[bytes, KeyValue | None] = {kv.key: kv for kv in await self._read(wanted)}
+        found.update((key, _written(write)) for key, write in self._writes.items() if includes(wanted, key))
+        return [kv for _, kv in sorted(found.items()) if kv is not None]
+
+    def put(
+        self, key: Text, value: Text, *, lease: SupportsIndex = UNSPECIFIED, ttl: Ttl | None = None
+    ) -> None:
         """Set a key at the end of the transaction.
 
         Args:
@@ -132,10 +148,14 @@ class AsyncTransaction:
             value: The value.
             lease: The lease to attach the key to, or its ID, or 0 for no lease. Leaving it out warns
                 if the transaction has read that the key has a lease.
+            ttl: Delete the key this many seconds after the commit, rounded up as in the client's ``put``.
+                The transaction's keys with the same ``ttl`` share a lease.
         """
         self._check_writable()
         name = encode(key)
-        read = self._reads.get(name)
+        if ttl is not None:
+            lease = _NewLease.instead_of(lease, ttl)
+        read = self._reads.found.get(name)
         if lease is UNSPECIFIED and read is not None and read.lease:
             warn(
                 "this put takes the key from its lease, so it will not expire any more. Pass the `lease` of"
@@ -156,29 +176,66 @@ class AsyncTransaction:
 
     # -- within --------------------------------------------------------------------------------------------
 
+    async def _read(self, keys: KeyRange) -> list[KeyValue]:
+        try:
+            return await self._reads.read(keys)
+        except (CompactedError, FutureRevisionError, ConflictError) as error:
+            self._outdated = error
+            raise
+
     async def _commit(self) -> bool:
         """Execute the writes if nothing has changed that was read. Return whether that was so."""
         if not self._writes:  # all reads were as of one revision
+            if self._when and not await self._client.txn(self._when):
+                raise self._condition_failed()
             return True
-        unchanged = [
-            mod_revision(key) == (0 if kv is None else kv.mod_revision) for key, kv in self._reads.items()
+        leases = (write.lease for write in self._writes.values() if isinstance(write, Put))
+        ttls = {lease.seconds for lease in leases if isinstance(lease, _NewLease)}
+        return await write_expiring(self._client._session, ttls, self._write, self._client._timeout)
+
+    async def _write(self, leases: Mapping[int, int]) -> bool:
+        """Commit. The contents that were read are compared in the commit if they fit, or else before it."""
+        writes = [
+            Put(write.key, write.value, leases[write.lease.seconds])
+            if isinstance(write, Put) and isinstance(write.lease, _NewLease)
+            else write
+            for write in self._writes.values()
         ]
+        reads = self._reads
+        if sum(len(kv.value) for kv in reads.found.values()) <= limits.COMPARED_BYTES:
+            try:
+                return await self._send(Txn([*reads.same_revisions(), *reads.same_contents()], writes))
+            except EtcdError as error:
+                if not (reads.found and is_oversized(error)):
+                    raise
+        return await reads.match() and await self._send(Txn([*reads.same_revisions()], writes))
+
+    async def _send(self, commit: Txn) -> bool:
+        request = Txn(self._when, [commit]) if self._when else commit
         try:
-            done = await self._client.txn(when=unchanged, then=tuple(self._writes.values()))
+            done = await self._client.txn(request.when, request.then)
         except (UnavailableError, DeadlineExceededError) as error:
             if not (isinstance(error, UnavailableError) and error.unprocessed):
                 error.add_note("The transaction may have been committed, so it was not run again.")
             raise
-        if done:
-            self._revision = done.revision
-        return done.succeeded
+        except EtcdError as error:
+            if error.message == ERR_TOO_MANY_OPS.message:
+                counts = f"{len(commit.when)} reads, with each key of a range, and {len(commit.then)} writes"
+                error.add_note(f"The transaction has {counts}. --max-txn-ops limits both.")
+            raise
+        if self._when and not done:
+            raise self._condition_failed()
+        succeeded = bool(done.results[0] if self._when else done)
+        if succeeded:
+            self._reads.revision = done.revision
+        return succeeded
 
     @contextmanager
     def _calling(self, attempt: int) -> Iterator[None]:
         """Let the function of ``transact`` use the transaction during the block.
 
         All reads were as of one revision, so an exception is as valid as a result, and ends the transaction.
-        Only after a read of a compacted revision, it is dropped and the function is called again.
+        Only after a read of a revision that is gone, it is dropped and the function is called again.
         """
         if self._attempts < 1:
             raise ValueError(f"attempts must be at least 1, not {self._attempts}")
@@ -186,23 +243,29 @@ class AsyncTransaction:
         try:
             yield
         except Exception:
-            if self._compacted is None:
+            if self._outdated is None:
                 raise
         finally:
             self._attempt = 0
 
     async def _finish(self, attempt: int) -> bool:
         """Commit after the function of ``transact``. Return False if it has to be called again."""
-        if self._compacted is None and await self._commit():
+        if self._outdated is None and await self._commit():
             return True
         if attempt >= self._attempts:
-            raise self._compacted or self._conflict()
+            raise self._outdated or self._conflict()
         await pause_after_conflict(attempt)
         return False
 
     def _conflict(self) -> ConflictError:
         error = ConflictError(ABORTED, "other clients have changed the keys in each attempt")
         error.add_note("A write of the body counts as another client's unless it uses the transaction.")
+        return error
+
+    def _condition_failed(self) -> ConditionFailedError:
+        error = ConditionFailedError(FAILED_PRECONDITION, "a condition is false, so nothing was written")
+        error.add_note(f"The conditions are {list(self._when)!r:.500}.")
+        error.add_note("A `held` is false once its lock, leadership or job is lost.")
         return error
 
     def _check_running(self) -> None:
@@ -217,6 +280,34 @@ class AsyncTransaction:
             warn("the loop of this transaction was left, so this write will not be committed")
 
 
+@final
+class _NewLease(int):
+    """A lease that the commit will grant. It is 0, but a put with the ``lease`` of a read keeps the TTL."""
+
+    seconds: int
+
+    @classmethod
+    def instead_of(cls, lease: SupportsIndex, ttl: Ttl) -> Self:
+        if index(lease):
+            raise ValueError("ttl gives the key a new lease, so it cannot be combined with lease")
+        new = cls()
+        new.seconds = ttl_seconds(ttl)
+        return new
+
+
+async def create(client: "AsyncClient", key: Text, value: Text, lease: int, ttl: Ttl | None) -> bool:
+    """Do the work of ``AsyncClient.create``. If the key exists, that costs one read, and no lease."""
+    data, chosen = encode(value), lease if ttl is None else _NewLease.instead_of(lease, ttl)
+
+    async def put_if_missing(txn: AsyncTransaction) -> bool:
+        if await txn.get(key) is not None:
+            return False
+        txn.put(key, data, lease=chosen)
+        return True
+
+    return await client.transact(put_if_missing)
+
+
 async def pause_after_conflict(attempt: int) -> None:
     """Wait for a random time, so that the clients of a conflict do not meet again."""
     longest = backoff(attempt, limits.FIRST_CONFLICT_SECONDS, limits.LONGEST_CONFLICT_SECONDS)
@@ -224,14 +315,18 @@ async def pause_after_conflict(attempt: int) -> None:
 
 
 async def transact(
-    client: "AsyncClient", function: Callable[[AsyncTransaction], Awaitable[T]], attempts: int
+    client: "AsyncClient",
+    function: Callable[[AsyncTransaction], Awaitable[T]],
+    when: Sequence[Comparison],
+    attempts: int,
 ) -> T:
     """Do the work of ``AsyncClient.transact``.
 
     Each attempt has a transaction of its own, so a task that outlives one cannot write into the next.
     """
+    when = Txn(when).when  # an iterator would be empty in the second attempt
     for attempt in count(1):
-        txn = AsyncTransaction(client, attempts)
+        txn = AsyncTransaction(client, attempts, when)
         with txn._calling(attempt):
             called = function(txn)
             if not inspect.isawaitable(called):
@@ -247,12 +342,14 @@ async def transact(
 def transact_blocking(
     client: "AsyncClient",
     function: Callable[[AsyncTransaction], T],
+    when: Sequence[Comparison],
     attempts: int,
     run: Callable[[Coroutine[Any, Any, bool]], bool],
 ) -> T:
     """Do the work of ``Client.transact``. The function runs in the caller's thread."""
+    when = Txn(when).when  # an iterator would be empty in the second attempt
     for attempt in count(1):
-        txn = AsyncTransaction(client, attempts)
+        txn = AsyncTransaction(client, attempts, when)
         with txn._calling(attempt):
             result = _complete(function(txn))
         if run(txn._finish(attempt)):
@@ -346,4 +443,5 @@ def _written(write: Put | Delete) -> KeyValue | None:
     """Return a key as the transaction has written it."""
     if isinstance(write, Delete):
         return None
-    return KeyValue(encode(write.key), encode(write.value or b""), 0, 0, 0, index(write.lease))
+    lease = write.lease if isinstance(write.lease, _NewLease) else index(write.lease)
+    return KeyValue(encode(write.key), encode(write.value or b""), 0, 0, 0, lease)

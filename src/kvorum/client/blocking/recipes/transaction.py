@@ -3,8 +3,9 @@
 from collections.abc import Iterator
 from typing import SupportsIndex, final
 
-from kvorum.client.keys import Text
-from kvorum.client.mistakes import UNSPECIFIED
+from kvorum.client.expiry import Ttl
+from kvorum.client.keys import Keys, Text
+from kvorum.client.mistakes import UNSPECIFIED, warn_of_single_key
 from kvorum.client.portal import Blocking
 from kvorum.client.recipes.transaction import AsyncTransaction, BlockingLoop
 from kvorum.client.results import KeyValue
@@ -28,8 +29,10 @@ class Transaction(Blocking[AsyncTransaction]):
     abandons writes, there is a RuntimeWarning: use ``transact`` to commit them, or ``rollback`` to discard
     them. Because the body can run several times, it should have no other effects. A process that is paused in
     the body does no harm: it begins again, or the loop raises CompactedError if its revision was compacted.
+    After a restore, a read in the loop may also raise FutureRevisionError or ConflictError.
 
-    The members allow 128 keys that are read and 128 writes, unless ``--max-txn-ops`` is higher.
+    A transaction that writes may read 128 keys and write 128, unless ``--max-txn-ops`` is higher. A range
+    counts as its keys and one more. Each condition in ``when`` lowers both limits by one.
 
     Raises, at the end of the body:
         ConflictError: Other clients have changed the keys in each of the attempts.
@@ -61,7 +64,18 @@ class Transaction(Blocking[AsyncTransaction]):
         """
         return self._portal.run(self._inner.get(key))
 
-    def put(self, key: Text, value: Text, *, lease: SupportsIndex = UNSPECIFIED) -> None:
+    def range(self, keys: Keys) -> list[KeyValue]:
+        """Return the keys of a range, such as ``prefix("seats/")``, in order, and otherwise like ``get``.
+
+        The result reflects the puts and deletions of this transaction. It is a conflict if another client
+        creates, changes or deletes any key of the range before the commit.
+        """
+        warn_of_single_key(keys)
+        return self._portal.run(self._inner.range(keys))
+
+    def put(
+        self, key: Text, value: Text, *, lease: SupportsIndex = UNSPECIFIED, ttl: Ttl | None = None
+    ) -> None:
         """Set a key at the end of the transaction.
 
         Args:
@@ -69,8 +83,10 @@ class Transaction(Blocking[AsyncTransaction]):
             value: The value.
             lease: The lease to attach the key to, or its ID, or 0 for no lease. Leaving it out warns
                 if the transaction has read that the key has a lease.
+            ttl: Delete the key this many seconds after the commit, rounded up as in the client's ``put``.
+                The transaction's keys with the same ``ttl`` share a lease.
         """
-        self._inner.put(key, value, lease=lease)
+        self._inner.put(key, value, lease=lease, ttl=ttl)
 
     def delete(self, key: Text) -> None:
         """Delete a key at the end of the transaction."""
