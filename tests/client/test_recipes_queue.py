@@ -152,3 +152,58 @@ async def test_a_job_has_one_item_at_a_time(client: AsyncClient) -> None:
             await job.__aenter__()
     async with job:
         assert job.item.text == "second"
+
+
+def test_an_item_that_keeps_failing_is_delayed_set_aside_and_put_back(client: Client) -> None:
+    leases = set(client.leases.list())
+    queue = client.queue("poison")
+    queue.put("bad")
+    queue.put("good")
+    job = queue.job(attempts=2, retry_seconds=600, wait_seconds=0)
+    with pytest.raises(InterruptedError), job:
+        raise InterruptedError
+    with job:
+        assert (job.item.text, job.attempt) == ("good", 1)
+    assert (queue.get(wait_seconds=0), queue.size(), queue.failed()) == (None, 1, [])
+    client.leases.revoke(client.range(prefix("poison/taken/"))[0].lease)  # the delay ends
+    with pytest.raises(InterruptedError), job:
+        raise InterruptedError
+    (failed,) = queue.failed()
+    assert (failed.text, job.attempt, queue.size()) == ("bad", 2, 0)
+    with pytest.raises(ValueError, match="not a failed item"):
+        client.queue("another").retry(failed)
+    assert [queue.retry(failed), queue.retry(failed)] == [True, False]
+    with job:
+        assert (job.item.text, job.attempt) == ("bad", 1)
+    assert client.count(prefix("poison/")) == 0
+    assert set(client.leases.list()) <= leases
+
+
+@with_clients(1)
+async def test_the_attempts_of_dead_workers_count(client: AsyncClient) -> None:
+    queue = client.queue("deadly")
+    await queue.put("bad")
+    await queue.put("good")
+    for attempt in (1, 2):
+        dead = await queue.job(attempts=2, retry_seconds=600).__aenter__()
+        assert (dead.item.text, dead.attempt) == ("bad", attempt)
+        await expire(client, "deadly/taken/")
+        await dead.__aexit__(InterruptedError)  # too late to have an effect
+    assert not await queue.failed()
+    async with queue.job(attempts=2) as job:
+        assert job.item.text == "good"
+        (failed,) = await queue.failed()
+        waiting = asyncio.create_task(queue.get())
+        await queue.retry(failed)
+        assert await waiting
+
+
+def test_an_item_at_the_size_limit_is_set_aside_and_put_back(client: Client) -> None:
+    queue = client.queue("huge")
+    queue.put(bytes(1536 * 1024 - 100))
+    with pytest.raises(InterruptedError), queue.job(attempts=1):
+        raise InterruptedError
+    assert queue.size() == 0
+    assert queue.retry(*queue.failed())
+    assert queue.get(wait_seconds=0)
+    assert client.count(prefix("huge/")) == 0

@@ -2,17 +2,19 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Sequence
+import math
+from collections.abc import Awaitable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import forks, limits
 from kvorum.client.errors import DeadlineExceededError, EtcdError, LeaseNotFoundError, UnavailableError
+from kvorum.client.expiry import write_expiring
 from kvorum.client.keys import Text, prefix
-from kvorum.client.operations import Comparison, Delete, Put, Txn, lease_of
+from kvorum.client.operations import Comparison, Delete, Get, Put, Txn, exists, lease_of, version
 from kvorum.client.recipes.items import Items
 from kvorum.client.recipes.leases import lost, revoke, revoke_now
 from kvorum.client.recipes.waiting import Wait, shown
-from kvorum.client.results import KeyValue
+from kvorum.client.results import KeyValue, key_value
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.proto import rpc_pb2 as pb
 
@@ -29,7 +31,7 @@ class AsyncQueue:
         queue = client.queue("mails")
         await queue.put("to: ada")
 
-        async with queue.job() as job:
+        async with queue.job(attempts=5, retry_seconds=30) as job:
             send(job.item.text)
 
     Items with a smaller ``priority`` come first. Among equals, an item comes after all those whose ``put``
@@ -38,7 +40,8 @@ class AsyncQueue:
     There are two ways to take an item:
 
     - ``job`` processes each item **at least once**. The item is deleted when the block has ended without an
-      exception. If the block ends with one, or the worker dies, another worker gets the item.
+      exception. If the block ends with one, or the worker dies, another worker gets the item. With
+      ``attempts`` and ``retry_seconds``, an item that keeps failing does not block the others.
     - ``get`` returns each item **at most once**. It deletes the item with one write, which also works while
       the store is out of space. The item is lost if the worker dies then, or the response does not arrive. A
       call that is cancelled puts its item back.
@@ -97,17 +100,51 @@ class AsyncQueue:
                     raise
         return None
 
-    def job(self, *, ttl: int = 10, wait_seconds: float | None = None) -> "AsyncJob":
+    def job(
+        self,
+        *,
+        ttl: int = 10,
+        wait_seconds: float | None = None,
+        attempts: int | None = None,
+        retry_seconds: float = 0,
+    ) -> "AsyncJob":
         """Return a job, which takes an item with ``async with``, at least once.
 
         Args:
             ttl: After how many seconds another worker gets the item if this one dies.
             wait_seconds: How long to wait for an item. None means no limit.
+            attempts: After how many attempts an item is set aside: see ``failed``. Those of workers that
+                died or were cancelled count, too. None means no limit.
+            retry_seconds: How long no worker gets an item after its block has raised an ``Exception``. Later
+                items pass it. The time is rounded up like a TTL, to at least 2 s by default. 0 is no delay.
         """
-        return AsyncJob(self._client, self._items, ttl, wait_seconds)
+        if attempts is not None and attempts < 1:
+            raise ValueError(f"attempts must be at least 1, not {attempts}")
+        if not 0 <= retry_seconds < math.inf:
+            raise ValueError(f"retry_seconds must be finite and not negative, not {retry_seconds}")
+        return AsyncJob(
+            self._client,
+            self._items,
+            ttl,
+            wait_seconds,
+            attempts=attempts,
+            retry_seconds=math.ceil(retry_seconds),
+        )
+
+    async def failed(self) -> list[KeyValue]:
+        """Return the items that have used up their ``attempts``. To discard one, delete its ``key``."""
+        return [item async for item in self._client.scan(prefix(self._items.aside))]
+
+    async def retry(self, item: KeyValue) -> bool:
+        """Put an item of ``failed`` back in its former place, with no attempts counted.
+
+        Returns:
+            False if it has been put back, changed or deleted since ``failed`` returned it.
+        """
+        return await self._items.retry(item)
 
     async def size(self) -> int:
-        """Return the number of items, with those that workers process."""
+        """Return the number of items, with those being processed or delayed, but without the ``failed``."""
         return await self._client.count(prefix(self._items.prefix))
 
     async def _delete(self, items: Sequence[bytes]) -> KeyValue | None:
@@ -150,12 +187,24 @@ class AsyncJob:
             item is lost.
     """
 
-    def __init__(self, client: "AsyncClient", items: Items, ttl: int, wait_seconds: float | None) -> None:
+    def __init__(
+        self,
+        client: "AsyncClient",
+        items: Items,
+        ttl: int,
+        wait_seconds: float | None,
+        *,
+        attempts: int | None = None,
+        retry_seconds: int = 0,
+    ) -> None:
         self._client: Final = client
         self._items: Final = items
         self._ttl: Final = ttl
         self._lease = client.lease(ttl)
         self._wait_seconds: Final = wait_seconds
+        self._attempts: Final = math.inf if attempts is None else attempts
+        self._retry_seconds: Final = retry_seconds
+        self._counts: Final = attempts is not None or retry_seconds > 0
         self._item: KeyValue | None = None
         self._in_use = False
 
@@ -170,6 +219,13 @@ class AsyncJob:
         if self._item is None:
             raise RuntimeError("the job has no item: use `with`, whose end also marks it as done")
         return self._item
+
+    @property
+    def attempt(self) -> int:
+        """The number of this attempt, from 1. Only jobs with ``attempts`` or ``retry_seconds`` count."""
+        if not self._counts:
+            raise RuntimeError("the job does not count its attempts: give it `attempts` or `retry_seconds`")
+        return self.item.version - 1
 
     @property
     def held(self) -> Comparison:
@@ -200,6 +256,8 @@ class AsyncJob:
         try:
             if error is None and not self._lease._inherited and not await wait.outlast(self._finish):
                 raise lost()
+            if error and issubclass(error, Exception) and self._counts and not self._lease._inherited:
+                await self._fail()
         finally:
             self._in_use = False
             await revoke(self._client, self._lease, wait.cleanup_seconds)
@@ -229,12 +287,50 @@ class AsyncJob:
                 self._lease = client.lease(self._ttl)
                 await self._lease.grant()
             try:
-                return await self._items.take(
+                item = await self._items.take(
                     client, items, lambda item: Put(self._items.claim(item), "", self._lease)
                 )
             except LeaseNotFoundError:
                 again = True
+            else:
+                return await self._count(client, item) if item is not None and self._counts else item
         raise lost()  # the endpoints may belong to different clusters
+
+    def _has(self, item: KeyValue) -> list[Comparison]:
+        return [lease_of(self._items.claim(item.key)) == self._lease.id, exists(item.key)]
+
+    async def _count(self, client: "AsyncClient", item: KeyValue) -> KeyValue | None:
+        """Count an attempt before it begins, since the worker may die. Return None if it must not begin."""
+        if item.version > self._attempts:
+            await self._set_aside(client, item)
+        else:
+            once = Txn([version(item.key) == item.version], [Put(item.key, None, keep_value=True)])
+            request = Txn(self._has(item), [once, Get(item.key)]).message()
+            done = await client.call("KV/Txn", request, pb.TxnResponse, repeatable=True)
+            if done.succeeded:
+                return key_value(done.responses[1].response_range.kvs[0])
+        await revoke_now(client, self._lease)
+        return None
+
+    async def _set_aside(self, client: "AsyncClient", item: KeyValue) -> None:
+        if await self._items.set_aside(client, item, self._has(item)):
+            _LOGGER.warning("%s is set aside after %d attempts", shown(item.key), item.version - 1)
+
+    async def _fail(self) -> None:
+        """Delay the item, or set it aside. If that fails, the next worker finds it as after a crash."""
+        client = Wait(self._client, self._items.subject, 0).client
+
+        async def delay(leases: Mapping[int, int]) -> bool:
+            claim = Put(self._items.claim(self.item.key), "", leases[self._retry_seconds])
+            return bool(await client.txn(self._has(self.item), [claim]))
+
+        try:
+            if self.attempt >= self._attempts:
+                await self._set_aside(client, self.item)
+            elif self._retry_seconds:
+                await write_expiring(client._session, [self._retry_seconds], delay, client._timeout)
+        except EtcdError as error:  # it must not replace the exception of the block
+            _LOGGER.warning("cannot delay or set aside %s: %s", shown(self.item.key), error)
 
     async def _finish(self, client: "AsyncClient") -> bool:
         """Delete the item if it is this worker's. The claim stays, so a repetition has the same result."""

@@ -16,7 +16,7 @@ class Queue(Blocking[AsyncQueue]):
         queue = client.queue("mails")
         queue.put("to: ada")
 
-        with queue.job() as job:
+        with queue.job(attempts=5, retry_seconds=30) as job:
             send(job.item.text)
 
     Items with a smaller ``priority`` come first. Among equals, an item comes after all those whose ``put``
@@ -25,7 +25,8 @@ class Queue(Blocking[AsyncQueue]):
     There are two ways to take an item:
 
     - ``job`` processes each item **at least once**. The item is deleted when the block has ended without an
-      exception. If the block ends with one, or the worker dies, another worker gets the item.
+      exception. If the block ends with one, or the worker dies, another worker gets the item. With
+      ``attempts`` and ``retry_seconds``, an item that keeps failing does not block the others.
     - ``get`` returns each item **at most once**. It deletes the item with one write, which also works while
       the store is out of space. The item is lost if the worker dies then, or the response does not arrive. A
       call that is cancelled puts its item back.
@@ -69,17 +70,45 @@ class Queue(Blocking[AsyncQueue]):
         """
         return self._portal.run(self._inner.get(wait_seconds=wait_seconds))
 
-    def job(self, *, ttl: int = 10, wait_seconds: float | None = None) -> "Job":
+    def job(
+        self,
+        *,
+        ttl: int = 10,
+        wait_seconds: float | None = None,
+        attempts: int | None = None,
+        retry_seconds: float = 0,
+    ) -> "Job":
         """Return a job, which takes an item with ``with``, at least once.
 
         Args:
             ttl: After how many seconds another worker gets the item if this one dies.
             wait_seconds: How long to wait for an item. None means no limit.
+            attempts: After how many attempts an item is set aside: see ``failed``. Those of workers that
+                died or were cancelled count, too. None means no limit.
+            retry_seconds: How long no worker gets an item after its block has raised an ``Exception``. Later
+                items pass it. The time is rounded up like a TTL, to at least 2 s by default. 0 is no delay.
         """
-        return Job.wrap(self._portal, self._inner.job(ttl=ttl, wait_seconds=wait_seconds))
+        return Job.wrap(
+            self._portal,
+            self._inner.job(
+                ttl=ttl, wait_seconds=wait_seconds, attempts=attempts, retry_seconds=retry_seconds
+            ),
+        )
+
+    def failed(self) -> list[KeyValue]:
+        """Return the items that have used up their ``attempts``. To discard one, delete its ``key``."""
+        return self._portal.run(self._inner.failed())
+
+    def retry(self, item: KeyValue) -> bool:
+        """Put an item of ``failed`` back in its former place, with no attempts counted.
+
+        Returns:
+            False if it has been put back, changed or deleted since ``failed`` returned it.
+        """
+        return self._portal.run(self._inner.retry(item))
 
     def size(self) -> int:
-        """Return the number of items, with those that workers process."""
+        """Return the number of items, with those being processed or delayed, but without the ``failed``."""
         return self._portal.run(self._inner.size())
 
 
@@ -110,6 +139,11 @@ class Job(Blocking[AsyncJob]):
     def item(self) -> KeyValue:
         """The item."""
         return self._inner.item
+
+    @property
+    def attempt(self) -> int:
+        """The number of this attempt, from 1. Only jobs with ``attempts`` or ``retry_seconds`` count."""
+        return self._inner.attempt
 
     @property
     def held(self) -> Comparison:
