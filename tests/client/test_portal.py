@@ -433,13 +433,13 @@ def test_an_interruption_that_comes_late_gives_a_lock_back(
         sender.join()
 
 
-def test_a_program_with_gevent_is_told_to_share_one_client(
+def test_a_program_with_gevent_and_an_event_loop_is_told_to_use_async_client(
     client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With gevent, the caller sees the loop of the first client as the one that runs in its own thread."""
+    """With gevent, the client's loop would have to share a thread with that of the program."""
 
     async def beside_another_loop() -> None:
-        with pytest.raises(RuntimeError, match="share one Client"):
+        with pytest.raises(RuntimeError, match="use AsyncClient"):
             client.get("a")
 
     monkeypatch.setattr("_thread.start_new_thread", lambda: None)  # that of gevent has another module, too

@@ -46,6 +46,26 @@ with Member() as etcd:
 time.sleep(0.3)  # the client notices that its stream of renewals has ended
 """
 
+FIRST_AT_EXIT = """
+import atexit, sys, threading
+from kvorum import etcd3
+from kvorum.client import Client
+
+port, threads = sys.argv[1:]
+early = etcd3.client("localhost", port)
+
+def refuse(_):
+    raise RuntimeError("can't create new thread at interpreter shutdown")
+
+@atexit.register
+def leave():
+    if threads == "refused":  # as in Python 3.12.0 to 3.12.2
+        threading.Thread.start = refuse
+    early.put("left", "yes")
+    with Client(f"localhost:{port}", timeout=50) as late, late.lock("leaving"):
+        print(late.get("left").text)
+"""
+
 
 def output_of(program: str, *arguments: object) -> str:
     """Run a program, and return what it has printed to both streams."""
@@ -81,3 +101,8 @@ def test_a_watch_can_be_closed_after_its_client(client: Client, kind: str) -> No
     with watching:
         client.close()
         watching.close()
+
+
+@pytest.mark.parametrize("threads", ["allowed", "refused"])
+def test_the_first_call_may_come_in_atexit(member: Member, threads: str) -> None:
+    assert output_of(FIRST_AT_EXIT, member.client_port, threads) == "yes\n"

@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from ipaddress import ip_address
 
 import pytest
 
@@ -106,3 +107,10 @@ def test_added_methods_raise_the_exceptions_of_the_others():
 def test_an_operation_shows_its_fields_but_not_its_value():
     put = etcd3.transactions.Put("a", "secret", lease=7)
     assert repr(put) == "Put(key='a', lease=7, prev_kv=False)"
+
+
+def test_host_may_be_none_or_an_ip_address(member):
+    for host in (None, ip_address("127.0.0.1"), [ip_address("127.0.0.1")]):
+        with etcd3.client(host=host, port=member.client_port) as client:
+            assert client.status().version
+    assert etcd3.Endpoint(ip_address("::1"), 1234, secure=False).netloc == "[::1]:1234"

@@ -7,7 +7,7 @@ import socket
 import ssl
 import sys
 from collections.abc import Awaitable, Callable
-from typing import Final, NamedTuple, cast, final
+from typing import Any, Final, NamedTuple, cast, final
 
 from kvorum.client import forks
 from kvorum.client.address import Address
@@ -18,6 +18,7 @@ from kvorum.client.limits import (
     KEEPALIVE_SECONDS,
     KEEPALIVE_TIMEOUT_SECONDS,
 )
+from kvorum.client.portal import is_too_late_for_threads
 from kvorum.client.security import context_of, server_name_of
 from kvorum.net import forward_proxy, host_names
 from kvorum.net.http2.client import ClientCall, ClientEngine
@@ -101,7 +102,7 @@ class MemberConnection(asyncio.Protocol):
         if proxy := forward_proxy.proxy_for(address.host, address.port):
             return await cls._open(address, options, proxy)
         failures: list[OSError] = []
-        for *_, found in await host_names.addresses(address.host, address.port):
+        for *_, found in await _look_up(address):
             try:
                 return await cls._open(address, options, host_names.numeric_host(found))
             except OSError as error:
@@ -391,3 +392,13 @@ class MemberConnection(asyncio.Protocol):
             self._check_silence()
         else:
             self.close("the member does not respond")
+
+
+async def _look_up(address: Address) -> list[tuple[Any, ...]]:
+    """Return the addresses of a member's host, also in ``atexit``."""
+    try:
+        return await host_names.addresses(address.host, address.port)
+    except OSError as error:
+        if not is_too_late_for_threads(error):
+            raise
+    return socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)

@@ -14,7 +14,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import ContextVar
 from typing import Any, Final, Generic, NoReturn, Self, TypeAlias, TypeVar, final
 
-from kvorum.client import forks, limits
+from kvorum.client import forks, green, limits
 from kvorum.client.errors import EtcdError, cleanup_errors
 from kvorum.errors import CANCELLED
 
@@ -51,6 +51,13 @@ class _Outcome(Generic[T]):
         """Hand the coroutine over to the loop's thread."""
         self._loop = loop
         loop.call_soon_threadsafe(self._begin)
+
+    def run_loop(self) -> None:
+        """Run a loop that has no thread in this one, until the coroutine has ended."""
+        assert self._loop is not None
+        self._loop.run_until_complete(asyncio.sleep(0))
+        if self._task is not None:
+            self._loop.run_until_complete(asyncio.wait([self._task]))
 
     def wait(self) -> T:
         """Return the coroutine's result, or raise its exception."""
@@ -113,7 +120,8 @@ class Portal:
 
     The thread begins with the first coroutine, and ends with ``close`` or with the program. A ``brief``
     portal is for programs that make few calls: it starts sooner, and is slower. After a fork, the child's
-    first coroutine begins another thread with another event loop.
+    first coroutine begins another thread with another event loop. If Python refuses a thread in ``atexit``,
+    the loop runs in the caller's thread, and only during calls.
     """
 
     def __init__(self, *, brief: bool = False) -> None:
@@ -158,10 +166,14 @@ class Portal:
     def _result(self, outcome: _Outcome[T], interrupt: Callable[[_Outcome[T]], None]) -> T:
         try:
             self._check_process()
-            if self._thread is threading.current_thread():
+            if self._blocks_loop():
                 raise RuntimeError("the client's own thread cannot wait for it (in __del__ or a log handler)")
+            if isinstance(self._loop, green.GreenLoop):
+                green.refuse_other_loop()
             with self._lock:
                 outcome.begin(self._running_loop())
+                if self._thread is None:
+                    outcome.run_loop()
             return outcome.wait()
         except BaseException:  # also KeyboardInterrupt
             interrupt(outcome)
@@ -237,11 +249,18 @@ class Portal:
                 loop, self._loop = self._loop, None
                 if loop is not None:
                     _Outcome(_finish(loop, last)).begin(loop)
-        if loop is None or self._thread is None:
+        if loop is None:
             if last is not None:
                 last.close()
-        elif self._thread is not threading.current_thread():  # the garbage collector may close the client
+        elif self._thread is None:
+            if asyncio._get_running_loop() is None:
+                _run(loop)
+        elif not self._blocks_loop():  # the garbage collector may close the client
             self._thread.join()
+
+    def _blocks_loop(self) -> bool:
+        """Return whether the loop could not run while the caller waits."""
+        return self._thread is threading.current_thread() or (has_green_threads() and green.has_turn())
 
     def _start(self, outcome: _Outcome[Any]) -> None:
         """Run a coroutine without waiting for it, unless it runs already or the portal is closed."""
@@ -258,15 +277,19 @@ class Portal:
         return self._loop or self._begin()
 
     def _begin(self) -> asyncio.AbstractEventLoop:
-        if has_green_threads() and asyncio._get_running_loop() is not None:
-            raise RuntimeError("with gevent or eventlet, only one event loop can run; share one Client")
-        loop = asyncio.new_event_loop() if self._brief else _new_loop()
+        loop = _new_loop(brief=self._brief)
+        thread: threading.Thread | None
         thread = threading.Thread(target=_run, args=(loop,), name="kvorum-client", daemon=True)
         try:
             thread.start()
-        except BaseException:  # after an interruption, the thread may run already
-            loop.call_soon_threadsafe(loop.stop)
-            raise
+        except BaseException as error:  # after an interruption, the thread may run already
+            if (
+                not is_too_late_for_threads(error)
+                or threading.current_thread() is not threading.main_thread()
+            ):
+                loop.call_soon_threadsafe(loop.stop)
+                raise
+            thread = None
         if self._closed or self._loop is not None:  # a signal's handler has used the client meanwhile
             loop.call_soon_threadsafe(loop.stop)
             return self._running_loop()
@@ -301,7 +324,7 @@ def _pause_loops() -> None:
     pauses = _pauses.setdefault(threading.get_ident(), [])
     for reference in _started.valuerefs():
         portal = reference()
-        if portal is None or (loop := portal._loop) is None or portal._thread is threading.current_thread():
+        if portal is None or (loop := portal._loop) is None or portal._blocks_loop():
             continue
         paused, resumed = threading.Lock(), threading.Lock()
         paused.acquire()
@@ -314,10 +337,11 @@ def _pause_loops() -> None:
 
 def _pause(paused: threading.Lock, resumed: threading.Lock, generation: int) -> None:
     paused.release()
-    resumed.acquire(timeout=limits.FORK_SECONDS)
-    if forks.generation() != generation:  # a green thread survives the fork, and must never continue
-        forks.keep(never := threading.Event())
-        never.wait()
+    with green.aside():
+        resumed.acquire(timeout=limits.FORK_SECONDS)
+        if forks.generation() != generation:  # a green thread survives the fork, and must never continue
+            forks.keep(never := threading.Event())
+            never.wait()
 
 
 def _resume_loops() -> None:
@@ -332,6 +356,11 @@ if hasattr(os, "register_at_fork"):
 def has_green_threads() -> bool:
     """Return whether gevent or eventlet runs all threads in one thread of the system."""
     return _thread.start_new_thread.__module__ != "_thread"
+
+
+def is_too_late_for_threads(error: BaseException) -> bool:
+    """Return whether Python has refused a thread because the program ends, as 3.12.0 to 3.12.2 do."""
+    return "at interpreter shutdown" in str(error)
 
 
 def _closed() -> EtcdError:
@@ -369,16 +398,21 @@ def _end_unused(
         _Outcome(_finish(loop, last)).begin(loop)
 
 
-def _new_loop() -> asyncio.AbstractEventLoop:
+def _new_loop(*, brief: bool) -> asyncio.AbstractEventLoop:
     """Return a loop of uvloop if it is installed, because that is faster.
 
     gevent and eventlet replace threads and sockets by their own. uvloop would then block the whole program.
+    Once the main thread has ended, as in ``atexit``, uvloop cannot be imported.
     """
-    if socket.socket.__module__.startswith(("gevent", "eventlet")):
+    if has_green_threads():
+        green.refuse_other_loop()
+        return green.GreenLoop()
+    is_late = "uvloop" not in sys.modules and not threading.main_thread().is_alive()
+    if brief or is_late or socket.socket.__module__.startswith(("gevent", "eventlet")):
         return asyncio.new_event_loop()
     try:
         import uvloop
-    except ImportError:
+    except (ImportError, RuntimeError):  # the main thread may end meanwhile
         return asyncio.new_event_loop()
     return uvloop.new_event_loop()
 

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final, NamedTuple, final
 
 from kvorum.client.address import Address
+from kvorum.client.portal import is_too_late_for_threads
 from kvorum.runtime.system.changing_files import FileSource
 
 _LOGGER: Final = logging.getLogger(__name__)
@@ -18,11 +19,11 @@ _LOGGER: Final = logging.getLogger(__name__)
 class Tls(NamedTuple):
     """The certificates of a client. All are names of PEM files, and are read again when they have changed."""
 
-    ca: str = ""
+    ca: str | os.PathLike[str] = ""
     """The CA certificates that the client trusts. Empty means those of this machine."""
-    cert: str = ""
+    cert: str | os.PathLike[str] = ""
     """The client's own certificate, if the members ask for one."""
-    key: str = ""
+    key: str | os.PathLike[str] = ""
     """The key of ``cert``. Empty means that ``cert`` contains it."""
     server_name: str = ""
     """The name that the members' certificates must have. Empty means the host of the endpoint."""
@@ -80,13 +81,14 @@ def latest_context(tls: Tls, addresses: Sequence[Address]) -> Callable[[], Await
     Raises:
         OSError: A file cannot be read, or is not a certificate.
     """
-    files = [name and os.path.abspath(name) for name in (tls.ca, tls.cert, tls.key)]  # before any chdir
+    files = [os.path.abspath(name) if name else "" for name in (tls.ca, tls.cert, tls.key)]  # before a chdir
     tls = tls._replace(ca=files[0], cert=files[1], key=files[2])
     return FileSource(files, partial(context_of, tls, addresses), _warn).fresh
 
 
 def _warn(error: Exception) -> None:
-    _LOGGER.warning("the client cannot read its new certificates, and uses the former ones: %s", error)
+    if not is_too_late_for_threads(error):
+        _LOGGER.warning("the client cannot read its new certificates, and uses the former ones: %s", error)
 
 
 def trusting(ca: str = "") -> ssl.SSLContext:

@@ -2,6 +2,7 @@
 
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
+from ipaddress import IPv4Address, IPv6Address
 from typing import Any, Final, NamedTuple, TypeAlias, final
 
 from kvorum.client import limits
@@ -11,7 +12,8 @@ from kvorum.client.security import Tls, latest_context
 from kvorum.net import forward_proxy
 
 GrpcOptions: TypeAlias = Iterable[tuple[str, Any]] | Mapping[str, Any]
-Hosts: TypeAlias = str | Sequence[str]
+Host: TypeAlias = str | IPv4Address | IPv6Address
+Hosts: TypeAlias = Host | Sequence[Host] | None
 
 _ONLY_CONNECT_SECONDS: Final = 20.0
 """How long the only member may take to accept a connection, as in grpcio. The call fails after that."""
@@ -45,7 +47,9 @@ class ChannelOptions(NamedTuple):
 def addresses_of(host: Hosts, port: int | str, secure: bool) -> list[Address]:
     """Return the members that ``host`` names, in a list or with commas. ``port`` is for those without one."""
     found = []
-    for text in [host] if isinstance(host, str) else host:
+    host = "localhost" if host is None else host
+    for one in [host] if isinstance(host, Host) else host:
+        text = str(one) if isinstance(one, IPv4Address | IPv6Address) else one
         resolver = next((start for start in _RESOLVERS if text.startswith(start)), "")
         names = text if text.removeprefix(resolver).isdigit() else text.removeprefix(resolver)
         found += [_address(name.strip(), port, secure) for name in names.split(",") if name.strip()]

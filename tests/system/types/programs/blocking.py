@@ -4,6 +4,7 @@
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
+from pathlib import Path
 from typing import assert_type
 
 import kvorum.client
@@ -38,6 +39,7 @@ from kvorum.client import (
 
 
 def clients() -> None:
+    Tls(ca=Path("ca.pem"), cert=Path("app.pem"), key=Path("app.key"))
     assert_type(kvorum.client.Client(["a:1", "b:1"], timeout=None, tls=Tls(ca="ca.pem")), Client)
     with Client(**from_environment()) as etcd:
         assert_type(etcd.with_timeout(1), Client)

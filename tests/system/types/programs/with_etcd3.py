@@ -1,11 +1,17 @@
 """Right uses and mistakes of ``kvorum.etcd3``. Nothing runs this file."""
 # ruff: noqa: T201
 
+from ipaddress import ip_address
 from typing import assert_type
 
 from kvorum import etcd3
 from kvorum.etcd3.events import PutEvent
 from kvorum.etcd3.watch import WatchResponse
+
+
+def hosts() -> None:
+    etcd3.client(host=None)
+    etcd3.client(host=ip_address("::1"))
 
 
 def keys() -> int:
