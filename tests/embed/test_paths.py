@@ -1,12 +1,13 @@
 """The directories of an embedded member, while the program changes or removes its own."""
 
+import asyncio
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from kvorum.embed import Member, StartError
+from kvorum.embed import LoopMember, Member, StartError
 
 
 def test_temporary_data_cannot_have_a_kept_log() -> None:
@@ -42,3 +43,18 @@ def test_a_restart_finds_relative_paths(tmp_path: Path, monkeypatch: pytest.Monk
 def test_a_failed_start_names_the_log_file(tmp_path: Path) -> None:
     with pytest.raises(StartError, match=r"logs to .*member\.log"):
         Member(log_outputs=str(tmp_path / "member.log"), election_timeout=1).start()
+
+
+def test_a_member_that_keeps_its_data_warns_unless_compaction_was_chosen(tmp_path, caplog) -> None:
+    async def warns(member) -> bool:
+        caplog.clear()
+        async with member:
+            return "never compacts" in caplog.text
+
+    assert asyncio.run(warns(Member(data_dir=tmp_path / "a")))
+    assert asyncio.run(warns(LoopMember(data_dir=tmp_path / "b")))
+    assert not asyncio.run(warns(LoopMember()))
+    for retention in ("1h", 0):
+        assert not asyncio.run(
+            warns(LoopMember(data_dir=tmp_path / "b", auto_compaction_retention=retention))
+        )

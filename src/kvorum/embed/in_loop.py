@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 class LoopMember(Served):
     """An etcd member in the event loop of the program, for programs that must not start another process.
 
-        async with LoopMember(data_dir="orders.etcd") as etcd:
+        async with LoopMember(data_dir="orders.etcd", auto_compaction_retention="1h") as etcd:
             async with etcd.async_client() as client:
                 await client.put("greeting", "hello")
 
@@ -175,7 +175,7 @@ class LoopMember(Served):
         config = replace(config, follows_peers=self._options.follows_peers)
         await self._run(partial(ServerMember, config, server_log))
         if self._ports is not None:
-            self._options.remember(self._ports, self._log)
+            self._options.after_start(self._ports, self._log)
 
     def _check_interpreter(self) -> None:
         """Complain if the member cannot start child processes, which it needs to send its data to peers."""

@@ -465,7 +465,7 @@ class Member(Started):
         with os.fdopen(descriptor) as output:
             for line in output:
                 if line.startswith("{"):
-                    self._options.remember(self._ports, self._log)
+                    self._options.after_start(self._ports, self._log)
                 with self._lock:
                     if line.startswith("{"):
                         self._endpoints = tuple(json.loads(line)["endpoints"])

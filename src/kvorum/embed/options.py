@@ -21,6 +21,7 @@ class _Usual(float):
 
 USUAL_TIMEOUT: Final[float] = _Usual(START_SECONDS)
 NO_PEERS: Final[Peers] = MappingProxyType({})
+_RETENTION_FLAGS: Final = ("auto-compaction-retention", "experimental-auto-compaction-retention")
 _PEER_ADDRESS_FLAGS: Final = ("listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster")
 
 
@@ -63,8 +64,13 @@ class Options:
             return client | {"listen-peer-urls": f"http://127.0.0.1:{ports.peer.number}"}
         return client | self.peers.flags()
 
-    def remember(self, ports: MemberPorts, log: logging.Logger) -> None:
-        """Keep the ports of a member that has started for the next run of the program."""
+    def after_start(self, ports: MemberPorts, log: logging.Logger) -> None:
+        """Warn of what may surprise the program, and keep the member's ports for its next run."""
+        if self.kept_dir is not None and not any(map(self.flags.get, _RETENTION_FLAGS)):
+            log.warning(
+                "the member never compacts its history, which will fill its quota; pass"
+                ' auto_compaction_retention="1h", or 0 if the program compacts by itself'
+            )
         if ports.lost and "listen-client-urls" not in self.flags:
             log.warning(
                 "port %d is in use, so the member serves clients at %d", ports.lost, ports.client.number
