@@ -1,6 +1,6 @@
 """A FastAPI service with live configuration, and a job that runs in only one of its processes.
 
-pip install kvorum fastapi uvicorn
+pip install /path/to/kvorum fastapi uvicorn
 ETCDCTL_ENDPOINTS=localhost:2379 uvicorn fastapi_service:app
 kvorumctl put config/greeting Hej
 """

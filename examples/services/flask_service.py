@@ -1,6 +1,6 @@
 """A Flask service with live configuration, and a job that runs in only one of gunicorn's workers.
 
-pip install kvorum flask gunicorn
+pip install /path/to/kvorum flask gunicorn
 ETCDCTL_ENDPOINTS=localhost:2379 gunicorn --preload --workers 3 flask_service:app
 kvorumctl put config/greeting Hej
 

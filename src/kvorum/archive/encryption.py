@@ -23,7 +23,7 @@ def _pyrage() -> ModuleType:
     try:
         import pyrage
     except ImportError:
-        raise ArchiveError("encryption needs the extra age: pip install 'kvorum[age]'") from None
+        raise ArchiveError("encryption needs the extra age: pip install '.[age]' in a clone") from None
     module: ModuleType = pyrage
     return module
 

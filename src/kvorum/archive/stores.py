@@ -211,7 +211,7 @@ class ObjectStore:
             from obstore.exceptions import BaseError
             from obstore.store import S3Store
         except ImportError:
-            raise ArchiveError("s3:// needs the extra s3: pip install 'kvorum[s3]'") from None
+            raise ArchiveError("s3:// needs the extra s3: pip install '.[s3]' in a clone") from None
         self.url = f"s3://{bucket}/{prefix}".rstrip("/")
         self._failures: Final = (BaseError, OSError, ValueError)
         stall, options = timedelta(seconds=stall_seconds), _client_options()

@@ -1,4 +1,4 @@
-"""The programs in docs/using/python.md and in the concept pages print what their comments say."""
+"""The programs in the Python guide, its reference and the concept pages print what their comments say."""
 
 import re
 import subprocess
@@ -15,7 +15,12 @@ from tests.support.certificates import Authority
 from tests.support.process import clean_environment
 from tests.system.docs.pages import Block, blocks, page
 
-PAGES = ("docs/using/python.md", "docs/concepts/guarantees.md", "docs/concepts/watches.md")
+PAGES = (
+    "docs/using/python.md",
+    "docs/reference/python.md",
+    "docs/concepts/guarantees.md",
+    "docs/concepts/watches.md",
+)
 FILES = dict(re.findall(r"^<!-- (\w+\.\w+) -->\n```\w+\n(.*?)^```$", page(PAGES[0]), re.M | re.S))
 """The blocks that need a cluster with TLS and authentication, by the names in the comments above them."""
 PROGRAMS = [

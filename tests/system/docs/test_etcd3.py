@@ -3,8 +3,11 @@
 import re
 import subprocess
 import sys
+import tomllib
+from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
 
 from kvorum import etcd3
 from tests.support.process import Member, clean_environment
@@ -35,3 +38,28 @@ def test_each_import_gives_the_names_of_the_one_that_it_replaces() -> None:
         exec(new, names)
         wanted = {name.split(" as ")[-1].split(".")[0] for name in old.partition("import ")[2].split(", ")}
         assert names.keys() - {"__builtins__"} == wanted
+
+
+def test_sitecustomize_moves_a_program_that_is_not_edited(kvorum: Member, tmp_path: Path) -> None:
+    (block,) = (block for block in blocks(PAGE) if block.heading == "Programs that you cannot edit")
+    (tmp_path / "sitecustomize.py").write_text(block.text)
+    (tmp_path / "etcd3.py").write_text("raise ImportError('python-etcd3 is still installed')")
+    (check,) = re.findall(r'`python -c "(.*?)"`', PAGE)
+    program = f"{check}; print(etcd3.client('127.0.0.1', {kvorum.client_port}).get('a'))"
+    environment = clean_environment({})
+    environment["PYTHONPATH"] = f"{tmp_path}:{environment.get('PYTHONPATH', tmp_path)}"
+    printed = subprocess.check_output([sys.executable, "-c", program], env=environment, text=True)
+    assert printed == "kvorum.etcd3\n(None, None)\n"
+
+
+def test_the_pins_of_protobuf_that_can_stay_are_those_that_the_package_allows() -> None:
+    """``make test-lowest`` runs the client with the oldest of them."""
+    dependencies = tomllib.loads(page("pyproject.toml"))["project"]["dependencies"]
+    (needed,) = (Requirement(one) for one in dependencies if one.startswith("protobuf"))
+    assert f"`{needed}`" in PAGE
+    allowed = list(needed.specifier.filter(["3.19.6", "3.20.0", "3.20.1", "3.20.2", "3.20.3"]))
+    rows = re.findall(r"^\| (`protobuf.*) \| (.*) \|$", PAGE, re.MULTILINE)
+    assert len(rows) == 2
+    for pins, advice in rows:
+        for pin in re.findall("`(.*?)`", pins):
+            assert any(Requirement(pin).specifier.filter(allowed)) == ("can stay" in advice), pin
