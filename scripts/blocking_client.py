@@ -43,8 +43,11 @@ _IN_CALLERS_THREAD: Final = frozenset({"copy", "items", "list", "values"})
 _BY_HAND: Final = {"AsyncElection": ("recipes.leading", "BlockingLeading", ("run_as_leader", "stop"))}
 """Methods that differ in the blocking client, with the module and the base class that has them."""
 _ON_CHANGE: Final = """check_callbacks(callback, on_error, blocking=True)
-        watch = self.watch(keys, start_revision=start_revision, previous=previous, puts=puts, deletes=deletes)
-        return Subscription._begin(watch, callback, on_error)"""
+        warn_of_single_key(keys)
+        watch = self._portal.run(begun(
+            lambda: watch_for_callback(self._inner, keys, current, start_revision, previous, puts, deletes)
+        ))
+        return Subscription._begin(Watch.wrap(self._portal, watch), callback, on_error)"""
 """The callbacks of the blocking client run in threads, so ``subscription.py`` has both forms."""
 _TRANSACTIONS: Final = {
     "AsyncClient.transact": """return transact_blocking(

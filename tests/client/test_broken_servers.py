@@ -495,7 +495,7 @@ def test_a_transaction_of_an_iterator_is_sent_once() -> None:
 
 
 def test_a_mapping_never_returns_to_an_older_revision() -> None:
-    """It reads its keys again after a compaction, while ``wait`` finds that nothing has changed later."""
+    """It reads its keys again after a compaction, which may be a restore. ``wait`` must not overtake that."""
     same = kv_pb2.KeyValue(key=b"a/b", mod_revision=5)
     deleted_later = kv_pb2.KeyValue(key=b"a/c", mod_revision=58)
     reads: asyncio.Queue[tuple[Served, int]] = asyncio.Queue()
@@ -527,10 +527,12 @@ def test_a_mapping_never_returns_to_an_older_revision() -> None:
             slow = await reads.get()
             waiting = asyncio.create_task(cached.wait())
             reply(await reads.get(), found(100, same))
-            assert await waiting
+            await reads.get()  # it asks again
+            assert (cached.revision, cached.stale) == (10, True)
             reply(slow, found(60, same, deleted_later))
-            assert [await watches.get(), await watches.get()] == [11, 101]
-            assert (cached.revision, list(cached)) == (100, ["b"])
+            assert [await watches.get(), await watches.get()] == [11, 61]
+            assert (cached.revision, list(cached)) == (60, ["b", "c"])
+            assert waiting.cancel()
             cached.close()
 
     asyncio.run(run())

@@ -45,6 +45,7 @@ from kvorum.client.session import ClientSession, ClientSettings
 from kvorum.client.subscription import AsyncSubscription, check_callbacks
 from kvorum.client.tracing import CallTracing
 from kvorum.client.watch import AsyncWatch, Event
+from kvorum.client.watch_current import watch_for_callback
 from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -416,6 +417,7 @@ class AsyncClient:
         callback: Callable[[Event], object],
         *,
         on_error: Callable[[Exception], object] | None = None,
+        current: bool = False,
         start_revision: int = 0,
         previous: bool = False,
         puts: bool = True,
@@ -431,13 +433,16 @@ class AsyncClient:
             callback: Gets an ``Event``. With asyncio, it may be a coroutine function.
             on_error: Gets the error if the watch ends without ``cancel``, for example after a compaction or
                 because the client was closed. The error is also logged, and ``wait`` raises it.
-            start_revision: As in ``watch``.
+            current: Begin with a put for each existing key, or a deletion if a single key is missing. After
+                an interruption, read the keys again, and deliver only the differences. So neither a
+                compaction nor a restore ends the subscription. The client keeps the values in memory.
+            start_revision: As in ``watch``. It cannot be combined with ``current``.
             previous: Include the previous key-value in each event.
             puts: Deliver puts.
             deletes: Deliver deletions.
         """
         check_callbacks(callback, on_error)
-        watch = self.watch(keys, start_revision=start_revision, previous=previous, puts=puts, deletes=deletes)
+        watch = watch_for_callback(self, keys, current, start_revision, previous, puts, deletes)
         return await AsyncSubscription._begin(watch, callback, on_error)
 
     def lease(self, ttl: Ttl) -> AsyncLease:
@@ -452,15 +457,16 @@ class AsyncClient:
 
     # -- recipes -------------------------------------------------------------------------------------------
 
-    def lock(self, name: Text, *, ttl: int = 10) -> AsyncLock:
+    def lock(self, name: Text, *, ttl: int = 10, value: Text = "") -> AsyncLock:
         """Return a lock, which one client at a time can hold.
 
         Args:
             name: The lock's name. As in etcd, a lock ``a`` waits for all keys below ``a/``, also for those of
                 a lock ``a/b``.
             ttl: After how many seconds the lock is free if its owner dies.
+            value: What ``contenders`` shows of this client, such as its host name.
         """
-        return AsyncLock(self, name, ttl)
+        return AsyncLock(self, name, ttl, value)
 
     def semaphore(self, name: Text, count: int, *, ttl: int = 10) -> AsyncSemaphore:
         """Return a semaphore, which ``count`` clients at a time can hold. ``ttl`` is as in ``lock``."""

@@ -68,6 +68,8 @@ PAGE_KEYS: Final = 1000
 """Keys in one page of a scan. With usual values, a page has about 100 kB."""
 EVENTS_PER_TURN: Final = 10_000
 """Events of a watch that are converted in one turn of the loop, in about 30 ms. Other tasks run between."""
+PROGRESS_SECONDS: Final = 5.0
+"""How often a watch asks for progress. It survives compactions of revisions that are older than this."""
 FRAGMENT_BYTES: Final = 1536 * 1024
 """The size of etcd's fragments, by default. If a connection breaks during a larger answer, the watch asks for
 fragments. Otherwise a bad connection might never carry the whole answer."""

@@ -5,7 +5,7 @@ If its stream fails, the client retries, and the watch resumes after the last ch
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, final
@@ -20,6 +20,7 @@ from kvorum.client.results import KeyValue, key_value
 from kvorum.client.session import decode
 from kvorum.client.slow_read import patience_seconds
 from kvorum.client.watch_attempts import WatchAttempts
+from kvorum.client.watch_progress import keep_current
 from kvorum.client.watch_start import WatchStart
 from kvorum.errors import (
     CODE_NAMES,
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
     from kvorum.client.session import ClientSession
 
 _NOT_BEGUN: Final = "the member has not begun the watch in time"
+_RESTORED: Final = "the history that the watch has seen was replaced, as by the restore of a backup"
 _TRANSIENT: Final = (UNAVAILABLE, INTERNAL, DEADLINE_EXCEEDED)
 """Codes of errors after which another member may continue the watch (etcd ``clientv3``: ``isHaltErr``). The
 last one comes from authentication."""
@@ -107,11 +109,26 @@ class AsyncWatch:
     Guarantees: events come in the order of their revisions, each one once. If the connection or the member
     fails, the watch continues at another member where it stopped. A slow reader delays only its own events.
 
+    The watch asks for progress every 5 s, so that it can resume after a compaction although its keys are
+    quiet. With etcd before 3.5.13 or its gRPC proxy, it relies on their notification every ten minutes.
+
     Raises, while it is read:
         CompactedError: Events that the watch may need were compacted, for example while it had no member.
-        FutureRevisionError: The cluster was restored from a backup that is older than the watch.
+        FutureRevisionError: The cluster was restored from a backup: it has an older revision or another ID,
+            or lacks the last event. Only a restore that bumps the revision is certain to end the watch.
         EtcdError: The user may not read the keys, or the member refuses the watch for another reason.
     """
+
+    _confirming: ClientStream | None = None
+    """The stream on which the watch has asked for progress by itself, because its member is reliable."""
+    _confirmed = 0
+    """The last response to that. The watch resumes after it if ``_next`` is compacted."""
+    _is_confirming = False
+    _cluster_id = 0
+    _last: tuple[bytes, list[tuple[int, int]]] | None = None
+    """The key of the last event, and the ``_marks`` that a read of it must find before ``_next``."""
+    _resumes = True
+    """False: treat each failure as a restore, because no check reveals all. Recipes then read again."""
 
     def __init__(
         self,
@@ -237,10 +254,9 @@ class AsyncWatch:
     def request_progress(self) -> None:
         """Ask the member how far the watch has got. The response is an empty batch, and sets ``revision``.
 
-        Without a request, members report that only every ten minutes. A gRPC proxy does not ask the member.
+        A gRPC proxy does not ask the member.
         etcd may ignore the request while the watch is behind. Before 3.4.25 and 3.5.8 it responds at once,
-        and older events may still follow. So after a failure, the watch does not resume from the response,
-        and may still raise CompactedError.
+        and older events may still follow. So the watch does not resume from such a response.
         """
         self._wants_progress = True
         if self._call is not None and self._created:
@@ -340,6 +356,12 @@ class AsyncWatch:
         """Record a revision that the store has reached. The watch fails if it resumes at a lower one."""
         self._reached = max(self._reached, revision)
 
+    def _confirm_position(self, call: ClientStream) -> None:
+        """Ask a reliable member for progress, without an empty batch for the reader."""
+        if call is self._call:
+            self._confirming, self._is_confirming = call, True
+            call.write(_PROGRESS_REQUEST)
+
     def _unread(self, event: Event) -> None:
         """Return an event once more, because its reader was interrupted."""
         self._events.appendleft(event)
@@ -405,7 +427,7 @@ class AsyncWatch:
         await asyncio.shield(self._resuming)
 
     async def _begin(self) -> None:
-        start_revision = await self._revision_to_resume() if self._created else self._next
+        start_revision = await self._first_revision()
         call = await self._session.stream("Watch/Watch", self._timeout_seconds, require_leader=True)
         if self._max_bytes:
             call.max_message_bytes = self._max_bytes
@@ -417,14 +439,19 @@ class AsyncWatch:
             self._create.start_revision = start_revision
         self._attempts.add(call, pb.WatchRequest(create_request=self._create).SerializeToString())
 
-    async def _revision_to_resume(self) -> int:
+    async def _first_revision(self) -> int:
         """Return the next revision, or the one before it if that was compacted, so that the watch fails.
 
         etcd before 3.5.16 accepts a watch from the compacted revision, but leaves out its deletions.
         """
+        if not self._created:
+            return self._next
+        is_replaced = not self._resumes
         before, reached = max(self._next - 1, 1), self._reached
         try:
-            has_gone_back = (await self._count_key(before)).header.revision < reached
+            found = await self._read_key(before)
+            has_gone_back = found.header.revision < reached
+            is_replaced = is_replaced or self._contradicts(found)
         except CompactedError:
             return before
         except FutureRevisionError:
@@ -435,11 +462,21 @@ class AsyncWatch:
             has_gone_back = False
         if has_gone_back:
             raise FutureRevisionError(ERR_FUTURE_REV.code, ERR_FUTURE_REV.message)
+        if is_replaced:
+            raise FutureRevisionError(ERR_FUTURE_REV.code, _RESTORED)
         return self._next
 
-    async def _count_key(self, revision: int = 0) -> pb.RangeResponse:
+    def _contradicts(self, found: pb.RangeResponse) -> bool:
+        """Return whether a read before ``_next`` belongs to another history than the events so far."""
+        if not self._cluster_id:
+            return False
+        is_lost = self._last is not None and self._last[1] != _marks(found.kvs)
+        return is_lost or found.header.cluster_id != self._cluster_id
+
+    async def _read_key(self, revision: int = 0) -> pb.RangeResponse:
         """Read as little as possible of the watched keys, as of a revision."""
-        request = pb.RangeRequest(key=self._create.key or b"\0", count_only=True, revision=revision)
+        key = self._last[0] if self._last else self._create.key or b"\0"
+        request = pb.RangeRequest(key=key, count_only=not self._last, revision=revision)
         return await self._session.call(
             "KV/Range", request, pb.RangeResponse, self._timeout_seconds, repeatable=True
         )
@@ -460,7 +497,7 @@ class AsyncWatch:
 
         A read confirms that the cluster has this revision. It may have been restored from an older backup.
         """
-        now = await self._count_key()
+        now = await self._read_key()
         if now.header.revision >= written:
             self._next = written + 1
 
@@ -480,6 +517,9 @@ class AsyncWatch:
         self._failure = error.code, error.message
         self._member_failures = 0 if error.message == ERR_NO_LEADER.message else self._member_failures + 1
         if call is not None and self._asks_for_fragments(error, call):
+            return
+        if isinstance(error, CompactedError) and self._confirmed >= self._next > 0:
+            self._next = self._confirmed + 1
             return
         needs_login = self._session.is_stale_token(error)
         if error.code == PERMISSION_DENIED and not self._has_new_login:
@@ -532,7 +572,10 @@ class AsyncWatch:
             self._fragments.extend(event for event in events if event.revision == last)
             del events[-len(self._fragments) :]
         if response.created:
+            if not self._created and self._resumes:
+                keep_current(self)
             self._created = True
+            self._cluster_id = self._cluster_id or response.header.cluster_id
             self._failures = self._member_failures = 0
             self._attempts.cancel()
             self._has_new_login = False
@@ -541,15 +584,29 @@ class AsyncWatch:
             if self._wants_progress:
                 self.request_progress()
         elif response.watch_id == _ALL_WATCHES:
-            self._wants_progress = False
-            self._progress_answers += 1
-            self._progress = max(self._progress, response.header.revision)
+            self._note_progress(response.header.revision)
         elif events:
-            self._next = events[-1].revision + 1
+            self._next, self._last = events[-1].revision + 1, None
+            if response.events and not (response.fragment or self._create.filters):
+                raw = response.events[-1]
+                self._last = raw.kv.key, [] if raw.type == kv_pb2.Event.DELETE else _marks([raw.kv])
         elif not response.fragment and not response.events:
             # A sign of progress: the member has sent all events up to this revision.
             self._next = max(self._next, response.header.revision + 1)
         return events
+
+    def _note_progress(self, revision: int) -> None:
+        if self._confirming is self._call:
+            self._confirmed = max(self._confirmed, revision)
+        if self._wants_progress or not self._is_confirming:
+            self._progress_answers += 1
+        self._wants_progress = self._is_confirming = False
+        self._progress = max(self._progress, revision)
+
+
+def _marks(kvs: Iterable[kv_pb2.KeyValue]) -> list[tuple[int, int]]:
+    """Return what identifies these writes, without keeping their values."""
+    return [(kv.mod_revision, hash(kv.value)) for kv in kvs]
 
 
 async def begun(create: Callable[[], AsyncWatch]) -> AsyncWatch:

@@ -8,7 +8,7 @@ from typing import Any, Final, final
 
 from kvorum.client.calls import ClientStream
 from kvorum.client.errors import EtcdError
-from kvorum.client.watch import AsyncWatch, _Answer
+from kvorum.client.watch import _ALL_WATCHES, AsyncWatch, _Answer
 from kvorum.errors import DEADLINE_EXCEEDED, ERR_NO_LEADER
 from kvorum.etcd3.events import Event, new_event
 from kvorum.proto import rpc_pb2 as pb
@@ -35,7 +35,8 @@ class Source(AsyncWatch):  # type: ignore[misc]  # it is final for users
             self._take(response, received[-1:])  # all are new, and only the last says where to resume
         else:
             events = self._take(response, received)
-        if events or (self.reports_progress and not (received or response.created)):
+        is_notification = not (received or response.created or response.watch_id == _ALL_WATCHES)
+        if events or (self.reports_progress and is_notification):
             self.deliver(response.header, events)
         if self._is_interrupted:
             self._is_interrupted = False

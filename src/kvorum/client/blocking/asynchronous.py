@@ -32,6 +32,7 @@ from kvorum.client.results import (
 from kvorum.client.security import Tls
 from kvorum.client.subscription import Subscription, check_callbacks
 from kvorum.client.watch import Event
+from kvorum.client.watch_current import watch_for_callback
 
 if TYPE_CHECKING:
     from opentelemetry.trace import Tracer
@@ -347,6 +348,7 @@ class Client(Blocking[AsyncClient]):
         callback: Callable[[Event], object],
         *,
         on_error: Callable[[Exception], object] | None = None,
+        current: bool = False,
         start_revision: int = 0,
         previous: bool = False,
         puts: bool = True,
@@ -362,14 +364,24 @@ class Client(Blocking[AsyncClient]):
             callback: Gets an ``Event``. With asyncio, it may be a coroutine function.
             on_error: Gets the error if the watch ends without ``cancel``, for example after a compaction or
                 because the client was closed. The error is also logged, and ``wait`` raises it.
-            start_revision: As in ``watch``.
+            current: Begin with a put for each existing key, or a deletion if a single key is missing. After
+                an interruption, read the keys again, and deliver only the differences. So neither a
+                compaction nor a restore ends the subscription. The client keeps the values in memory.
+            start_revision: As in ``watch``. It cannot be combined with ``current``.
             previous: Include the previous key-value in each event.
             puts: Deliver puts.
             deletes: Deliver deletions.
         """
         check_callbacks(callback, on_error, blocking=True)
-        watch = self.watch(keys, start_revision=start_revision, previous=previous, puts=puts, deletes=deletes)
-        return Subscription._begin(watch, callback, on_error)
+        warn_of_single_key(keys)
+        watch = self._portal.run(
+            begun(
+                lambda: watch_for_callback(
+                    self._inner, keys, current, start_revision, previous, puts, deletes
+                )
+            )
+        )
+        return Subscription._begin(Watch.wrap(self._portal, watch), callback, on_error)
 
     def lease(self, ttl: Ttl) -> Lease:
         """Return a lease that is granted by ``with`` or ``grant``, and renewed until it is revoked.
@@ -381,15 +393,16 @@ class Client(Blocking[AsyncClient]):
         """
         return Lease.wrap(self._portal, self._inner.lease(ttl))
 
-    def lock(self, name: Text, *, ttl: int = 10) -> Lock:
+    def lock(self, name: Text, *, ttl: int = 10, value: Text = "") -> Lock:
         """Return a lock, which one client at a time can hold.
 
         Args:
             name: The lock's name. As in etcd, a lock ``a`` waits for all keys below ``a/``, also for those of
                 a lock ``a/b``.
             ttl: After how many seconds the lock is free if its owner dies.
+            value: What ``contenders`` shows of this client, such as its host name.
         """
-        return Lock.wrap(self._portal, self._inner.lock(name, ttl=ttl))
+        return Lock.wrap(self._portal, self._inner.lock(name, ttl=ttl, value=value))
 
     def semaphore(self, name: Text, count: int, *, ttl: int = 10) -> Semaphore:
         """Return a semaphore, which ``count`` clients at a time can hold. ``ttl`` is as in ``lock``."""

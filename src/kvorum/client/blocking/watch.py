@@ -23,9 +23,13 @@ class Watch(Blocking[AsyncWatch]):
     Guarantees: events come in the order of their revisions, each one once. If the connection or the member
     fails, the watch continues at another member where it stopped. A slow reader delays only its own events.
 
+    The watch asks for progress every 5 s, so that it can resume after a compaction although its keys are
+    quiet. With etcd before 3.5.13 or its gRPC proxy, it relies on their notification every ten minutes.
+
     Raises, while it is read:
         CompactedError: Events that the watch may need were compacted, for example while it had no member.
-        FutureRevisionError: The cluster was restored from a backup that is older than the watch.
+        FutureRevisionError: The cluster was restored from a backup: it has an older revision or another ID,
+            or lacks the last event. Only a restore that bumps the revision is certain to end the watch.
         EtcdError: The user may not read the keys, or the member refuses the watch for another reason.
     """
 
@@ -72,10 +76,9 @@ class Watch(Blocking[AsyncWatch]):
     def request_progress(self) -> None:
         """Ask the member how far the watch has got. The response is an empty batch, and sets ``revision``.
 
-        Without a request, members report that only every ten minutes. A gRPC proxy does not ask the member.
+        A gRPC proxy does not ask the member.
         etcd may ignore the request while the watch is behind. Before 3.4.25 and 3.5.8 it responds at once,
-        and older events may still follow. So after a failure, the watch does not resume from the response,
-        and may still raise CompactedError.
+        and older events may still follow. So the watch does not resume from such a response.
         """
         self._portal.call(lambda: self._inner.request_progress())
 

@@ -54,8 +54,8 @@ class AsyncBarrier:
         held_since = 0
         while True:
             found = await wait.outlast(lambda client: client.range(self._name, keys_only=True))
-            if not found or held_since not in (0, found[0].create_revision):
-                return True  # a newer key shows a release that the watch has missed
+            if not found or 0 < held_since < found[0].create_revision:
+                return True  # a newer key shows a release that the watch has missed; an older one, a restore
             held_since = found[0].create_revision
             if wait.is_over:
                 return False

@@ -31,6 +31,9 @@ class AsyncCached(Mapping[str, T]):
     client logs a warning. It is also out of date for a moment after the process was paused. Use ``wait`` to
     catch up. All readers share the decoded values, so do not change them.
 
+    After each interruption, the mapping reads all its keys again, so it also follows a restored cluster.
+    ``wait`` waits for that.
+
     In a program with threads, the mapping can change between two reads. So use ``copy``, ``items`` or
     ``values`` to read several keys, and not ``dict(config)``.
 
@@ -124,7 +127,7 @@ class AsyncCached(Mapping[str, T]):
         await mirror.resume()
         revision = revision or await wait.outlast(mirror.check)
         checks = 0
-        while mirror.revision < revision:
+        while mirror.revision < revision or mirror.in_doubt:
             if mirror.closed or wait.is_over:
                 return False
             pause = backoff(checks, limits.CHECK_SECONDS, limits.LONGEST_CHECK_SECONDS)
@@ -159,12 +162,12 @@ class AsyncChanges:
     async def __anext__(self) -> int:
         mirror = self._mirror
         await mirror.resume()
-        while mirror.changed_at == self._seen:
+        while mirror.changes == self._seen:
             if mirror.closed:
                 raise StopAsyncIteration
             await mirror.wait_news()
-        self._seen = mirror.changed_at
-        return self._seen
+        self._seen = mirror.changes
+        return mirror.changed_at
 
     def _unread(self, _: object) -> None:
         """Return the change once more, because the reader was interrupted."""

@@ -6,12 +6,13 @@ from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import forks, limits
 from kvorum.client.errors import cleanup_errors
-from kvorum.client.keys import Text, encode
+from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison
 from kvorum.client.recipes.leases import lost
 from kvorum.client.recipes.line import Place
 from kvorum.client.recipes.misuse import Unused, caller, log_once
 from kvorum.client.recipes.waiting import Wait, shown
+from kvorum.client.results import KeyValues
 from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
@@ -45,10 +46,11 @@ class AsyncLock:
     The lock also excludes ``etcdctl lock``, the Lock service, and ``concurrency.Mutex`` of etcd's Go client.
     """
 
-    def __init__(self, client: "AsyncClient", name: Text, ttl: int) -> None:
+    def __init__(self, client: "AsyncClient", name: Text, ttl: int, value: Text = "") -> None:
         self._client: Final = client
         self._name: Final = name
         self._ttl: Final = ttl
+        self._value: Final = encode(value)
         self._sharing = asyncio.Lock()
         """Makes the users of this object wait for each other, so that ``_place`` belongs to one of them."""
         self._place: Place | None = None
@@ -114,7 +116,7 @@ class AsyncLock:
         except TimeoutError:
             return False
         try:
-            if await place.take(wait):
+            if await place.take(wait, self._value):
                 self._place, self._owner, _OWNED[name] = place, caller(), self
                 place.guard(limits.UNWATCHED_SECONDS)
         finally:
@@ -138,6 +140,15 @@ class AsyncLock:
             self._sharing.release()
         if is_lost:
             raise lost()
+
+    async def contenders(self) -> KeyValues:
+        """Return the key of the lock's owner, and then those of the waiting clients, in their order.
+
+        Each has the ``value`` that its client has given to ``lock``. Its ``create_revision`` is the fencing
+        token. The result is empty if the lock is free. Users of one lock object appear one at a time.
+        """
+        self._unused.used = True
+        return await self._client.range(prefix(encode(self._name) + b"/"), sort_by="create_revision")
 
     async def wait_lost(self) -> None:
         """Wait until the lock may be lost."""

@@ -12,7 +12,9 @@ from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError
 from kvorum.client.keys import KeyRange, Text, encode, prefix
 from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import is_outage, shown
+from kvorum.client.results import KeyValue
 from kvorum.client.watch import AsyncWatch, Event
+from kvorum.client.watch_current import read_all
 from kvorum.errors import CANCELLED
 from kvorum.runtime import timeouts
 
@@ -28,12 +30,17 @@ _LOGGER: Final = logging.getLogger(__name__)
 class Entry(Generic[T]):
     """A value, which is decoded when it is first read. So a malformed one disturbs only its own readers."""
 
-    __slots__ = ("_decode", "_decoded", "_raw")
+    __slots__ = ("_decode", "_decoded", "_raw", "revision")
 
-    def __init__(self, raw: bytes, decode: Callable[[bytes], T]) -> None:
-        self._raw: Final = raw
+    def __init__(self, kv: KeyValue, decode: Callable[[bytes], T]) -> None:
+        self._raw: Final = kv.value
+        self.revision: Final = kv.mod_revision
         self._decode: Final = decode
         self._decoded: tuple[T] | None = None
+
+    def is_from(self, kv: KeyValue) -> bool:
+        """Return whether the entry is the result of the same write."""
+        return self.revision == kv.mod_revision and self._raw == kv.value
 
     def value(self, name: str) -> T:
         """Return the decoded value, or raise the decoder's exception with a note that has the name."""
@@ -53,6 +60,9 @@ class Mirror(Generic[T]):
     """The entries under a prefix at ``revision``, by their names without the prefix.
 
     Only the event loop's thread changes the entries, and each revision within one turn of the loop.
+
+    After each failure of the watch, the keys are read again. The cluster may have been restored meanwhile,
+    and neither its ID nor its revision need show that.
 
     A child process reads the keys again when it first uses the mirror or its client, and follows them from
     then on. Readers wait for that. If no member responds in time, they get the inherited entries, as in any
@@ -79,6 +89,8 @@ class Mirror(Generic[T]):
         """0 while the entries are not those of any revision of the store."""
         self.changed_at = 0
         """The revision of the last change of an entry."""
+        self.changes = 0
+        """How often the entries have changed. After a restore, ``changed_at`` can repeat."""
         self.closed = False
         self.subject: Final = f"the copy of the prefix {shown(start)}"
         self._has_warned = False
@@ -94,6 +106,12 @@ class Mirror(Generic[T]):
         if watch is None or not (watch._created or watch._closed):
             return self._inherited or self._has_warned
         return watch._closed or _is_interrupted(watch)
+
+    @property
+    def in_doubt(self) -> bool:
+        """Whether the keys must be read again before ``revision`` can be compared with the store's."""
+        watch = self._watch
+        return not self.closed and watch is not None and (watch._closed or _is_interrupted(watch))
 
     def describe(self) -> str:
         """Return the prefix and the state for a ``repr``, without values."""
@@ -163,19 +181,23 @@ class Mirror(Generic[T]):
         """Return the store's revision. If the entries are still the same then, ``revision`` grows to it.
 
         A watch tells nothing while its keys do not change. But if the store has as many keys as the mirror,
-        and none of them has changed since ``revision``, they are the same keys with the same values.
+        and the newest write of both is the same, they are the same keys with the same values.
         """
         before = self.revision
-        newest = await client.range(
-            self._range, limit=1, sort_by="mod_revision", descending=True, keys_only=True
+        newest = await client.range(self._range, limit=1, sort_by="mod_revision", descending=True)
+        if self.in_doubt:
+            return newest.revision
+        last = max((entry.revision for entry in self._entries.values()), default=0)
+        is_same = newest.total == len(self._entries) and all(
+            kv.mod_revision == last and self._entry_of(kv) for kv in newest
         )
-        if newest.revision < before <= self.revision and not self.closed:  # an older backup was restored
+        is_restored = newest.revision < before <= self.revision or (
+            newest.revision == self.revision and not is_same
+        )
+        if is_restored and not self.closed:
             self.revision = 0
             self._follow_again()
-        is_same = newest.total == len(self._entries) and all(
-            kv.mod_revision <= self.revision for kv in newest
-        )
-        if is_same and newest.revision > self.revision:
+        elif is_same and newest.revision > self.revision > 0:
             self.revision = newest.revision
             if self._watch is not None:
                 self._watch._note_revision(newest.revision)
@@ -214,17 +236,22 @@ class Mirror(Generic[T]):
     async def _load(self, client: "AsyncClient") -> None:
         """Read all keys as of one revision."""
         before = self.revision
-        first = await client.range(self._range, limit=limits.PAGE_KEYS)
-        entries = {self._name(kv.key): Entry(kv.value, self._decode) for kv in first}
-        if first.more:
-            rest = KeyRange(first[-1].key + b"\0", self._range.end)
-            async for page in client.pages(rest, revision=first.revision):
-                entries.update((self._name(kv.key), Entry(kv.value, self._decode)) for kv in page)
-        if max(first.revision, before) < self.revision:
+        revision, found = await read_all(client, self._range)
+        entries: dict[str, Entry[T]] = {}
+        for number, kv in enumerate(found, 1):
+            entries[self._name(kv.key)] = self._entry_of(kv) or Entry(kv, self._decode)
+            if not number % limits.EVENTS_PER_TURN:
+                await asyncio.sleep(0)
+        if max(revision, before) < self.revision:
             return  # ``check`` has found meanwhile that the former entries are those of a later revision
-        self._entries = entries
-        self.revision = self.changed_at = first.revision
+        if entries != self._entries or not self.changes:
+            self.changed_at, self.changes = revision, self.changes + 1
+        self._entries, self.revision, self._watch = entries, revision, None
         self._wake()
+
+    def _entry_of(self, kv: KeyValue) -> Entry[T] | None:
+        entry = self._entries.get(self._name(kv.key))
+        return entry if entry is not None and entry.is_from(kv) else None
 
     def _follow_again(self) -> None:
         self._stop_task()
@@ -236,21 +263,21 @@ class Mirror(Generic[T]):
             self._task.cancel()
 
     async def _follow(self) -> None:
-        """Apply all changes. Read the keys again if the store lacks the history that the watch needs."""
+        """Apply all changes. Read the keys again whenever the watch has failed."""
         must_load = self._inherited or not self.revision
         while True:
             try:
                 if must_load:
                     await self._load(self._client)
-                    must_load = False
+                must_load = True
                 watch = self._watch = self._client.watch(self._range, start_revision=self.revision + 1)
                 watch._note_revision(self.revision)
+                watch._resumes = False
                 async with watch:
+                    self._wake()  # an attempt may have failed, and ``in_doubt`` is over
                     await self._apply_all(watch)
-            except CompactedError:
-                must_load = True
-            except FutureRevisionError:  # an older backup was restored
-                must_load, self.revision = True, 0
+            except (CompactedError, FutureRevisionError):
+                continue
             except EtcdError as error:
                 if not is_outage(self._client, error):
                     if not self._client.closed:
@@ -293,9 +320,9 @@ class Mirror(Generic[T]):
                 if event.deleted:
                     self._entries.pop(self._name(event.key), None)
                 else:
-                    self._entries[self._name(event.key)] = Entry(event.value, self._decode)
+                    self._entries[self._name(event.key)] = Entry(event.kv, self._decode)
         if events:
-            self.changed_at = revision
+            self.changed_at, self.changes = revision, self.changes + 1
         self.revision = revision
         self._wake()
 

@@ -150,16 +150,15 @@ class Wait:
             wanted: Tells which changes matter.
 
         Returns:
-            False if the time is over, the store lacks the history, or the cluster is unavailable. The caller
+            False if the time is over, the watch was interrupted, or the cluster is unavailable. The caller
             then reads the keys again. That read also reveals an outage, which a running watch does not.
         """
         seconds = min(seconds, limits.LOOK_SECONDS, self.until - now())
         try:
             with suppress(TimeoutError, CompactedError, FutureRevisionError):
-                async with (
-                    timeouts.after(seconds),
-                    self._client.watch(keys, start_revision=revision + 1) as watch,
-                ):
+                watch = self._client.watch(keys, start_revision=revision + 1)
+                watch._resumes = False
+                async with timeouts.after(seconds), watch:
                     async for event in watch:
                         if wanted(event):
                             return True

@@ -25,6 +25,9 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
     client logs a warning. It is also out of date for a moment after the process was paused. Use ``wait`` to
     catch up. All readers share the decoded values, so do not change them.
 
+    After each interruption, the mapping reads all its keys again, so it also follows a restored cluster.
+    ``wait`` waits for that.
+
     In a program with threads, the mapping can change between two reads. So use ``copy``, ``items`` or
     ``values`` to read several keys, and not ``dict(config)``.
 

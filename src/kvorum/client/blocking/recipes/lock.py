@@ -5,6 +5,7 @@ from typing import final
 from kvorum.client.operations import Comparison
 from kvorum.client.portal import Blocking
 from kvorum.client.recipes.lock import AsyncLock
+from kvorum.client.results import KeyValues
 
 
 @final
@@ -77,6 +78,14 @@ class Lock(Blocking[AsyncLock]):
             LeaseNotFoundError: The lock may have been lost before. Another client may have had it.
         """
         self._portal.finish(self._inner.release())
+
+    def contenders(self) -> KeyValues:
+        """Return the key of the lock's owner, and then those of the waiting clients, in their order.
+
+        Each has the ``value`` that its client has given to ``lock``. Its ``create_revision`` is the fencing
+        token. The result is empty if the lock is free. Users of one lock object appear one at a time.
+        """
+        return self._portal.run(self._inner.contenders())
 
     def wait_lost(self) -> None:
         """Wait until the lock may be lost."""
