@@ -13,13 +13,17 @@ from contextlib import asynccontextmanager, suppress
 
 from fastapi import FastAPI, Request
 
-from kvorum.client import AsyncClient, Put, from_environment
+from kvorum.client import AsyncClient, from_environment
 
 logging.basicConfig(level=logging.INFO, format="%(asctime)s [%(process)d] %(levelname)s %(message)s")
 log = logging.getLogger(__name__)
 
 etcd = AsyncClient(**from_environment())
 election = etcd.election("elections/fastapi")
+
+
+async def report(txn):
+    txn.put("reports/fastapi", f"{os.getpid()} {time.time()}")
 
 
 async def write_reports():
@@ -30,9 +34,8 @@ async def write_reports():
     log.info("the job starts")
     try:
         while True:
-            report = Put("reports/fastapi", f"{os.getpid()} {time.time()}")
             # With `held`, the write fails if this process was paused and another one leads by now.
-            await etcd.txn(when=[election.held], then=[report])
+            await etcd.transact(report, when=[election.held])
             await asyncio.sleep(1)
     finally:
         log.info("the job stops")

@@ -14,7 +14,7 @@ from contextlib import ExitStack
 
 from flask import Flask
 
-from kvorum.client import Client, EtcdError, Put, from_environment
+from kvorum.client import Client, EtcdError, from_environment
 
 logging.basicConfig(level=logging.INFO, format="%(asctime)s [%(process)d] %(levelname)s %(message)s")
 log = logging.getLogger(__name__)
@@ -28,14 +28,17 @@ election = etcd.election("elections/flask")
 app = Flask(__name__)
 
 
+def report(txn):
+    txn.put("reports/flask", f"{os.getpid()} {time.time()}")
+
+
 def write_reports(leadership):
     """Only the leader runs this. Once the leadership is lost, it has 2 s (a fifth of the TTL) to return."""
     log.info("the job starts")
     while not leadership.lost:
-        report = Put("reports/flask", f"{os.getpid()} {time.time()}")
         try:
             # With `held`, the write fails if this process was paused and another one leads by now.
-            etcd.with_timeout(1.5).txn(when=[leadership.held], then=[report])
+            etcd.with_timeout(1.5).transact(report, when=[leadership.held])
         except EtcdError as error:
             log.warning("cannot write the report: %s", error)
         leadership.wait(1)

@@ -43,3 +43,9 @@ def test_each_embedded_member_that_keeps_its_data_compacts():
     calls = re.findall(r"Member\([^)]*data_dir=[^)]*\)", "\n".join(examples()))
     assert len(calls) >= 3
     assert not [call for call in calls if "auto_compaction_retention" not in call]
+
+
+def test_the_python_guide_leaves_older_forms_to_the_reference():
+    for form in (".transaction(", ".txn(", ".watch("):
+        assert form not in page("docs/using/python.md")
+        assert form in page("docs/reference/python.md")

@@ -13,6 +13,7 @@ from kvorum.embed import Member
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.process import clean_environment
+from tests.support.waiting import wait_until
 from tests.system.docs.pages import Block, blocks, page
 
 PAGES = (
@@ -70,8 +71,8 @@ def test_programs_print_what_their_comments_say(kvorum: process.Member, tmp_path
 
 
 @pytest.fixture
-def secured(tmp_path: Path) -> Iterator[tuple[str, Client]]:
-    """The endpoint of a member on which ``app`` may use only ``/app/``, and a client of root.
+def secured(tmp_path: Path) -> Iterator[tuple[Member, Client]]:
+    """A member on which ``app`` may use only ``/app/``, and a client of root.
 
     The files that the page names are in ``tmp_path``.
     """
@@ -81,7 +82,7 @@ def secured(tmp_path: Path) -> Iterator[tuple[str, Client]]:
         (tmp_path / name).symlink_to(path)
     with (
         Member(
-            listen_client_urls="https://127.0.0.1:0",
+            listen_client_urls=f"https://127.0.0.1:{process.free_port()}",
             cert_file=str(own.cert),
             key_file=str(own.key),
             trusted_ca_file=str(authority.path),
@@ -99,14 +100,18 @@ def secured(tmp_path: Path) -> Iterator[tuple[str, Client]]:
             etcd.users.grant(user, user)
         etcd.roles.grant("app", prefix("/app/"))
         etcd.users.enable_auth()
-        yield started.endpoint, etcd
+        yield started, etcd
 
 
-def test_the_service_with_tls_and_authentication(secured: tuple[str, Client], tmp_path: Path) -> None:
+def files_for(member: Member) -> dict[str, str]:
+    return {name: re.sub(r"https://[\d.]+:2379", member.endpoint, text) for name, text in FILES.items()}
+
+
+def test_the_service_with_tls_and_authentication(secured: tuple[Member, Client], tmp_path: Path) -> None:
     """The first program writes the greeting, and the service reports it. Both are the user ``app``."""
-    endpoint, etcd = secured
-    here = {name: re.sub(r"https://[\d.]+:2379", endpoint, text) for name, text in FILES.items()}
-    assert here.keys() == {"tls.py", "app.env", "service.py"}
+    member, etcd = secured
+    here = files_for(member)
+    assert here.keys() == {"tls.py", "app.env", "service.py", "worker.py"}
     assert not any("10.0.0." in text for text in here.values())
     assert etcd.users.is_auth_enabled()
     assert run(here["tls.py"], tmp_path, {}) == ("", "Hej\n")
@@ -125,3 +130,32 @@ def test_the_service_with_tls_and_authentication(secured: tuple[str, Client], tm
         finally:
             service.kill()
     assert [found.name for found in etcd.range(prefix("/app/"))] == ["/app/config/greeting", "/app/report"]
+
+
+def test_the_worker_survives_a_bad_job_a_compaction_and_a_restart(
+    secured: tuple[Member, Client], tmp_path: Path
+) -> None:
+    member, etcd = secured
+    here = files_for(member)
+    variables = dict(line.split("=") for line in here["app.env"].splitlines())
+    command = [sys.executable, "-c", here["worker.py"], "worker-1"]
+    bookings, seats = etcd.queue("/app/bookings"), []
+    with (
+        etcd.on_change(prefix("/app/seats/"), seats.append, current=True),
+        subprocess.Popen(command, cwd=tmp_path, env=clean_environment(variables)) as worker,
+    ):
+        try:
+            with etcd.lock("/app/locks/seats", value="pause") as lock:
+                bookings.put("not JSON")
+                bookings.put('{"guest": "ada"}')
+                wait_until(
+                    lambda: [kv.text for kv in lock.contenders()] == ["pause", "worker-1"], "the worker"
+                )
+            wait_until(lambda: bool(seats) and bookings.size() == 1, "the first booking")
+            etcd.compact(etcd.put("other", "").revision)
+            member.restart()
+            bookings.put('{"guest": "bob"}')
+            wait_until(lambda: seats[-1].value == b"bob", "the second booking")
+        finally:
+            worker.kill()
+    assert [seat.text for seat in etcd.range(prefix("/app/seats/")) if seat.lease] == ["ada", "bob"]

@@ -178,3 +178,11 @@ def errors(etcd: Client) -> None:
         assert_type(error.code, int)
         assert_type(error.message, str)
         error.details()  # mistake
+
+
+def combined(etcd: Client) -> None:
+    assert_type(etcd.create("a", "", ttl=5), bool)
+    with etcd.queue("q").job(attempts=5, retry_seconds=1.5) as job, etcd.lock("l", value="me") as lock:
+        assert_type(etcd.transact(lambda txn: len(txn.range("a")), when=[job.held, lock.held]), int)
+        assert_type(lock.contenders()[0].text, str)
+        etcd.transact(lambda txn: txn.put("a", "", ttl=5), when=[lock])  # mistake
