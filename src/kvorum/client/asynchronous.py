@@ -417,11 +417,11 @@ class AsyncClient:
         callback: Callable[[Event], object],
         *,
         on_error: Callable[[Exception], object] | None = None,
-        current: bool = False,
         start_revision: int = 0,
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
+        current: bool = False,
     ) -> AsyncSubscription:
         """Call a function for each change of a key or a range, in order. Return once the watch is active.
 
@@ -517,8 +517,8 @@ class AsyncClient:
         self,
         function: Callable[[AsyncTransaction], Awaitable[T]],
         *,
-        when: Sequence[Comparison] = (),
         attempts: int = limits.TRANSACTION_ATTEMPTS,
+        when: Sequence[Comparison] = (),
     ) -> T:
         """Call a function that reads and writes keys, commit its writes atomically, and return its result.
 

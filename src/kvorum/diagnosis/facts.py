@@ -6,6 +6,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from os import fspath
 from typing import Final, NamedTuple, final
 
 from kvorum.base.limits import RECENT_ELECTION_SECONDS, RECENT_SYNC_SECONDS, SLOW_SYNC_SECONDS
@@ -132,7 +133,7 @@ class Facts(NamedTuple):
 
 async def gather(client: AsyncClient, endpoints: Sequence[Address], tls: Tls | None) -> Facts:
     """Return the facts. Raises EtcdError if the cluster refuses the caller."""
-    own = await asyncio.to_thread(expiries_in, "caller", tls.cert, tls.ca) if tls else []
+    own = await asyncio.to_thread(expiries_in, "caller", fspath(tls.cert), fspath(tls.ca)) if tls else []
     client = client.with_timeout(limits.STATUS_SECONDS)
     answers = await ask_endpoints(client, endpoints)
     given = sort_endpoints(answers)

@@ -183,6 +183,7 @@ def test_the_archive_restores_a_cluster_that_has_lost_all_volumes(node, prepare)
     machine.run(
         "kvorumutl", "archive", "restore", archive, "--data-dir=/var/lib/kvorum/data", "--name=kvorum-0",
         f"--initial-cluster=kvorum-0={url}", f"--initial-advertise-peer-urls={url}",
+        "--bump-revision=1000000000", "--mark-compacted",
         environment=node.pods["kvorum-0"].variables,
     )  # fmt: skip
     restart_container(node, "kvorum-0")
