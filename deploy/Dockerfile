@@ -12,11 +12,13 @@ COPY src ./src
 RUN make install INTO=/opt/kvorum
 # If the compiler fails, make install continues with the slower build. An image must not.
 RUN /opt/kvorum/bin/kvorum --version | grep -x 'Build: compiled' || { cat dist/compile.log; exit 1; }
+# Some builders round the times of files, after which Python would ignore bytecode that is validated by time.
+RUN /opt/kvorum/bin/python -m compileall -q -f --invalidation-mode checked-hash /opt/kvorum/lib
 
 FROM python:3.12-slim
 # The base has no bytecode, and a container cannot write any, so each start would compile the standard library.
-RUN python -c "import compileall, os, re; assert compileall.compile_dir(os.path.dirname(os.__file__), \
-    rx=re.compile('/(site-packages|tests?|idlelib|lib2to3)/'), quiet=1)"
+RUN python -m compileall -q -f --invalidation-mode checked-hash -x '/(site-packages|tests?|idlelib|lib2to3)/' \
+    /usr/local/lib/python3.12
 COPY --from=build /opt/kvorum /opt/kvorum
 # OpenShift runs a container as a random user in group 0.
 RUN useradd --system --uid 10001 --home-dir /var/lib/kvorum --create-home kvorum \
