@@ -52,6 +52,8 @@ class Place:
         self._guard: asyncio.Task[None] | None = None
         self._ended: Final = asyncio.Event()
         """Set when the client has left the line, or has noticed that it has lost its turn."""
+        self._is_deposed = False
+        """Whether the store has shown that the turn is over. A restore of the key does not bring it back."""
         self.subject: Final = f"the {kind} {shown(name)}"
         self.token = 0
         """The create revision of the key. It grows from each owner of a lock to the next."""
@@ -72,7 +74,7 @@ class Place:
     def held(self) -> Comparison:
         """A condition for transactions: the place is still the client's."""
         self.check_process()
-        return create_revision(self.key) == self.token
+        return create_revision(self.key) == (-1 if self._is_deposed else self.token)
 
     @property
     def lost(self) -> bool:
@@ -188,12 +190,14 @@ class Place:
         while not self._lease.lost:
             try:
                 async with timeouts.after(self._lease.remaining):
-                    found = await self._client.range(self.key, keys_only=True)
-                    if (
-                        not found
-                        or found[0].create_revision != self.token
-                        or await wait.change(self.key, found.revision, self.ttl / 3, wanted=is_deletion)
+                    older = await self._older(self._client)
+                    if older is not None and len(older) >= self._turns:
+                        self._is_deposed = True
+                        return "a restore has brought back the key of a former owner"
+                    if older is None or await wait.change(
+                        self.key, older.revision, self.ttl / 3, wanted=is_deletion
                     ):
+                        self._is_deposed = True
                         return "its key was deleted, or its lease has expired or was revoked"
             except TimeoutError:
                 continue
@@ -234,7 +238,7 @@ class Place:
             if not self.token:
                 await self._join(client)
             older = await self._older(client)
-            if older is not None:
+            if older is not None and not self.lost:
                 return older
             self.token = 0
         raise lost()  # each new key was gone at once
@@ -276,7 +280,7 @@ class Place:
             max_create_revision=self.token,
         )  # fmt: skip
         answer = await client.call("KV/Range", youngest.message(), pb.RangeResponse, repeatable=True)
-        if not answer.kvs or answer.kvs[0].key != self.key or self.lost:
+        if not answer.kvs or answer.kvs[0].key != self.key:
             return None
         del answer.kvs[0]
         return key_values(answer)
