@@ -4,6 +4,7 @@ import asyncio
 import heapq
 import random
 from collections import Counter
+from contextlib import suppress
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -207,3 +208,12 @@ def test_an_item_at_the_size_limit_is_set_aside_and_put_back(client: Client) -> 
     assert queue.retry(*queue.failed())
     assert queue.get(wait_seconds=0)
     assert client.count(prefix("huge/")) == 0
+
+
+def test_an_item_is_set_aside_with_its_last_value(client: Client) -> None:
+    queue = client.queue("checkpoints")
+    queue.put("begun")
+    with suppress(InterruptedError), queue.job(attempts=1) as job:
+        client.put(job.item.key, "half done")
+        raise InterruptedError
+    assert [item.text for item in queue.failed()] == ["half done"]

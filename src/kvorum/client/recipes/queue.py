@@ -313,7 +313,7 @@ class AsyncJob:
         return None
 
     async def _set_aside(self, client: "AsyncClient", item: KeyValue) -> None:
-        if await self._items.set_aside(client, item, self._has(item)):
+        if await self._items.set_aside(client, item, [*self._has(item), version(item.key) == item.version]):
             _LOGGER.warning("%s is set aside after %d attempts", shown(item.key), item.version - 1)
 
     async def _fail(self) -> None:
@@ -326,7 +326,7 @@ class AsyncJob:
 
         try:
             if self.attempt >= self._attempts:
-                await self._set_aside(client, self.item)
+                await self._set_aside(client, await client.get(self.item.key) or self.item)
             elif self._retry_seconds:
                 await write_expiring(client._session, [self._retry_seconds], delay, client._timeout)
         except EtcdError as error:  # it must not replace the exception of the block
