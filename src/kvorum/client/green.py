@@ -8,14 +8,15 @@ import asyncio
 import selectors
 import sys
 import threading
+from _thread import get_native_id
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, Final, final
 
 from kvorum.client import forks
 
-_turns: Final[dict[int, threading.Lock]] = {}
-"""A lock for each generation, because a callback may switch threads, for example when it logs."""
+_turns: Final[dict[tuple[int, int], threading.Lock]] = {}
+"""A lock for each generation and thread of the system. A callback may switch threads, as when it logs."""
 
 
 @final
@@ -23,7 +24,7 @@ class GreenLoop(asyncio.SelectorEventLoop):
     """An event loop that shares its thread of the system with others."""
 
     def __init__(self) -> None:
-        self._turn: Final = _turns.setdefault(forks.generation(), threading.Lock())
+        self._turn: Final = _turns.setdefault((forks.generation(), get_native_id()), threading.Lock())
         self._other: asyncio.AbstractEventLoop | None = None
         self._other_hooks = sys.get_asyncgen_hooks()
         self.thread: threading.Thread | None = None
