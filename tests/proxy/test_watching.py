@@ -11,6 +11,7 @@ from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proxy.grpc.cache import Cache
+from kvorum.proxy.grpc.history import SeenHistory
 from kvorum.proxy.grpc.leader import Leader
 from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.upstream import Upstream
@@ -37,6 +38,7 @@ class SimulatedMember:
     latest_revision = 0
 
     def __init__(self) -> None:
+        self.history: Final = SeenHistory()
         self.before_answer: Callable[[], None] = lambda: None
 
     async def unary(self, *_: object, **__: object) -> bytes:

@@ -14,6 +14,7 @@
 | ``proxy_lease`` | a lease of the proxy itself |
 | ``leasing`` | keys that the proxy owns, and reads locally |
 | ``leader`` | whether the cluster has a leader |
+| ``history`` | whether the cluster was restored |
 | ``members`` | the proxies that are listed as members |
 | ``http_endpoints`` | health and metrics |
 

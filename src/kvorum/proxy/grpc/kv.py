@@ -16,8 +16,8 @@ from kvorum.errors import ERR_COMPACTED, ERR_EMPTY_KEY, ERR_TOO_MANY_OPS
 from kvorum.net.grpc.messages import unreadable_message
 from kvorum.proto import rpc_pb2
 from kvorum.proto.elements import takes_long_to_parse
-from kvorum.proto.wire import read_varint
 from kvorum.proxy.grpc.cache import Cache
+from kvorum.proxy.grpc.history import header_of
 from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.passthrough import SendRequest
 from kvorum.proxy.grpc.upstream import CREDENTIALS, Metadata, Upstream
@@ -25,8 +25,6 @@ from kvorum.proxy.metrics import GrpcProxyMetrics
 
 _EVERY_KEY: Final = (b"", b"\0")
 M = TypeVar("M", bound=Message)
-
-_HEADER_TAG: Final = 0x0A
 
 
 @final
@@ -42,6 +40,7 @@ class KvProxy:
         self._is_ordered: Final = is_ordered
         self.cache: Final = Cache()
         self._seen_revision = 0
+        upstream.history.on_restore.append(self._forget)
 
     async def range(self, message: bytes, send: SendRequest, metadata: Metadata) -> bytes:
         """Handle KV.Range."""
@@ -164,6 +163,11 @@ class KvProxy:
         self.cache.invalidate_each(written)
         self._count()
 
+    def _forget(self, _: rpc_pb2.ResponseHeader) -> None:
+        self._upstream.latest_revision = self._seen_revision = self.cache.compacted_revision = 0
+        self.cache.clear()
+        self._count()
+
     def _count(self) -> None:
         self._metrics.cache_keys = len(self.cache)
 
@@ -178,10 +182,7 @@ def parsed(kind: type[M], message: bytes) -> M:
 
 def revision_of(answer: bytes) -> int:
     """Return the revision in a response's header, or 0 without a header."""
-    if not answer or answer[0] != _HEADER_TAG:
-        return 0
-    size, at = read_varint(answer, 1)
-    return rpc_pb2.ResponseHeader.FromString(answer[at : at + size]).revision
+    return header_of(answer).revision
 
 
 def _cache_key(request: rpc_pb2.RangeRequest, metadata: Metadata) -> bytes:

@@ -18,6 +18,8 @@ from kvorum.client.connection import ConnectionOptions
 from kvorum.client.limits import MESSAGE_BYTES
 from kvorum.errors import RESOURCE_EXHAUSTED, UNAVAILABLE, EtcdError
 from kvorum.net.http2.frames import encode_fields
+from kvorum.proto import rpc_pb2
+from kvorum.proxy.grpc.history import SeenHistory, header_of, linearizable_count
 
 Metadata: TypeAlias = tuple[tuple[str, str], ...]
 
@@ -26,6 +28,10 @@ CREDENTIALS: Final = ("token", "authorization")
 FORWARDED_METADATA: Final = (*CREDENTIALS, "hasleader", "client-api-version")
 """Metadata of clients that members use."""
 HAS_LEADER: Final = ("hasleader", "true")
+_KV: Final = "/etcdserverpb.KV/"
+_RANGE: Final = _KV + "Range"
+_WRITES: Final = (_KV + "Put", _KV + "DeleteRange")
+"""Methods that are always linearizable. A transaction need not be."""
 _CONNECT_SECONDS: Final = 3.0
 """How long a call waits for a connection to any member. Its client may set no limit."""
 _ENCODED: Final = 1024
@@ -61,6 +67,7 @@ class Upstream:
         self._max_send_bytes: Final = max_send_bytes
         self.latest_revision = 0
         """The newest revision in a response to a write through this proxy."""
+        self.history: Final = SeenHistory()
 
     def __len__(self) -> int:
         return len(self._urls)
@@ -108,9 +115,23 @@ class Upstream:
                 RESOURCE_EXHAUSTED,
                 f"trying to send message larger than max ({len(message)} vs. {self._max_send_bytes})",
             )
-        return await self._pool.unary(
+        history = self.history
+        known, restores = history.revision, history.restores
+        answer = await self._pool.unary(
             method, message, metadata=_encode(metadata), timeout_seconds=seconds, repeatable=repeatable
         )
+        if method.startswith(_KV):
+            header = header_of(answer)
+            is_behind = header.revision < known and restores == history.restores
+            is_newest = method in _WRITES
+            if is_behind and method == _RANGE:
+                read = rpc_pb2.RangeRequest.FromString(message)
+                is_newest = not read.serializable and bool(read.range_end)
+                if not (read.serializable or read.range_end):
+                    count = linearizable_count(read.key, b"")
+                    await self.unary(_RANGE, count, metadata, seconds, repeatable=True)
+            history.note(header, has_gone_back=is_behind and is_newest)
+        return answer
 
     @asynccontextmanager
     async def stream(self, method: str, metadata: Metadata = ()) -> AsyncIterator[ClientStream]:

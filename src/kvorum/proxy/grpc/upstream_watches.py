@@ -7,13 +7,14 @@ watchers waiting. Reading never waits for clients.
 
 import asyncio
 from collections import deque
+from contextlib import suppress
 from typing import Final, Protocol, final
 
 from kvorum.client.calls import ClientStream
 from kvorum.errors import PERMISSION_DENIED, UNAUTHENTICATED, EtcdError
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.leader import WATCH
-from kvorum.proxy.grpc.upstream import HAS_LEADER, Upstream
+from kvorum.proxy.grpc.upstream import HAS_LEADER, Metadata, Upstream
 from kvorum.proxy.grpc.watch_broadcast import WatchBroadcast
 from kvorum.proxy.limits import PROXY_STREAM_RETRY_SECONDS
 
@@ -26,6 +27,9 @@ class WatchResponseHandler(Protocol):
 
     def handle_refusal(self, broadcast: WatchBroadcast, refusal: EtcdError) -> None:
         """Handle an error: the token is invalid, or has become invalid."""
+
+    async def read_header(self, key: bytes, end: bytes, metadata: Metadata) -> rpc_pb2.ResponseHeader:
+        """Read an interval in a way that reveals a restore."""
 
 
 @final
@@ -86,8 +90,12 @@ class UpstreamWatches:
         stream.write(rpc_pb2.WatchRequest(create_request=create).SerializeToString())
 
     async def _read(self, stream: ClientStream) -> None:
+        history, is_checked = self._upstream.history, False
         while (message := await stream.read()) is not None:
             response = rpc_pb2.WatchResponse.FromString(message)
+            header = response.header
+            if not response.created:  # etcd's proxy may confirm a watch with a future revision
+                history.note(header)
             broadcast = self._broadcasts.get(self._broadcast_id(response))
             if broadcast is None:
                 continue  # the watch was cancelled in the meantime
@@ -95,6 +103,11 @@ class UpstreamWatches:
                 del self._broadcasts[broadcast.id]
             if response.canceled or not response.created:
                 self._handler.handle_response(broadcast, response)
+            elif not is_checked:
+                is_checked = True
+                if header.revision < history.revision or header.cluster_id != history.cluster_id:
+                    with suppress(EtcdError):  # the token or the permission has just ended
+                        await self._handler.read_header(broadcast.key, broadcast.end, self._metadata)
 
     def _broadcast_id(self, response: rpc_pb2.WatchResponse) -> int:
         if not response.created or not self._unanswered:

@@ -35,6 +35,7 @@ from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto import rpc_pb2
 from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proxy.grpc.cache import Cache
+from kvorum.proxy.grpc.history import linearizable_count
 from kvorum.proxy.grpc.kv import parsed
 from kvorum.proxy.grpc.leader import Leader
 from kvorum.proxy.grpc.namespace import Namespace
@@ -49,6 +50,7 @@ _RANGE: Final = "/etcdserverpb.KV/Range"
 _INVALID_ID: Final = -1
 _FROM_KEY: Final = b"\0"
 _EMPTY: Final = "mvcc: watcher range is empty"
+_RESTORED: Final = "grpcproxy: the cluster was restored from a backup"
 _TAKEN: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 _LONGEST_INTERVAL_BYTES: Final = 256 * 1024
 """Every member reads such a request. A longer one could end the stream that many watchers share."""
@@ -76,12 +78,15 @@ class WatchProxy:
         self._metrics: Final = metrics
         self._broadcasts: Final = WatchBroadcasts()
         self._upstream_watches: Final[dict[str, UpstreamWatches]] = {}
+        self._streams: Final[set[_ClientStream]] = set()
+        upstream.history.on_restore.append(self._end_all)
 
     async def watch(self, call: StreamCall) -> None:
         """Serve one stream until the client closes it."""
         metadata = call.metadata()
         self._leader.require(call, metadata)
         stream = _ClientStream(self, call, forwarded_metadata(metadata))
+        self._streams.add(stream)
         try:
             while (message := await call.read()) is not None:
                 if takes_long_to_parse(message, rpc_pb2.WatchRequest, MAX_REQUEST_ELEMENTS):
@@ -90,6 +95,7 @@ class WatchProxy:
                 del message  # it may be long, and the next request may never come
         finally:
             self._leader.release(call)
+            self._streams.remove(stream)
             stream.close()
 
     async def close(self) -> None:
@@ -107,6 +113,7 @@ class WatchProxy:
         key = key or _FROM_KEY  # only a watch may have an empty key
         request = rpc_pb2.RangeRequest(key=key, range_end=end, serializable=True, count_only=True, limit=1)
         message = request.SerializeToString()
+        known = self._upstream.history.revision
         while True:
             try:
                 answer = await self._upstream.unary(_RANGE, message, metadata, repeatable=True)
@@ -116,6 +123,9 @@ class WatchProxy:
                 await asyncio.sleep(PROXY_STREAM_RETRY_SECONDS)
             else:
                 header = rpc_pb2.RangeResponse.FromString(answer).header
+                if header.revision < known:  # the member lags, or the cluster was restored
+                    message, known = linearizable_count(key, end), 0
+                    continue
                 header.revision = max(header.revision, self._upstream.latest_revision)
                 return header
 
@@ -162,6 +172,14 @@ class WatchProxy:
                 _stream_of(watcher).ended(
                     watcher, rpc_pb2.WatchResponse(canceled=True, cancel_reason=status.message)
                 )
+
+    def _end_all(self, header: rpc_pb2.ResponseHeader) -> None:
+        """End all watchers as compacted, which is the error after which every client reads its keys again."""
+        response = rpc_pb2.WatchResponse(
+            header=header, compact_revision=header.revision, cancel_reason=_RESTORED
+        )
+        for stream in list(self._streams):
+            stream.end_all(response)
 
     def _events(self, broadcast: WatchBroadcast, response: rpc_pb2.WatchResponse) -> None:
         for event in response.events:
@@ -281,6 +299,13 @@ class _ClientStream:
         )
         self._ended.append(told.SerializeToString())
         self._resume()
+
+    def end_all(self, response: rpc_pb2.WatchResponse) -> None:
+        """End all watchers, including the paused ones."""
+        self._waiting.clear()
+        for watcher in list(self._watchers.values()):
+            self._service.remove(watcher)
+            self.ended(watcher, response)
 
     def close(self) -> None:
         """Remove all watchers of the stream."""
