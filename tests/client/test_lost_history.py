@@ -18,6 +18,7 @@ from kvorum.client import (
     prefix,
     watch_progress,
 )
+from kvorum.client.calls import ClientStream
 from tests.client.asynchronous import SECONDS
 from tests.support import process
 from tests.support.process import Member
@@ -84,7 +85,8 @@ def test_quiet_watches_survive_a_compaction_and_a_restart(
                 while watch.revision < revisions[-1]:
                     watch.batch(wait_seconds=0.02)
         client.compact(revisions[1])
-        member.restart()
+        member.kill()  # an orderly stop would report progress by itself
+        member.start()
         client.put("quiet", "on")
         assert seen.get(timeout=SECONDS).value == b"on"
         assert responses.get(timeout=SECONDS).events[0].value == b"on"
@@ -112,3 +114,40 @@ def test_a_callback_gets_the_current_value_first(client: Client) -> None:
         assert [seen.get(timeout=SECONDS).value for _ in range(2)] == [b"2", b"3"]
     with pytest.raises(ValueError, match="start_revision"):
         client.on_change("current/a", seen.put, current=True, start_revision=1)
+
+
+def test_a_member_reports_progress_before_it_stops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "PROGRESS_SECONDS", 3600)
+    with (
+        Member(process.kvorum(), tmp_path / "member") as member,
+        Client(member.endpoint, timeout=SECONDS) as client,
+        client.watch("quiet") as watch,
+        etcd3.client("127.0.0.1", member.client_port) as old,
+    ):
+        responses = queue.SimpleQueue()
+        old.add_watch_callback("last", responses.put, progress_notify=True)
+        client.put("quiet", "before")
+        client.compact([client.put(key, "").revision for key in ("other", "other", "last")][-1])
+        member.stop()
+        member.start()
+        client.put("quiet", "after")
+        assert [next(watch).value, next(watch).value] == [b"before", b"after"]
+        client.put("last", "")  # its watch had the newest revision, and needed no notification
+        assert all(responses.get(timeout=SECONDS).events for _ in range(2))
+
+
+def test_unanswered_progress_requests_become_rare(member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "PROGRESS_SECONDS", 3600)
+
+    async def run() -> None:
+        async with AsyncClient(member.endpoint) as client, client.watch("quiet") as watch:
+            sent, write = [], ClientStream.write
+            monkeypatch.setattr(ClientStream, "write", lambda *args: sent.append(write(*args)))
+            for _ in range(100):  # the loop does not run, so no response arrives
+                watch._confirm_position(watch._call)
+            assert len(sent) == 7
+            await watch.batch(wait_seconds=SECONDS)
+            watch._confirm_position(watch._call)
+            assert len(sent) == 8
+
+    asyncio.run(run())

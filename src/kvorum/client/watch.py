@@ -123,7 +123,8 @@ class AsyncWatch:
     """The stream on which the watch has asked for progress by itself, because its member is reliable."""
     _confirmed = 0
     """The last response to that. The watch resumes after it if ``_next`` is compacted."""
-    _is_confirming = False
+    _unanswered = 0
+    """How often such a request was due since the last response."""
     _cluster_id = 0
     _last: tuple[bytes, list[tuple[int, int]]] | None = None
     """The key of the last event, and the ``_marks`` that a read of it must find before ``_next``."""
@@ -357,10 +358,15 @@ class AsyncWatch:
         self._reached = max(self._reached, revision)
 
     def _confirm_position(self, call: ClientStream) -> None:
-        """Ask a reliable member for progress, without an empty batch for the reader."""
+        """Ask a reliable member for progress, without an empty batch for the reader.
+
+        The pause doubles while no response comes, because etcd's proxy only logs an error for each request.
+        """
         if call is self._call:
-            self._confirming, self._is_confirming = call, True
-            call.write(_PROGRESS_REQUEST)
+            self._unanswered = self._unanswered + 1 if call is self._confirming else 1
+            self._confirming = call
+            if self._unanswered.bit_count() == 1:
+                call.write(_PROGRESS_REQUEST)
 
     def _unread(self, event: Event) -> None:
         """Return an event once more, because its reader was interrupted."""
@@ -598,9 +604,9 @@ class AsyncWatch:
     def _note_progress(self, revision: int) -> None:
         if self._confirming is self._call:
             self._confirmed = max(self._confirmed, revision)
-        if self._wants_progress or not self._is_confirming:
+        if self._wants_progress or not self._unanswered:
             self._progress_answers += 1
-        self._wants_progress = self._is_confirming = False
+        self._wants_progress, self._unanswered = False, 0
         self._progress = max(self._progress, revision)
 
 

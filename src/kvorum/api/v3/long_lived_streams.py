@@ -46,6 +46,8 @@ class LongLivedStreams:
         self._elections_without_leader = 0
         self._stopped = False
         self._when_stopped: Final[list[Callable[[], None]]] = []
+        self.before_stop: Callable[[], None] = lambda: None
+        """Writes the last responses of watches."""
 
     def when_stopped(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` when the member stops. For long unary calls."""
@@ -74,6 +76,7 @@ class LongLivedStreams:
     def stop(self) -> None:
         """End all streams and refuse new ones."""
         self._stopped = True
+        self.before_stop()
         for call in list(self._open):
             call.close(ERR_STOPPED.code, ERR_STOPPED.message)
         for callback in self._when_stopped:

@@ -40,6 +40,8 @@ _SECONDS_PER_BYTE: Final = 0.002 / (1 << 20)
 """Estimates for sending responses, which the connections do in the next turn."""
 _READING_SECONDS: Final = 5.0
 """How long a queue may have no room before its stream is ended, while the hub is full."""
+_LAST_PROGRESS_SECONDS: Final = 1.0
+"""How long progress notifications may delay a shutdown."""
 _CHECK_SECONDS: Final = 0.5
 """How often that is checked, while any queue has no room."""
 
@@ -89,6 +91,7 @@ class WatchService:
         """The streams whose queues have no room, and since when. The oldest come first."""
         self._is_checking = False
         self._hub.on_ready = self._flush_soon
+        streams.before_stop = self._report_progress
 
     def register(self, server: Methods) -> None:
         """Register the service's method."""
@@ -161,6 +164,17 @@ class WatchService:
             stream.request_progress()
 
     # --- responses ----------------------------------------------------------------------------------------
+
+    def _report_progress(self) -> None:
+        """Tell watchers where to resume, since a compaction may have passed their last events."""
+        deadline = self._timers.time() + _LAST_PROGRESS_SECONDS
+        for feed in list(self._feeds.values()):
+            if feed.stream.reporting and not feed.blocked and self._timers.time() < deadline:
+                try:
+                    self._hub.progress.notify_now(feed.stream)
+                    self._drain(feed)
+                except Exception as error:
+                    feed.call.connection.handler_failed(feed.call, error)
 
     def _flush_soon(self) -> None:
         self._lanes.events.later(self, self._flush)

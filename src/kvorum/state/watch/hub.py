@@ -532,7 +532,7 @@ class WatchHub:
 
     def _queue_with_options(self, watcher: Watcher, batch: EventBatch, events: int) -> int:
         """Queue events for a watcher that wants fragments or progress; return their size in the queue."""
-        watcher.quiet = False
+        watcher.quiet, watcher.served_at = False, self.revision
         stream = watcher.stream
         if not watcher.fragment:
             return stream.enqueue(batch.message(watcher.variant, watcher.id_field), events)

@@ -94,6 +94,19 @@ class ProgressTimer:
             self._notify(stream)
             self._schedule(stream, now + (_PAUSE_SECONDS if stream.unreported else stream.progress_interval))
 
+    def notify_now(self, stream: "WatchStream") -> None:
+        """Queue a notification for a stream's synced watches, even for those with recent events.
+
+        Skips those with events of the newest revision, which old Go clients would request again.
+        """
+        if self._hub.gathered.watchers:  # it would overtake their events
+            return
+        stream.unreported = [*reversed(stream.reporting.values())]
+        for watcher in stream.unreported:
+            watcher.quiet = watcher.served_at < self._hub.delivered_revision
+        while stream.unreported:
+            self._notify(stream)
+
     def _notify(self, stream: "WatchStream") -> None:
         hub = self._hub
         revision = hub.delivered_revision

@@ -59,6 +59,7 @@ class Watcher:
         "plain",
         "progress",
         "quiet",
+        "served_at",
         "single",
         "start_revision",
         "stream",
@@ -98,6 +99,8 @@ class Watcher:
         self.next_revision = next_revision
         self.quiet = True
         """Whether there were no events since the last progress tick (maintained only if ``progress``)."""
+        self.served_at = next_revision - 1
+        """The hub's revision when it last got events (maintained only if ``progress``)."""
         self.ended = False
         """Whether its history was compacted. As in etcd, the ID stays in use until the client cancels it."""
         self.group: WatcherGroup | None = None
