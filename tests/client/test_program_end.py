@@ -61,9 +61,9 @@ def refuse(_):
 def leave():
     if threads == "refused":  # as in Python 3.12.0 to 3.12.2
         threading.Thread.start = refuse
-    early.put("left", "yes")
+    early.put("at-exit", "yes")
     with Client(f"localhost:{port}", timeout=50) as late, late.lock("leaving"):
-        print(late.get("left").text)
+        print(late.get("at-exit").text)
 """
 
 

@@ -50,10 +50,10 @@ async def counted(pieces: int) -> AsyncIterator[bytes]:
 
 
 @asynccontextmanager
-async def serving(url: str = "http://127.0.0.1:0") -> AsyncIterator[tuple[Url, HttpServer]]:
+async def serving(url: str = "http://127.0.0.1:0", **options) -> AsyncIterator[tuple[Url, HttpServer]]:
     """Run our server with a few routes."""
     log = Logger([])
-    http = HttpServer(log)
+    http = HttpServer(log, **options)
     http.route(("GET", "POST"), "/echo", echo)
     http.route("GET", "/endless", lambda _: HttpResponse(200, endless()))
     http.route("GET", "/counted", lambda _: HttpResponse(200, counted(1000)))
@@ -114,8 +114,7 @@ def test_a_transfer_may_take_any_time_but_must_not_stall(run: Run) -> None:
         return HttpResponse(200, b"")
 
     async def talk() -> None:
-        async with serving() as (url, http), asking() as client:
-            http.request_seconds = 1.5
+        async with serving(request_seconds=1.5) as (url, http), asking() as client:
             http.route("GET", "/slow", lambda _: HttpResponse(200, slowly()))
             http.route("GET", "/stalled", lambda _: HttpResponse(200, slowly(60)))
             http.route("POST", "/slow-reader", read_slowly, stream_body=True, max_body_bytes=1 << 30)
