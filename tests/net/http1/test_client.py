@@ -109,8 +109,13 @@ def test_a_transfer_may_take_any_time_but_must_not_stall(run: Run) -> None:
             await asyncio.sleep(pause_seconds)
 
     async def read_slowly(request: HttpRequest) -> HttpResponse:
-        while data := await request.read():  # noqa: ASYNC110 - a slow link
-            await asyncio.sleep(len(data) / 25e6)
+        """Pause after each 2 MB, except in the last 40 MB, which the kernel may hide from the sender."""
+        size = pauses = 0
+        while data := await request.read():
+            size += len(data)
+            if pauses < min(size // 2_000_000, 25):
+                pauses += 1
+                await asyncio.sleep(0.1)
         return HttpResponse(200, b"")
 
     async def talk() -> None:
@@ -122,7 +127,7 @@ def test_a_transfer_may_take_any_time_but_must_not_stall(run: Run) -> None:
             transfer = partial(client.request, timeout_seconds=1.5, is_transfer=True)
             *whole, stalled, call = await asyncio.gather(
                 transfer("GET", url, "/slow"),
-                transfer("POST", url, "/slow-reader", body=bytes(50_000_000)),
+                transfer("POST", url, "/slow-reader", body=bytes(90_000_000)),
                 client.post(url, "/whole", slowly(), timeout_seconds=60),
                 transfer("GET", url, "/stalled"),
                 client.get(url, "/slow", timeout_seconds=1.5),
