@@ -112,7 +112,9 @@ class AsyncWatch:
     The watch asks for progress every 5 s, so that it can resume after a compaction although its keys are
     quiet. With etcd before 3.5.13 or its gRPC proxy, it relies on their notification every ten minutes.
 
-    Raises, while it is read:
+    Reading it may fail.
+
+    Raises:
         CompactedError: Events that the watch may need were compacted, for example while it had no member.
         FutureRevisionError: The cluster was restored from a backup: it has an older revision or another ID,
             or lacks the last event. Only a restore that bumps the revision is certain to end the watch.
