@@ -151,8 +151,8 @@ def help_text() -> str:
 
 
 def _start_ephemeral(arguments: list[str], early: Logger) -> int:
-    from kvorum.member import ephemeral
-    from kvorum.member.processes import FOLLOWS_PEERS
+    from kvorum.member.process import ephemeral
+    from kvorum.member.process.fork_client import FOLLOWS_PEERS
 
     follows_peers = bool(os.environ.pop(FOLLOWS_PEERS, ""))
     arguments = ephemeral.prepare(arguments, os.environ)
@@ -236,7 +236,7 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
         from kvorum.proxy.http import run as run_proxy
 
         return run_proxy(config, log)
-    from kvorum.member.process import run
+    from kvorum.member.process.lifecycle import run
 
     try:
         run(config, log, ready)

@@ -7,7 +7,7 @@ import pytest
 
 from kvorum.cluster.conf_changes import adding, promoting
 from kvorum.cluster.membership import Cluster
-from kvorum.member.join_check import JoinCheck, JoinCheckError, expect_members
+from kvorum.member.start.catch_up_check import JoinCheck, JoinCheckError, expect_members
 from kvorum.raft.codec import encode_conf_change
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.rawnode import RawNode

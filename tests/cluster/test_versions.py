@@ -12,8 +12,8 @@ from kvorum.base.urls import parse_urls
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED
-from kvorum.member import joining
-from kvorum.member.joining import JoinError, RemoteCluster
+from kvorum.member.start import joining
+from kvorum.member.start.joining import JoinError, RemoteCluster
 from kvorum.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoSetRequest
 from kvorum.server.propose import Done
 from kvorum.server.versions import cluster_version as versions

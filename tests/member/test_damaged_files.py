@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.config.sources import load
-from kvorum.member.bootstrap import Bootstrap, BootstrapError, Machine, MemberParts
+from kvorum.member.start.bootstrap import Bootstrap, BootstrapError, Machine, MemberParts
 from kvorum.storage.damage import REMEDY, DamageError
 from kvorum.storage.mvcc.lmdb_walk import check_structure
 from kvorum.storage.mvcc.sync_record import skip_sync

@@ -20,7 +20,7 @@ from typing import Any, Final, final
 import psutil
 import pytest
 
-from kvorum.member.processes import clean_environment as clean_environment
+from kvorum.member.process.fork_client import clean_environment as clean_environment
 from tests.support import peers, starter
 from tests.support.memory import FIXED_BUDGET
 from tests.support.ports import free_port

@@ -9,7 +9,7 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, Final, final
 
-from kvorum.member.processes import Starter
+from kvorum.member.process.fork_client import Starter
 
 STARTERS: Final = 3
 """Each starter has a different hash seed, so that the members of a cluster iterate over sets differently."""

@@ -16,7 +16,7 @@
     flags.py, ports.py, log.py
                       flags, addresses, and the log in Python's logging
 
-``member/processes.py`` starts the processes.
+``member/process/fork_client.py`` starts the processes.
 """
 
 from kvorum.embed.cluster import Cluster

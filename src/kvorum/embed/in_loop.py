@@ -21,7 +21,7 @@ from kvorum.embed.member import StartError
 from kvorum.embed.options import NO_PEERS, Options
 from kvorum.embed.peers import Peers
 from kvorum.embed.ports import MemberPorts
-from kvorum.member.processes import temporary_directory
+from kvorum.member.process.fork_client import temporary_directory
 from kvorum.runtime.system.interpreter import NoInterpreterError, module_command
 from kvorum.runtime.system.own_thread import in_own_thread
 
@@ -152,8 +152,8 @@ class LoopMember(Served):
 
     async def _start(self) -> None:
         from kvorum.config.sources import load  # imported here, because only this class needs the server
-        from kvorum.member.ephemeral import complete_flags
         from kvorum.member.member import Member as ServerMember
+        from kvorum.member.process.ephemeral import complete_flags
         from kvorum.telemetry.logging import Logger, parse_level
 
         self._check_interpreter()

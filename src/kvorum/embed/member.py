@@ -23,7 +23,7 @@ from kvorum.embed.options import NO_PEERS, USUAL_TIMEOUT, Options
 from kvorum.embed.options import START_SECONDS as START_SECONDS
 from kvorum.embed.peers import Peers
 from kvorum.embed.ports import MemberPorts, is_in_use
-from kvorum.member.processes import (
+from kvorum.member.process.fork_client import (
     FAILPOINTS_FROM_INPUT,
     FOLLOWS_PEERS,
     MemberProcess,

@@ -17,7 +17,7 @@ from kvorum.cluster.reconfigure import PeerConnections, Reconfigure
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
-from kvorum.member.bootstrap import MemberParts
+from kvorum.member.start.bootstrap import MemberParts
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.timers import Timers
 from kvorum.server.apply_queue import ApplyQueue

@@ -21,8 +21,8 @@ from kvorum.cluster.peer.peer_context import Tasks
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.cluster.remote_lease_renewal import LeaderLeases
 from kvorum.config.settings import Config
-from kvorum.member.bootstrap import MemberParts
-from kvorum.member.fast_forward import FastForward
+from kvorum.member.start.bootstrap import MemberParts
+from kvorum.member.start.fast_forward import FastForward
 from kvorum.net.host_names import Connect, connect
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.tls.dial import ClientTls

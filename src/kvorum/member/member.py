@@ -1,6 +1,6 @@
 """A member of a cluster: opens its files, joins the state machine to the services, and serves the ports.
 
-``Member`` has no signal handlers and no exit codes, so that a program can embed it; ``process.py`` adds them.
+``Member`` has no signal handlers and no exit codes, so that a program can embed it; ``process/lifecycle.py`` adds them.
 The log messages are etcd's, because scripts wait for them. Source: etcd ``server/embed/etcd.go``,
 ``server/etcdmain/etcd.go``.
 """
@@ -38,26 +38,26 @@ from kvorum.errors import EtcdError
 from kvorum.member.archiving import Archiving
 from kvorum.member.assembly import Host, assemble
 from kvorum.member.audit_log import close_audit_log, open_audit_log
-from kvorum.member.bootstrap import Bootstrap, MemberParts
-from kvorum.member.bound_ports import advertise_bound_ports
 from kvorum.member.checkup import CheckupService
 from kvorum.member.cluster_services import ClusterServices, MemberTransport
 from kvorum.member.console import MemberConsole
-from kvorum.member.files import MemberFiles
 from kvorum.member.interceptors import MemberInterceptors
 from kvorum.member.job_checks import JobChecks
-from kvorum.member.join_check import JoinCheck
-from kvorum.member.listed_peers import ListedPeers
 from kvorum.member.local_address import choose_local_address
-from kvorum.member.memory import lock_memory
 from kvorum.member.metrics import NodeHealth, bind_metrics, take_sample
-from kvorum.member.opening import Opening
 from kvorum.member.ports import Ports
+from kvorum.member.process.mlock import lock_memory
 from kvorum.member.scrub.scrubber import Scrubber
 from kvorum.member.scrub.service import add_scrubber
 from kvorum.member.security import Security
 from kvorum.member.self_repair.shell import SelfRepair
 from kvorum.member.services import Services
+from kvorum.member.start.bootstrap import Bootstrap, MemberParts
+from kvorum.member.start.bound_ports import advertise_bound_ports
+from kvorum.member.start.catch_up_check import JoinCheck
+from kvorum.member.start.files import MemberFiles
+from kvorum.member.start.listed_peers import ListedPeers
+from kvorum.member.start.opening import Opening
 from kvorum.member.tokens import Tokens
 from kvorum.member.v2_api import V2Api, discovery_service
 from kvorum.member.v3_api import V3Api
@@ -155,7 +155,7 @@ class Member:
 
         Raises:
             FlagError: a flag has an invalid value.
-            Exception: any other reason; ``process.py`` reports it.
+            Exception: any other reason; ``process/lifecycle.py`` reports it.
         """
         config = self.config
         if config.memory_mlock:

@@ -12,7 +12,7 @@ from kvorum.api.http.health import HealthHandlers
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.feature_gates import GATES, FeatureGates
 from kvorum.errors import DATA_LOSS, EtcdError
-from kvorum.member.bootstrap import DiskMetrics, MemberParts
+from kvorum.member.start.bootstrap import DiskMetrics, MemberParts
 from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.proto.inspect_pb2 import DurationCounts, Sample
 from kvorum.raft.quorum import majority

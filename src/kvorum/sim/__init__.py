@@ -16,7 +16,7 @@ links fail. The same seed always gives the same trace. With ``--repair``, the me
 | ``wires.py`` | TCP connections between members: late, or broken |
 | ``peers.py`` | the transport of a member: the real peer protocol, or single messages |
 | ``programs.py`` | the helper programs that export and import snapshots |
-| ``member.py`` | a member, built from the real parts and started by the real ``member/bootstrap.py`` |
+| ``member.py`` | a member, built from the real parts and started by the real ``member/start/bootstrap.py`` |
 | ``parts.py`` | adapters between these parts: files, a background thread, the checkers' view of the node |
 | ``rejoining.py`` | the real self-repair and scrubber in a simulated member |
 | ``cluster.py`` | all members with their network, checkers and clients |

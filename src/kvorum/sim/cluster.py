@@ -11,7 +11,7 @@ from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.config.settings import Config
 from kvorum.config.sources import load
-from kvorum.member.bootstrap import JoinedCluster
+from kvorum.member.start.bootstrap import JoinedCluster
 from kvorum.raft.types import ENTRY_NORMAL, Entry, Message, Snapshot
 from kvorum.sim.archiving import SimulatedArchive
 from kvorum.sim.handshakes import SimulatedTls

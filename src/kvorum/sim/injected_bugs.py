@@ -20,8 +20,8 @@ from kvorum.archive.retention import Retention
 from kvorum.cluster import reconfigure
 from kvorum.cluster.forward import LeaderClient
 from kvorum.cluster.request_ids import RequestIdGenerator
-from kvorum.member import bootstrap
 from kvorum.member.migrate import force_new_cluster
+from kvorum.member.start import bootstrap
 from kvorum.net.http1.client import HttpClient
 from kvorum.raft.core import Raft
 from kvorum.raft.log import RaftLog

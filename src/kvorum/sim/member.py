@@ -1,7 +1,7 @@
 """A simulated member: the parts of ``member/member.py`` without sockets, started by the real bootstrap.
 
 The parts and their assembly are the product's. What they run on is simulated (``parts.py``, ``machine.py``,
-``network.py``). Every start goes through ``member/bootstrap.py``, with the files that the last run left on
+``network.py``). Every start goes through ``member/start/bootstrap.py``, with the files that the last run left on
 the disk.
 """
 
@@ -17,7 +17,7 @@ from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.config.settings import Config
 from kvorum.errors import ERR_STOPPED
 from kvorum.member.assembly import Host, assemble
-from kvorum.member.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
+from kvorum.member.start.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.log import LogLostError
 from kvorum.runtime.memory import MemoryBudget

@@ -64,7 +64,7 @@ def silent_log() -> Logger:
 
 @final
 class SimulatedFiles:
-    """The files of the log and the snapshots on the simulated disk (``member/files.py``)."""
+    """The files of the log and the snapshots on the simulated disk (``member/start/files.py``)."""
 
     def __init__(
         self,

@@ -290,7 +290,7 @@ class Process(asyncio.BaseEventLoop):
             return
         if not is_injected(context.get("exception")):
             self._loop.call_exception_handler(context)
-        elif has_ended_callback(context):  # as ``member/process.py``
+        elif has_ended_callback(context):  # as ``member/process/lifecycle.py``
             self._environment.fail(context["exception"])
 
     def _timer_handle_cancelled(self, _handle: asyncio.TimerHandle) -> None:

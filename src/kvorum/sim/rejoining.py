@@ -1,6 +1,6 @@
 """The real self-repair (``member/self_repair/``) and the real scrubber in one run of a simulated member.
 
-This module does what ``member/opening.py`` and ``member/member.py`` do in a real one. A member with the flags
+This module does what ``member/start/opening.py`` and ``member/member.py`` do in a real one. A member with the flags
 has a process before it has a node, because it may wait for a long time before it opens its files.
 """
 
@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Final, cast, final
 from unittest.mock import patch
 
 from kvorum.config.settings import Config
-from kvorum.member.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
-from kvorum.member.join_check import JoinCheck
 from kvorum.member.scrub.scrubber import Scrubber
 from kvorum.member.self_repair import admission, set_aside, shell
 from kvorum.member.self_repair.shell import RepairHost, SelfRepair
+from kvorum.member.start.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
+from kvorum.member.start.catch_up_check import JoinCheck
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.tls.dial import ClientTls

@@ -22,8 +22,8 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.base import limits
 from kvorum.cluster.conf_changes import Change, MemberInfo, decode_steps
-from kvorum.member.bootstrap import JoinedCluster
 from kvorum.member.self_repair.states import RepairState
+from kvorum.member.start.bootstrap import JoinedCluster
 from kvorum.raft.codec import conf_change_of
 from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_NORMAL, Entry
 from kvorum.sim.entries import check_membership_change

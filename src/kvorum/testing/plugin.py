@@ -75,7 +75,7 @@ def _was_used(config: pytest.Config) -> bool:
 
 
 def _load_server() -> None:
-    from kvorum.member.processes import starter
+    from kvorum.member.process.fork_client import starter
 
     starter()
 

@@ -66,7 +66,7 @@ def test_profiles(start_member: StartMember) -> None:
     assert answers[0] == "Could not enable CPU profiling: cpu profiling already in use\n"
     stacks = [line.rpartition(" ") for line in answers[1].splitlines()]
     assert sum(int(count) for _, _, count in stacks) > 10
-    assert any("kvorum.member.process" in stack for stack, _, _ in stacks)
+    assert any("kvorum.member.process.lifecycle" in stack for stack, _, _ in stacks)
     for bad in ("x", "0", "1e9", "nan"):
         assert status(f"{base}profile?seconds={bad}") == 400
 

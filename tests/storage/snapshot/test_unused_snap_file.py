@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from kvorum.config.sources import load
-from kvorum.member.bootstrap import Bootstrap, MemberParts
+from kvorum.member.start.bootstrap import Bootstrap, MemberParts
 from kvorum.raft.types import ConfState, Entry, HardState, Snapshot, SnapshotMetadata
 from kvorum.storage.wal.record import WalSnapshot
 from tests.support.logs import silent_log

@@ -13,8 +13,8 @@ from typing import Final, final
 
 from kvorum.base.findings import DELETED
 from kvorum.base.golang import human_bytes
-from kvorum.member.bootstrap import MemberParts
 from kvorum.member.scrub.pace import Pace
+from kvorum.member.start.bootstrap import MemberParts
 from kvorum.runtime.timers import pause
 from kvorum.server.node import Node
 from kvorum.server.snapshots.transfer import commit_applied

@@ -23,12 +23,12 @@ from kvorum.base import limits
 from kvorum.cluster.peer.peer_context import Tasks
 from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
-from kvorum.member.bootstrap import MemberParts
 from kvorum.member.scrub import record
 from kvorum.member.scrub.comparison import Agreement, PeerComparison
 from kvorum.member.scrub.digests import PATH, Digests
 from kvorum.member.scrub.files import FileCheck
 from kvorum.member.scrub.pace import Pace
+from kvorum.member.start.bootstrap import MemberParts
 from kvorum.net.http1.server import HttpServer
 from kvorum.runtime.timers import pause
 from kvorum.server.maintenance.peer_hashes import PeerRequests

@@ -13,7 +13,6 @@ from typing import Final, NamedTuple, final
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.forward import PeerHttpClient, PeerResponse
 from kvorum.cluster.peer.headers import sender_urls
-from kvorum.member.joining import JoinError, fetch_cluster
 from kvorum.member.self_repair.status import (
     BLANK,
     FOREIGN,
@@ -23,6 +22,7 @@ from kvorum.member.self_repair.status import (
     JoinRequest,
     PeerStatus,
 )
+from kvorum.member.start.joining import JoinError, fetch_cluster
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
 
 Urls = tuple[str, ...]

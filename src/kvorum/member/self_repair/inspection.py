@@ -12,10 +12,10 @@ from kvorum.cluster.conf_changes import BadContextError, Change
 from kvorum.cluster.membership import Cluster
 from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
-from kvorum.member.bootstrap import MemberParts
 from kvorum.member.self_repair.history import FIRST_TERM, LogHistory, mark_at
 from kvorum.member.self_repair.records import FileCondition, RepairRecords, SavedHistory
 from kvorum.member.self_repair.status import FileState, PeerStatus, Promise
+from kvorum.member.start.bootstrap import MemberParts
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import CodecError, conf_change_of
 from kvorum.raft.rawnode import RawNode

@@ -7,7 +7,6 @@ from typing import Final, final
 
 from kvorum.cluster import request_ids
 from kvorum.config.settings import Config
-from kvorum.member.bootstrap import MemberParts
 from kvorum.member.cluster_services import ClusterServices
 from kvorum.member.self_repair.evidence import may_talk
 from kvorum.member.self_repair.history import EMPTY, FIRST_TERM, LogHistory, mark_at
@@ -16,6 +15,7 @@ from kvorum.member.self_repair.planner import is_permanent_learner
 from kvorum.member.self_repair.records import RepairRecords, SavedHistory
 from kvorum.member.self_repair.states import Directory
 from kvorum.member.self_repair.status import RUNNING, PeerStatus, Promise
+from kvorum.member.start.bootstrap import MemberParts
 from kvorum.server.driver import Driver
 
 BesideLoop = Callable[[Callable[[], None]], Awaitable[None]]

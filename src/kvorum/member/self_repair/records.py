@@ -20,7 +20,6 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, final
 
 from kvorum.config.settings import Config
-from kvorum.member.bootstrap import has_snapshots
 from kvorum.member.self_repair.history import LogHistory
 from kvorum.member.self_repair.status import (
     FileState,
@@ -30,6 +29,7 @@ from kvorum.member.self_repair.status import (
     encode_marks,
     encode_seen,
 )
+from kvorum.member.start.bootstrap import has_snapshots
 from kvorum.storage import layout, small_files
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import Disk

@@ -13,10 +13,7 @@ from kvorum.cluster.forward import PeerHttpClient
 from kvorum.cluster.peer.peer_context import Tasks
 from kvorum.config.settings import Config, ConfigError
 from kvorum.errors import EtcdError
-from kvorum.member import advertised_urls
-from kvorum.member.bootstrap import JoinedCluster, MemberParts
 from kvorum.member.cluster_services import ClusterServices
-from kvorum.member.joining import JoinError, initial_members
 from kvorum.member.self_repair import inspection, planner, states
 from kvorum.member.self_repair.admission import Admission, VerifyFiles
 from kvorum.member.self_repair.advice import Explanation, RemedyKind
@@ -44,6 +41,9 @@ from kvorum.member.self_repair.status import (
     Promise,
     fingerprint,
 )
+from kvorum.member.start import advertised_urls
+from kvorum.member.start.bootstrap import JoinedCluster, MemberParts
+from kvorum.member.start.joining import JoinError, initial_members
 from kvorum.net.http1.server import HttpServer
 from kvorum.runtime import failpoint
 from kvorum.server.driver import Driver

@@ -57,7 +57,7 @@ class LoadedState:
 
 
 class Files(Protocol):
-    """The files of the log and the snapshots (``member/files.py``)."""
+    """The files of the log and the snapshots (``member/start/files.py``)."""
 
     def save(self, snapshot: Snapshot) -> None:
         """Write the ``.snap`` file, durably."""

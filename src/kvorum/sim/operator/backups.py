@@ -4,8 +4,8 @@ import os
 from pathlib import Path
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
-from kvorum.member.joining import initial_members
 from kvorum.member.migrate import new_cluster
+from kvorum.member.start.joining import initial_members
 from kvorum.sim import programs
 from kvorum.sim.machine import SEGMENT_BYTES
 from kvorum.sim.member import SimulatedMember

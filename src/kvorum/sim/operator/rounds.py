@@ -4,8 +4,8 @@ import asyncio
 import random
 from typing import Final, final
 
-from kvorum.member.bootstrap import Bootstrap, Machine
 from kvorum.member.self_repair.states import RepairState
+from kvorum.member.start.bootstrap import Bootstrap, Machine
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.machine import SEGMENT_BYTES
 from kvorum.sim.member import SimulatedMember

@@ -27,8 +27,8 @@ from kvorum.base.golang import human_bytes
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.base.urls import parse_cluster, parse_urls
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.member.joining import JoinError, initial_members
 from kvorum.member.migrate import new_cluster
+from kvorum.member.start.joining import JoinError, initial_members
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage import layout
 from kvorum.storage.mvcc.backend import lock_path

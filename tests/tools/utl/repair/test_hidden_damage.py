@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from kvorum.config.sources import load
-from kvorum.member.bootstrap import Bootstrap
+from kvorum.member.start.bootstrap import Bootstrap
 from kvorum.server.checks.log_note import read_note, update_note
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc import keyvalue

@@ -15,13 +15,13 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final, cast, final
 
-from kvorum.member.fork_server import LENGTH_BYTES, NUMBER_BYTES
+from kvorum.member.process.fork_server import LENGTH_BYTES, NUMBER_BYTES
 from kvorum.runtime.system import interpreter
 
 _BEGIN: Final = """
 import sys
 sys.path[:] = [{standard!r}, *{path!r}]  # the program may have a secrets.py
-from kvorum.member.fork_server import serve
+from kvorum.member.process.fork_server import serve
 if serve({fd}, {data!r}):
     from kvorum.main import main
     sys.exit(main())
@@ -29,7 +29,7 @@ if serve({fd}, {data!r}):
 FAILPOINTS_FROM_INPUT: Final = "KVORUM_FAILPOINTS_FROM_INPUT"
 """A variable that makes an ephemeral member read failpoints from its input."""
 FOLLOWS_PEERS: Final = "KVORUM_FOLLOWS_PEERS"
-"""A variable that makes an ephemeral member publish its new peer address (``listed_peers.py``)."""
+"""A variable that makes an ephemeral member publish its new peer address (``member/start/listed_peers.py``)."""
 _OWN_PREFIXES: Final = ("ETCD", "KVORUM", "GOFAIL")
 _MEMORY: Final = "/dev/shm"  # noqa: S108 - only as the parent of private directories
 
@@ -127,7 +127,7 @@ class Starter:
 
     def __init__(self, *, in_memory: bool = False) -> None:
         """Raise OSError if the process cannot start, for example because there is no interpreter."""
-        command = interpreter.module_command("kvorum.member.frozen_fork_server")
+        command = interpreter.module_command("kvorum.member.process.frozen_fork_server")
         self._lock: Final = threading.Lock()
         self._has_started = False
         self.is_closed = False

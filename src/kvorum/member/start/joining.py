@@ -17,8 +17,8 @@ from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.cluster.discovery import resolve_cluster
 from kvorum.cluster.forward import PeerHttpClient
 from kvorum.config.settings import Config, ConfigError
-from kvorum.member import advertised_urls
-from kvorum.member.bootstrap import BootstrapError, JoinedCluster
+from kvorum.member.start import advertised_urls
+from kvorum.member.start.bootstrap import BootstrapError, JoinedCluster
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.tls.dial import ClientTls
 from kvorum.server.versions import cluster_version as versions

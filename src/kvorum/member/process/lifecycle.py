@@ -15,12 +15,12 @@ from typing import Any, Final, NoReturn
 
 from kvorum.cluster.discovery.errors import DiscoveryError, FullClusterError, log_startup_failure
 from kvorum.config.settings import Config, ConfigError
-from kvorum.member.bootstrap import BootstrapError
-from kvorum.member.crashes import end_at_crash_of_database
-from kvorum.member.join_check import JoinCheckError
 from kvorum.member.member import Member
 from kvorum.member.migrate.member_folders import TakeoverError
+from kvorum.member.process.crashes import end_at_crash_of_database
 from kvorum.member.security import SecurityError
+from kvorum.member.start.bootstrap import BootstrapError
+from kvorum.member.start.catch_up_check import JoinCheckError
 from kvorum.net.sockets import ListenError
 from kvorum.runtime.garbage import collect_all, keep_collections_short
 from kvorum.runtime.out_of_memory import has_ended_callback

@@ -3,7 +3,7 @@
 The imports take most of a member's startup time. A fork runs the ``kvorum`` command like a new process, with
 its own arguments, environment, directory, input and output.
 
-The program (``processes.py``) sends requests over a socket: the length of a JSON text, with the descriptors
+The program (``fork_client.py``) sends requests over a socket: the length of a JSON text, with the descriptors
 of the member's input, output, errors, and of a pipe; then the text. The pipe gets the member's process ID at
 once, and its exit status later. When the program ends, this process stops all members, then itself.
 """
@@ -20,15 +20,20 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, final
 
-from kvorum.member import clock_steps
-from kvorum.member.lifetime import remove_at_end
+from kvorum.member.process import clock_steps
+from kvorum.member.process.parent_exit import remove_at_end
 from kvorum.runtime import garbage
 from kvorum.runtime.system import kept_files
 
 LENGTH_BYTES: Final = 4
 NUMBER_BYTES: Final = 8
 DESCRIPTORS: Final = 4
-_LOADED: Final = ("kvorum.main", "kvorum.member.ephemeral", "kvorum.member.process", "uvloop")
+_LOADED: Final = (
+    "kvorum.main",
+    "kvorum.member.process.ephemeral",
+    "kvorum.member.process.lifecycle",
+    "uvloop",
+)
 _PARENT_CHECK_SECONDS: Final = 1.0
 _STOP_SECONDS: Final = 10.0
 

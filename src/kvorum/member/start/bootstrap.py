@@ -21,11 +21,11 @@ from kvorum.cluster import request_ids
 from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.cluster.peer.gate import PeerGate
 from kvorum.config.settings import Config
-from kvorum.member.file_system import warn_if_on_nfs
-from kvorum.member.files import make_private
-from kvorum.member.join_check import expect_members, is_joining
 from kvorum.member.migrate import copied_backup, force_new_cluster
 from kvorum.member.migrate.member_folders import MemberFolders
+from kvorum.member.start.catch_up_check import expect_members, is_joining
+from kvorum.member.start.file_system import warn_if_on_nfs
+from kvorum.member.start.files import make_private
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import decode_conf_state
 from kvorum.raft.config import RaftConfig

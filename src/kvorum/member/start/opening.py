@@ -8,9 +8,6 @@ from typing import Final, final
 from kvorum.cluster.discovery import resolve_cluster
 from kvorum.config.settings import Config
 from kvorum.member.archiving import Archiving
-from kvorum.member.bootstrap import Bootstrap, JoinedCluster, MemberParts
-from kvorum.member.files import make_private
-from kvorum.member.joining import find_cluster
 from kvorum.member.migrate import import_etcd_member
 from kvorum.member.ports import Ports
 from kvorum.member.security import Security
@@ -18,6 +15,9 @@ from kvorum.member.self_repair.records import FileSystem
 from kvorum.member.self_repair.report import RepairReporter
 from kvorum.member.self_repair.shell import RepairHost, SelfRepair
 from kvorum.member.self_repair.waiting import Waiting
+from kvorum.member.start.bootstrap import Bootstrap, JoinedCluster, MemberParts
+from kvorum.member.start.files import make_private
+from kvorum.member.start.joining import find_cluster
 from kvorum.net.http1.client import HttpClient
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.storage.wal.disk import OsDisk

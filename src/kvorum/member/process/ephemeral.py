@@ -27,9 +27,9 @@ from typing import Final
 from kvorum.config.flag_table import FLAGS
 from kvorum.config.flags import FlagError, Value, parse_command_line
 from kvorum.config.settings import DEFAULT_NAME, Config
-from kvorum.member import clock_steps
-from kvorum.member.lifetime import end_with, remove_at_end
-from kvorum.member.processes import FAILPOINTS_FROM_INPUT
+from kvorum.member.process import clock_steps
+from kvorum.member.process.fork_client import FAILPOINTS_FROM_INPUT
+from kvorum.member.process.parent_exit import end_with, remove_at_end
 from kvorum.runtime import failpoint
 from kvorum.storage import layout
 from kvorum.storage.wal.errors import WalLockedError

@@ -3,7 +3,7 @@
 import importlib
 import sys
 
-from kvorum.member.fork_server import serve
+from kvorum.member.process.fork_server import serve
 
 if __name__ == "__main__" and serve(int(sys.argv[1]), sys.argv[2]):
     sys.exit(importlib.import_module("kvorum.main").main())

@@ -1,4 +1,4 @@
-"""A wall clock that tests can move, in the members that a program starts (``processes.py``)."""
+"""A wall clock that tests can move, in the members that a program starts (``fork_client.py``)."""
 
 import time
 from typing import Final

@@ -19,7 +19,7 @@ from kvorum.storage.wal.record import WalSnapshot
 from kvorum.telemetry.logging import Logger
 
 if TYPE_CHECKING:
-    from kvorum.member.bootstrap import MemberParts
+    from kvorum.member.start.bootstrap import MemberParts
 
 PRIVATE_MODE: Final = 0o700
 

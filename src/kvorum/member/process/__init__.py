@@ -1,0 +1,1 @@
+"""A member as a process: its signals and exit codes, and the forks that other programs ask for."""
