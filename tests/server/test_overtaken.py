@@ -10,10 +10,10 @@ from kvorum.cluster.conf_changes import Change, adding, removing
 from kvorum.proto.rpc_pb2 import CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 from kvorum.raft.codec import encode_message
 from kvorum.raft.types import MSG_APP, MSG_SNAP, Message
+from kvorum.sim.checkers.raft_invariants import raft_of
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.peers import MessagePeers, is_direct
-from kvorum.sim.raft_invariants import raft_of
 from kvorum.state import request_numbers
 from tests.support.simulated import leader_of, propose, simulate
 

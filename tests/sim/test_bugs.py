@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.sim.injected_bugs import BUGS, run_with
+from kvorum.sim.bugs.injected_bugs import BUGS, run_with
 from kvorum.sim.profile import Profile
 from kvorum.sim.run import run
 from tests.support.peers import needs_interpreted_modules

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from kvorum.sim.loop import DeadlockError, SimulatedLoop
+from kvorum.sim.platform.loop import DeadlockError, SimulatedLoop
 
 pytestmark = pytest.mark.long
 

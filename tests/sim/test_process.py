@@ -6,9 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from kvorum.sim.loop import SimulatedLoop
-from kvorum.sim.memory import Memory
-from kvorum.sim.process import Process
+from kvorum.sim.faults.memory import Memory
+from kvorum.sim.platform.loop import SimulatedLoop
+from kvorum.sim.platform.process import Process
 
 pytestmark = pytest.mark.long
 

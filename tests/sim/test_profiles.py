@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.sim.cluster import SimulatedCluster
-from kvorum.sim.loop import SimulatedLoop
+from kvorum.sim.platform.loop import SimulatedLoop
 from kvorum.sim.profile import Profile
 
 pytestmark = pytest.mark.long

@@ -3,8 +3,8 @@
 import pytest
 
 from kvorum.raft.types import Entry, HardState
-from kvorum.sim.machine import WrittenBatch
-from kvorum.sim.raft_invariants import SyncedLog
+from kvorum.sim.checkers.raft_invariants import SyncedLog
+from kvorum.sim.platform.machine import WrittenBatch
 
 pytestmark = pytest.mark.long
 

@@ -6,7 +6,7 @@ from importlib.resources import files
 import pytest
 
 from kvorum.console.calls import Answer
-from kvorum.sim.injected_bugs import BUGS
+from kvorum.sim.bugs.injected_bugs import BUGS
 from kvorum.sim.profile import Profile
 from kvorum.sim.recording import RunRecorder
 from kvorum.sim.run import Run, Verdict, run

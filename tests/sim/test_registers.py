@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.sim.linearizability import Step, explain
+from kvorum.sim.checkers.linearizability import Step, explain
 
 pytestmark = pytest.mark.long
 

@@ -10,7 +10,7 @@ import pytest
 
 from kvorum.proto.rpc_pb2 import PutRequest
 from kvorum.sim import cli
-from kvorum.sim.client import SimulatedClient
+from kvorum.sim.clients.kv import SimulatedClient
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.profile import Profile, draw_repair

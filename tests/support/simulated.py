@@ -9,8 +9,8 @@ from typing import Any, Final, TypeAlias
 from google.protobuf.message import Message
 
 from kvorum.sim.cluster import SimulatedCluster
-from kvorum.sim.loop import SimulatedLoop
 from kvorum.sim.member import SimulatedMember
+from kvorum.sim.platform.loop import SimulatedLoop
 from kvorum.sim.profile import Profile
 from kvorum.state.apply.applier import Result
 

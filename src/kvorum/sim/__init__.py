@@ -6,46 +6,46 @@ links fail. The same seed always gives the same trace. With ``--repair``, the me
 
 | module | contents |
 |---|---|
-| ``loop.py`` | an asyncio loop with simulated time |
+| ``platform/loop.py`` | an asyncio loop with simulated time |
 | ``trace.py`` | the events of a run, as lines and as one hash, and the error for a violation |
-| ``process.py`` | one run of a member's program: an event loop that can be paused and killed |
-| ``machine.py`` | the machine of one member: clock, disk, log writer |
-| ``database_disk.py`` | what a power cut does to the database |
-| ``volume.py`` | the log and the database as one directory, and the ways in which it is damaged |
-| ``network.py`` | messages between members: lost, late, duplicated, reordered, one way only |
-| ``wires.py`` | TCP connections between members: late, or broken |
+| ``platform/process.py`` | one run of a member's program: an event loop that can be paused and killed |
+| ``platform/machine.py`` | the machine of one member: clock, disk, log writer |
+| ``platform/database_disk.py`` | what a power cut does to the database |
+| ``platform/volume.py`` | the log and the database as one directory, and the ways in which it is damaged |
+| ``platform/network.py`` | messages between members: lost, late, duplicated, reordered, one way only |
+| ``platform/wires.py`` | TCP connections between members: late, or broken |
 | ``peers.py`` | the transport of a member: the real peer protocol, or single messages |
-| ``programs.py`` | the helper programs that export and import snapshots |
+| ``platform/programs.py`` | the helper programs that export and import snapshots |
 | ``member.py`` | a member, built from the real parts and started by the real ``member/start/bootstrap.py`` |
 | ``parts.py`` | adapters between these parts: files, a background thread, the checkers' view of the node |
-| ``rejoining.py`` | the real self-repair and scrubber in a simulated member |
+| ``self_repair.py`` | the real self-repair and scrubber in a simulated member |
 | ``cluster.py`` | all members with their network, checkers and clients |
 | ``profile.py`` | what a seed selects: sizes, rates, faults |
-| ``nemesis.py``, ``membership_faults.py`` | the faults, and the membership changes |
-| ``repair_faults.py`` | failing disks, twins, operators, and the return to full strength |
+| ``faults/nemesis.py``, ``faults/membership.py`` | the faults, and the membership changes |
+| ``faults/self_repair.py`` | failing disks, twins, operators, and the return to full strength |
 | ``operator/`` | ``--operator``: moves, clones, restores and forced starts, with their own checkers |
 | ``services.py`` | the real services of the client API, called without a connection |
-| ``workload.py`` | the requests of clients |
-| ``client.py`` | clients of the key-value API |
-| ``watching.py``, ``leasing.py``, ``locking.py`` | clients that use watches, leases, and locks or elections |
-| ``maintaining.py``, ``users.py``, ``v2.py`` | operators, administrators, and clients of the v2 API |
-| ``v2_watching.py`` | streams of v2 events |
-| ``access.py`` | clients that lose their access while their calls wait |
-| ``archiving.py``, ``archive_store.py`` | the archiver, with a store that fails and clocks that step |
-| ``unusual.py`` | requests that no usual client sends |
-| ``entries.py`` | reads log entries as a member of etcd does |
-| ``model.py``, ``model_auth.py`` | a simple model of etcd: the effect of each entry, and the response |
-| ``history_checker.py`` | checks every response against the model: linearizability, watches, leases |
-| ``raft_invariants.py`` | checks Raft's safety properties across members, after every step |
-| ``repair_checker.py`` | checks the rules of self-repair |
-| ``linearizability.py`` | a second check: searches for a linearization of each key, without using the log |
+| ``clients/workload.py`` | the requests of clients |
+| ``clients/kv.py`` | clients of the key-value API |
+| ``clients/watches.py``, ``clients/leases.py``, ``clients/locks.py`` | clients that use watches, leases, and locks or elections |
+| ``clients/maintenance.py``, ``clients/users.py``, ``clients/v2.py`` | operators, administrators, and clients of the v2 API |
+| ``clients/v2_watches.py`` | streams of v2 events |
+| ``clients/access.py`` | clients that lose their access while their calls wait |
+| ``archiving.py``, ``platform/archive_store.py`` | the archiver, with a store that fails and clocks that step |
+| ``clients/unusual.py`` | requests that no usual client sends |
+| ``checkers/entries.py`` | reads log entries as a member of etcd does |
+| ``checkers/model.py``, ``checkers/model_auth.py`` | a simple model of etcd: the effect of each entry, and the response |
+| ``checkers/responses.py`` | checks every response against the model: linearizability, watches, leases |
+| ``checkers/raft_invariants.py`` | checks Raft's safety properties across members, after every step |
+| ``checkers/self_repair.py`` | checks the rules of self-repair |
+| ``checkers/linearizability.py`` | a second check: searches for a linearization of each key, without using the log |
 | ``run.py`` | runs one seed from start to verdict |
 | ``recording.py`` | records a run for the console |
-| ``replaying.py`` | applies the whole log again, to a fresh store |
+| ``checkers/replaying.py`` | applies the whole log again, to a fresh store |
 | ``small_steps.py`` | makes requests take many steps, although the stores are small |
-| ``injected_bugs.py``, ``repair_bugs.py``, ``bug.py`` | deliberate bugs that the checkers must find |
-| ``source_imports.py`` | makes them work in a compiled package |
-| ``bug_patches.py``, ``storage_patches.py``, ``repair_patches.py`` | the patches that cause these bugs |
+| ``bugs/injected_bugs.py``, ``bugs/repair_bugs.py``, ``bugs/bug.py`` | deliberate bugs that the checkers must find |
+| ``bugs/source_imports.py`` | makes them work in a compiled package |
+| ``bugs/bug_patches.py``, ``bugs/storage_patches.py``, ``bugs/repair_patches.py`` | the patches that cause these bugs |
 
 The simulator may import every core and ``server``; the product does not import it. It has no sockets and no
 HTTP/2: ``tests/system/cluster`` runs those with real processes. Production code has no flag for the

@@ -2,7 +2,7 @@
 
 import sys
 
-from kvorum.sim.source_imports import prefer_source
+from kvorum.sim.bugs.source_imports import prefer_source
 
 if any(argument.startswith("--bug") for argument in sys.argv):
     prefer_source()

@@ -25,9 +25,9 @@ from kvorum.archive.surroundings import Surroundings
 from kvorum.base.limits import CLOCK_TOLERANCE_MS
 from kvorum.errors import EtcdError
 from kvorum.server.observe.wall_clock import ClockReading, WallClock
-from kvorum.sim.archive_store import REFUSALS, SimulatedStore
-from kvorum.sim.machine import START_OF_TIME
 from kvorum.sim.parts import silent_log
+from kvorum.sim.platform.archive_store import REFUSALS, SimulatedStore
+from kvorum.sim.platform.machine import START_OF_TIME
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.mvcc.store import Store
 

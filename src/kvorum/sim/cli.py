@@ -9,10 +9,11 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from typing import Any, Final
 
-from kvorum.sim import injected_bugs, recording
 from kvorum.sim import profile as profiles
+from kvorum.sim import recording
+from kvorum.sim.bugs import injected_bugs
+from kvorum.sim.bugs.source_imports import prefer_source
 from kvorum.sim.run import Verdict, run
-from kvorum.sim.source_imports import prefer_source
 
 TAIL_SHOWN: Final = 60
 _DRAW: Final = {"": profiles.draw, "repair": profiles.draw_repair, "operator": profiles.draw_operator}

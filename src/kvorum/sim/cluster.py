@@ -14,24 +14,24 @@ from kvorum.config.sources import load
 from kvorum.member.start.bootstrap import JoinedCluster
 from kvorum.raft.types import ENTRY_NORMAL, Entry, Message, Snapshot
 from kvorum.sim.archiving import SimulatedArchive
-from kvorum.sim.handshakes import SimulatedTls
-from kvorum.sim.history_checker import Oracle
-from kvorum.sim.loop import SimulatedLoop
-from kvorum.sim.machine import SimulatedMachine
+from kvorum.sim.checkers.raft_invariants import RaftChecker
+from kvorum.sim.checkers.responses import Oracle
+from kvorum.sim.checkers.self_repair import RepairChecker
 from kvorum.sim.member import SimulatedMember
-from kvorum.sim.network import Network
 from kvorum.sim.operator.unchecked import UncheckedRaft, UncheckedRepairs
 from kvorum.sim.peers import MessagePeers
+from kvorum.sim.platform.handshakes import SimulatedTls
+from kvorum.sim.platform.loop import SimulatedLoop
+from kvorum.sim.platform.machine import SimulatedMachine
+from kvorum.sim.platform.network import Network
+from kvorum.sim.platform.wires import Wires
 from kvorum.sim.profile import Profile
-from kvorum.sim.raft_invariants import RaftChecker
-from kvorum.sim.repair_checker import RepairChecker
 from kvorum.sim.trace import Trace
-from kvorum.sim.wires import Wires
 from kvorum.telemetry.logging import FATAL, Logger
 
 if TYPE_CHECKING:
-    from kvorum.sim.leasing import Holder
-    from kvorum.sim.watching import SimulatedWatcher
+    from kvorum.sim.clients.leases import Holder
+    from kvorum.sim.clients.watches import SimulatedWatcher
 
 HEARTBEAT_MS: Final = 100
 CONNECT_SECONDS: Final = 0.5
@@ -90,7 +90,7 @@ class SimulatedCluster:
         self._tasks: Final[list[asyncio.Task[object]]] = []
         self.on_crash: Callable[[SimulatedMember], None] = lambda member: None
         self.at_step: Callable[[str], None] = lambda name: None
-        """Called at each step of a repair or a founding. It may end the process (``repair_faults.py``)."""
+        """Called at each step of a repair or a founding. It may end the process (``faults/self_repair.py``)."""
         self.observer: Callable[[SimulatedMember, Message | None], None] = lambda member, message: None
         """Sees each step and each message of a member before the checkers do (``recording.py``)."""
 

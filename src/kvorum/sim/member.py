@@ -1,7 +1,7 @@
 """A simulated member: the parts of ``member/member.py`` without sockets, started by the real bootstrap.
 
-The parts and their assembly are the product's. What they run on is simulated (``parts.py``, ``machine.py``,
-``network.py``). Every start goes through ``member/start/bootstrap.py``, with the files that the last run left on
+The parts and their assembly are the product's. What they run on is simulated (``parts.py``, ``platform/machine.py``,
+``platform/network.py``). Every start goes through ``member/start/bootstrap.py``, with the files that the last run left on
 the disk.
 """
 
@@ -26,9 +26,7 @@ from kvorum.server.node import Node
 from kvorum.server.options import NodeOptions
 from kvorum.server.publish import Publisher
 from kvorum.server.versions.cluster_version import LOCAL_VERSION
-from kvorum.sim import programs
-from kvorum.sim.machine import SEGMENT_BYTES, RecordingWal, SimulatedMachine, SimulatedWriter
-from kvorum.sim.memory import Memory, is_injected
+from kvorum.sim.faults.memory import Memory, is_injected
 from kvorum.sim.parts import (
     DISK_ERRORS,
     BackgroundThread,
@@ -38,19 +36,21 @@ from kvorum.sim.parts import (
     silent_log,
 )
 from kvorum.sim.peers import MemberPeers, MessagePeers, StreamPeers
-from kvorum.sim.process import Process
-from kvorum.sim.rejoining import Rejoining
+from kvorum.sim.platform import programs
+from kvorum.sim.platform.machine import SEGMENT_BYTES, RecordingWal, SimulatedMachine, SimulatedWriter
+from kvorum.sim.platform.process import Process
+from kvorum.sim.platform.volume import Volume
+from kvorum.sim.self_repair import Rejoining
 from kvorum.sim.services import ObservedIds, SimulatedApi
 from kvorum.sim.trace import Trace, ViolationError
-from kvorum.sim.volume import Volume
 from kvorum.state.watch.stream import WatchStream
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.wal.recovery import read_log
 
 if TYPE_CHECKING:
+    from kvorum.sim.clients.watches import SimulatedWatcher
     from kvorum.sim.cluster import SimulatedCluster
-    from kvorum.sim.watching import SimulatedWatcher
 
 CLOSE_SECONDS: Final = 0.005
 """How long a stopping member takes to close its clients' connections."""

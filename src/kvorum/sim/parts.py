@@ -12,9 +12,9 @@ from kvorum.raft.types import ENTRY_NORMAL, Entry, Message, Snapshot
 from kvorum.server.ready import MessageSender, StateMachine
 from kvorum.server.snapshots.local import LoadedState
 from kvorum.server.snapshots.transfer import SnapshotSink
-from kvorum.sim.machine import SimulatedMachine
-from kvorum.sim.memory import InjectedMemoryError
-from kvorum.sim.process import Process
+from kvorum.sim.faults.memory import InjectedMemoryError
+from kvorum.sim.platform.machine import SimulatedMachine
+from kvorum.sim.platform.process import Process
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.snapshot.snap_file import Snapshotter

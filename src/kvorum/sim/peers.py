@@ -1,10 +1,10 @@
 """How a member reaches the other members. Each run of the simulator uses one of two ways.
 
 ``StreamPeers`` is the product's own transport (``member/cluster_services.py`` and all of ``cluster/peer/``):
-HTTP streams, POSTs and uploads over the connections of ``wires.py``. Messages are delayed or lost only as TCP
+HTTP streams, POSTs and uploads over the connections of ``platform/wires.py``. Messages are delayed or lost only as TCP
 connections delay or lose them.
 
-``MessagePeers`` passes single messages to ``network.py``, which also duplicates and reorders them: Raft must
+``MessagePeers`` passes single messages to ``platform/network.py``, which also duplicates and reorders them: Raft must
 tolerate more than TCP does. A snapshot travels the same way, together with its database, and may arrive
 twice.
 
@@ -32,15 +32,15 @@ from kvorum.raft.types import MSG_SNAP, Message
 from kvorum.server.auto_maintenance.runner import AutomaticMaintenance
 from kvorum.server.driver import Driver
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
-from kvorum.sim.handshakes import SimulatedTls
-from kvorum.sim.process import Process
+from kvorum.sim.platform.handshakes import SimulatedTls
+from kvorum.sim.platform.process import Process
 from kvorum.state.lease.types import minimum_ttl
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger
 
 if TYPE_CHECKING:
-    from kvorum.sim.network import Network
+    from kvorum.sim.platform.network import Network
 
 
 class MemberPeers(Protocol):

@@ -16,12 +16,12 @@ FAULTS: Final = (
     "cut_between_calls", "install_error", "transfer", "add", "remove", "joint", "update", "busy",
     "no_memory", "outage", "overwrite",
 )  # fmt: skip
-"""Every fault that ``nemesis.py`` can cause."""
+"""Every fault that ``faults/nemesis.py`` can cause."""
 REPAIR_FAULTS: Final = (
     "wipe", "lose_file", "flip_database", "flip_log", "flip_records", "lost_database_write", "old_copy",
     "flip_page", "volume_snapshot", "lost_log_write", "failing_disk", "twin", "operator_removes",
 )  # fmt: skip
-"""Every fault that ``repair_faults.py`` can cause."""
+"""Every fault that ``faults/self_repair.py`` can cause."""
 OPERATOR_TASKS: Final = (
     "move", "old_copy", "roll_back", "roll_back_unseen", "mount_late", "never_mount", "clone", "restore",
     "lose_verdict", "mistype", "remove_and_add", "replace_host", "force",
@@ -96,7 +96,7 @@ class Profile:
     negative_revisions: bool = False
     """Whether clients ask for hashes and watches at negative revisions."""
     unusual_requests: bool = False
-    """Whether members get the requests of ``unusual.py``, and promotions of unknown members."""
+    """Whether members get the requests of ``clients/unusual.py``, and promotions of unknown members."""
     mixed_share: float = 0.0
     """The share of requests that are random transactions."""
     small_steps: bool = False

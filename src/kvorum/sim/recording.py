@@ -138,7 +138,7 @@ class RunRecorder:
 
 @contextmanager
 def _outside_the_members_memory() -> Iterator[None]:
-    """Hide calls from ``memory.py``, which counts them to choose the one that fails."""
+    """Hide calls from ``faults/memory.py``, which counts them to choose the one that fails."""
     counting = sys.gettrace()
     sys.settrace(None)
     try:

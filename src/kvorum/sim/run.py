@@ -5,7 +5,7 @@
 After the storm all members must come back, elect a leader, catch up and agree. Agreement means equal HashKV,
 equal keys (those of the model) and equal membership. Every watcher must have received all its events, and
 every lease without keep-alives must have expired. Then some runs restart a member under load
-(``catching_up.py``).
+(``checkers/catching_up.py``).
 """
 
 import asyncio
@@ -22,30 +22,31 @@ from typing import Any, Final, final
 
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest
 from kvorum.runtime import garbage
-from kvorum.sim import catching_up, linearizability, replaying, unusual
 from kvorum.sim import profile as profiles
-from kvorum.sim.access import AccessClient
 from kvorum.sim.archiving import SimulatedArchive
-from kvorum.sim.client import SimulatedClient
+from kvorum.sim.checkers import catching_up, linearizability, replaying
+from kvorum.sim.checkers.model import message_of
+from kvorum.sim.checkers.raft_invariants import raft_of
+from kvorum.sim.clients import unusual
+from kvorum.sim.clients.access import AccessClient
+from kvorum.sim.clients.kv import SimulatedClient
+from kvorum.sim.clients.leases import Holder, Inspector
+from kvorum.sim.clients.locks import Locker
+from kvorum.sim.clients.maintenance import Maintainer
+from kvorum.sim.clients.users import ROOT, WORKER, Administrator
+from kvorum.sim.clients.v2 import V2Client
+from kvorum.sim.clients.v2_watches import V2Streams
+from kvorum.sim.clients.watches import SimulatedWatcher
 from kvorum.sim.cluster import SimulatedCluster
-from kvorum.sim.leasing import Holder, Inspector
-from kvorum.sim.locking import Locker
-from kvorum.sim.loop import DeadlockError, SimulatedLoop
-from kvorum.sim.maintaining import Maintainer
+from kvorum.sim.faults.nemesis import Nemesis
+from kvorum.sim.faults.self_repair import RepairFaults
 from kvorum.sim.member import SimulatedMember
-from kvorum.sim.model import message_of
-from kvorum.sim.nemesis import Nemesis
 from kvorum.sim.operator.rounds import Rounds
+from kvorum.sim.platform.loop import DeadlockError, SimulatedLoop
 from kvorum.sim.profile import Profile
-from kvorum.sim.raft_invariants import raft_of
-from kvorum.sim.rejoining import failpoints
-from kvorum.sim.repair_faults import RepairFaults
+from kvorum.sim.self_repair import failpoints
 from kvorum.sim.small_steps import hasty_maintenance, small_limits, small_steps
 from kvorum.sim.trace import HistoryLostError, ViolationError
-from kvorum.sim.users import ROOT, WORKER, Administrator
-from kvorum.sim.v2 import V2Client
-from kvorum.sim.v2_watching import V2Streams
-from kvorum.sim.watching import SimulatedWatcher
 
 SETTLE_SECONDS: Final = 40.0
 """Simulated time within which a repaired cluster must agree."""

@@ -1,7 +1,7 @@
 """Make long requests run in steps of one key, because simulated stores are too small for a second step.
 
 The size of a step is a constant of the product. ``small_steps`` replaces these constants for one run, as
-``injected_bugs.py`` replaces functions. ``small_limits`` does the same for the limits on the log.
+``bugs/injected_bugs.py`` replaces functions. ``small_limits`` does the same for the limits on the log.
 """
 
 from collections.abc import Iterator, Mapping

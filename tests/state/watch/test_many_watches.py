@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from kvorum.server.watch_driver import WatchDriver
-from kvorum.sim.loop import SimulatedLoop
+from kvorum.sim.platform.loop import SimulatedLoop
 from kvorum.state.watch.hub import WatchHub
 from kvorum.state.watch.stream import WatchStream
 from tests.state.watch.test_hub import HubWithStore, responses_of, watch

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from kvorum.base.limits import MAX_COMMIT_BYTES
-from kvorum.sim.database_disk import DatabaseDisk
+from kvorum.sim.platform.database_disk import DatabaseDisk
 from kvorum.storage.mvcc.check import check_database
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb_files import CommittedReader

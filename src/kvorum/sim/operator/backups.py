@@ -6,9 +6,9 @@ from pathlib import Path
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.member.migrate import new_cluster
 from kvorum.member.start.joining import initial_members
-from kvorum.sim import programs
-from kvorum.sim.machine import SEGMENT_BYTES
 from kvorum.sim.member import SimulatedMember
+from kvorum.sim.platform import programs
+from kvorum.sim.platform.machine import SEGMENT_BYTES
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.lmdb_files import FileIdentity
 from kvorum.storage.mvcc.store import Store

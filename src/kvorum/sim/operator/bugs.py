@@ -7,10 +7,10 @@ from kvorum.cluster.peer.gate import PeerGate
 from kvorum.member.scrub import record
 from kvorum.member.self_repair import admission_planner, advice, evidence, monitor, planner
 from kvorum.member.self_repair.records import RepairRecords
-from kvorum.sim.bug import Bug
-from kvorum.sim.bug_patches import Function, always_false, do_nothing
+from kvorum.sim.bugs.bug import Bug
+from kvorum.sim.bugs.bug_patches import Function, always_false, do_nothing
+from kvorum.sim.bugs.repair_patches import always_true
 from kvorum.sim.profile import OPERATOR_DEFAULTS
-from kvorum.sim.repair_patches import always_true
 
 
 def _doing(*tasks: str, **changes: Any) -> dict[str, Any]:

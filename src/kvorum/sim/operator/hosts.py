@@ -10,7 +10,7 @@ from typing import Final, final
 
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
-from kvorum.sim.volume import VolumeCopy
+from kvorum.sim.platform.volume import VolumeCopy
 
 
 def keys_in(content: bytes) -> set[bytes]:

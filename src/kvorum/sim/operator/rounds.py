@@ -7,13 +7,13 @@ from typing import Final, final
 from kvorum.member.self_repair.states import RepairState
 from kvorum.member.start.bootstrap import Bootstrap, Machine
 from kvorum.sim.cluster import SimulatedCluster
-from kvorum.sim.machine import SEGMENT_BYTES
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.operator.hosts import Hosts, Round
 from kvorum.sim.operator.remedies import Remedies
 from kvorum.sim.operator.tasks import OperatorTasks, change_members
 from kvorum.sim.operator.writes import WriteChecker
 from kvorum.sim.parts import silent_log
+from kvorum.sim.platform.machine import SEGMENT_BYTES
 from kvorum.sim.trace import ViolationError
 
 RECOVERY_SECONDS: Final = 120.0

@@ -2,8 +2,8 @@
 
 from typing import TYPE_CHECKING, final
 
-from kvorum.sim.raft_invariants import RaftChecker
-from kvorum.sim.repair_checker import RepairChecker
+from kvorum.sim.checkers.raft_invariants import RaftChecker
+from kvorum.sim.checkers.self_repair import RepairChecker
 
 if TYPE_CHECKING:
     from kvorum.raft.types import Message

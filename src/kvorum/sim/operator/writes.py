@@ -6,7 +6,7 @@ from itertools import combinations, count
 from typing import Final, final
 
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest, RangeResponse
-from kvorum.sim.client import METHODS, Connection
+from kvorum.sim.clients.kv import METHODS, Connection
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.operator.hosts import Hosts
 from kvorum.sim.trace import ViolationError

@@ -222,7 +222,7 @@ export const texts = {
   seed: "Seed",
   seedFormat: "A number of up to 15 digits",
   bug: "Planted bug",
-  /** Some bugs of sim/injected_bugs.py. Each breaks a rule of Raft. */
+  /** Some bugs of sim/bugs/injected_bugs.py. Each breaks a rule of Raft. */
   bugs: {
     "": "None",
     "vote-twice": "A member votes twice in a term",

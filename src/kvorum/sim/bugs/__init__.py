@@ -1,0 +1,1 @@
+"""Deliberate bugs that the checkers must find, and the patches that cause them."""

@@ -1,0 +1,1 @@
+"""The checkers that judge a run, and the model of etcd with which they compare it."""

@@ -1,0 +1,423 @@
+"""The faults of members, disks, clocks and links during the storm.
+
+Each fault is a method that acts now and, unless the fault is permanent, schedules its end. Faults may
+overlap, and a majority may be down for a while. After the storm everything is repaired.
+"""
+
+import errno
+import random
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final, final
+
+from kvorum.sim.faults.membership import MembershipFaults
+from kvorum.sim.member import SimulatedMember
+
+if TYPE_CHECKING:
+    from kvorum.sim.cluster import SimulatedCluster
+
+_PACKAGES: Final = (
+    "api", "state/apply", "state/auth", "cluster", "state/lease", "member", "storage/mvcc", "cluster/peer",
+    "raft", "server", "storage/snapshot", "storage/v2", "storage/wal", "state/watch",
+)  # fmt: skip
+"""Where the memory can run out. A package is drawn first, because some have far more calls than others."""
+
+
+@final
+class Nemesis:
+    """Injects faults into members, disks, clocks and links, at random times."""
+
+    def __init__(self, cluster: "SimulatedCluster", dice: random.Random) -> None:
+        self._cluster: Final = cluster
+        self._dice: Final = dice
+        self._membership_faults: Final = MembershipFaults(cluster, dice)
+        self._faults: Final[dict[str, Callable[[], None]]] = {
+            "kill": self._kill,
+            "stop": self._stop,
+            "power_cut": self._power_cut,
+            "blackout": self._blackout,
+            "pause": self._pause,
+            "busy": self._busy,
+            "no_memory": self._no_memory,
+            "isolate": self._isolate,
+            "split": self._split,
+            "one_way": self._one_way,
+            "bridge": self._bridge,
+            "loss": self._loss,
+            "delay": self._delay,
+            "reorder": self._reorder,
+            "breaks": self._breaks,
+            "stall": self._stall,
+            "outage": self._outage,
+            "overwrite": self._overwrite,
+            "slow_disk": self._slow_disk,
+            "sync_error": self._sync_error,
+            "disk_full": self._disk_full,
+            "commit_error": self._commit_error,
+            "cut_between_calls": self._cut_between_calls,
+            "install_error": self._install_error,
+            "transfer": self._transfer,
+            "add": self._membership_faults.add,
+            "remove": self._membership_faults.remove,
+            "joint": self._membership_faults.change_jointly,
+            "update": self._membership_faults.update,
+        }
+        self._over = self._is_calm = False
+
+    def start(self) -> None:
+        """Begin the storm."""
+        self._schedule()
+
+    def _schedule(self) -> None:
+        cluster = self._cluster
+        if cluster.profile.faults and not self._over:
+            cluster.loop.call_later(
+                self._dice.expovariate(1 / cluster.profile.fault_seconds), self._cause_fault
+            )
+
+    def _cause_fault(self) -> None:
+        if self._over:
+            return
+        name = self._dice.choice(self._cluster.profile.faults)
+        if not self._is_calm:
+            self._faults[name]()
+        self._schedule()
+
+    def end(self) -> None:
+        """End the storm and repair everything."""
+        self._over = True
+        self._cluster.trace.fault("the storm is over")
+        self._heal()
+
+    @contextmanager
+    def calm(self) -> Iterator[None]:
+        """End all faults, and cause none while the context lasts."""
+        self._heal()
+        self._is_calm = True
+        yield
+        self._is_calm = False
+
+    def _heal(self) -> None:
+        cluster = self._cluster
+        network = cluster.network
+        network.cuts.clear()
+        network.loss = network.duplication = 0.0
+        network.delay_seconds = cluster.profile.delay_seconds
+        network.in_order = True
+        cluster.wires.breaks = 0.0
+        for member in cluster.members:
+            machine = member.machine
+            machine.stalled_until = 0.0
+            machine.sync_seconds = cluster.profile.sync_seconds
+            machine.fail_next_sync = machine.fail_next_install = machine.stop_at_save = False
+            machine.fail_next_commit = False
+            member.memory.repair()
+            machine.disk.fail_at = machine.database.fail_at = -1
+            machine.disk.capacity_bytes = 1 << 40
+            if (process := member.process) is not None:
+                process.busy_seconds = 0.0
+                if process.paused:
+                    process.resume()
+            self._restart(member)
+
+    def _after(self, seconds: float, end: Callable[[], None]) -> None:
+        def unless_over() -> None:
+            if not self._over:
+                end()
+
+        self._cluster.loop.call_later(seconds, unless_over)
+
+    def _duration(self) -> float:
+        usual = self._dice.choice((0.2, 1.0, 3.0)) * self._dice.expovariate(1.0)
+        return usual * self._cluster.profile.fault_lasts
+
+    def _random_member(self) -> SimulatedMember | None:
+        """Return a running member, or None. The leader is more likely than the others."""
+        cluster = self._cluster
+        leader = cluster.leader()
+        if leader is not None and self._dice.random() < cluster.profile.leader_share:
+            return leader
+        return self._dice.choice(cluster.up) if cluster.up else None
+
+    # --- members --------------------------------------------------------------------------------------------
+
+    def restart_later(self, member: SimulatedMember) -> None:
+        """Restart a member after a while, or soon if the storm is over."""
+        if self._over:
+            self._cluster.loop.call_later(0.05, self._restart, member)
+        else:
+            self._after(0.05 + self._duration(), lambda: self._restart(member))
+
+    def _restart(self, member: SimulatedMember) -> None:
+        if member.process is None and member.starts and not member.removed and not self._cluster.is_over:
+            member.start()
+
+    def _kill(self) -> None:
+        member = self._random_member()
+        if member is not None:
+            self._cluster.crashed(member, power=False)
+
+    def _stop(self) -> None:
+        """Ask a member to stop, now or when it next saves a snapshot."""
+        member = self._random_member()
+        if member is None or member.require().process.paused:
+            return
+        if self._dice.random() < 0.5:
+            self._cluster.trace.fault(f"{member.name} is to stop when it saves a snapshot")
+            member.machine.stop_at_save = True
+        else:
+            member.stop()
+
+    def _power_cut(self) -> None:
+        member = self._random_member()
+        if member is not None:
+            self._cluster.crashed(member, power=True)
+
+    def _blackout(self) -> None:
+        for member in [one for one in self._cluster.members if one.process is not None]:
+            self._cluster.crashed(member, power=True)
+
+    def _pause(self) -> None:
+        member = self._random_member()
+        if member is None or member.require().process.paused:
+            return
+        process = member.require().process
+        process.paused = True
+        seconds = self._duration()
+        self._cluster.trace.fault(f"{member.name} is paused for {seconds:.3f}")
+
+        def resume() -> None:
+            if process.alive and process.paused:
+                self._cluster.trace.note(f"{member.name} goes on")
+                process.resume()
+
+        self._after(seconds, resume)
+
+    def _busy(self) -> None:
+        """Slow down work that takes several turns. With small steps, committed entries pile up."""
+        member = self._random_member()
+        if member is not None:
+            process = member.require().process
+            process.busy_seconds = self._dice.choice((0.01, 0.05, 0.2))
+            self._cluster.trace.fault(f"{member.name}'s turns take {process.busy_seconds}")
+
+            def heal() -> None:
+                process.busy_seconds = 0.0
+
+            self._after(2 * self._duration(), heal)
+
+    def _no_memory(self) -> None:
+        """Make one of a member's next function calls fail."""
+        member = self._random_member()
+        if member is not None and not member.stopping:
+            package = self._dice.choice(_PACKAGES)
+            member.memory.fail_after(self._dice.randrange(self._dice.choice((10, 100, 1000))), package)
+
+    def _transfer(self) -> None:
+        leader = self._cluster.leader()
+        target = self._random_member()
+        if leader is None or target is None or leader is target or leader.require().process.paused:
+            return
+        self._cluster.trace.fault(f"{leader.name} is to hand over to {target.name}")
+        running = leader.require()
+
+        def hand_over() -> None:
+            running.parts.raft.transfer_leadership(target.id)
+            running.node.ready.schedule_round()
+
+        running.process.run(lambda: running.node.ready.run_or_stop_member(hand_over))
+
+    # --- links --------------------------------------------------------------------------------------------
+
+    def _cut(self, links: set[tuple[int, int]], what: str, seconds: float = 0.0) -> None:
+        """Cut links, for ``seconds`` or for a random time."""
+        network, trace = self._cluster.network, self._cluster.trace
+        links = links - network.cuts
+        network.cuts |= links
+        trace.fault(what)
+
+        def heal() -> None:
+            network.cuts -= links
+            trace.fault(f"healed: {what}")
+
+        self._after(seconds or 0.1 + 2 * self._duration(), heal)
+
+    def separate(self, member: SimulatedMember, others: list[SimulatedMember]) -> None:
+        """Cut the links between a member and some others for a while."""
+        links = {(member.address, other.address) for other in others}
+        self._cut(links | {link[::-1] for link in links}, f"{member.name} cannot reach {_names(others)}")
+
+    def _isolate(self) -> None:
+        member = self._random_member()
+        if member is not None:
+            others = [other.address for other in self._cluster.members if other is not member]
+            links = {(member.address, other) for other in others} | {
+                (other, member.address) for other in others
+            }
+            self._cut(links, f"{member.name} is cut off")
+
+    def _split(self) -> None:
+        members = list(self._cluster.members)
+        self._dice.shuffle(members)
+        at = self._dice.randrange(len(members) + 1)
+        here, there = members[:at], members[at:]
+        links = {(a.address, b.address) for a in here for b in there} | {
+            (b.address, a.address) for a in here for b in there
+        }
+        self._cut(links, f"split: {_names(here)} | {_names(there)}")
+
+    def _one_way(self) -> None:
+        a, b = self._dice.choice(self._cluster.members), self._dice.choice(self._cluster.members)
+        if a is not b:
+            self._cut({(a.address, b.address)}, f"nothing gets from {a.name} to {b.name}")
+
+    def _bridge(self) -> None:
+        """Split the members into two halves that only one member can reach."""
+        members = list(self._cluster.members)
+        self._dice.shuffle(members)
+        rest = members[1:]
+        here, there = rest[::2], rest[1::2]
+        links = {(a.address, b.address) for a in here for b in there} | {
+            (b.address, a.address) for a in here for b in there
+        }
+        self._cut(links, f"{members[0].name} is the bridge of {_names(here)} and {_names(there)}")
+
+    def _loss(self) -> None:
+        network = self._cluster.network
+        network.loss = self._dice.choice((0.02, 0.1, 0.4))
+        network.duplication = self._dice.choice((0.0, 0.1))
+        self._cluster.trace.fault(f"messages: {network.loss} lost, {network.duplication} doubled")
+
+        def heal() -> None:
+            network.loss, network.duplication = self._cluster.profile.loss, 0.0
+
+        self._after(2 * self._duration(), heal)
+
+    def _delay(self) -> None:
+        network = self._cluster.network
+        network.delay_seconds = self._dice.choice((0.01, 0.05, 0.3))
+        self._cluster.trace.fault(f"messages take {network.delay_seconds}")
+
+        def heal() -> None:
+            network.delay_seconds = self._cluster.profile.delay_seconds
+
+        self._after(2 * self._duration(), heal)
+
+    def _reorder(self) -> None:
+        network = self._cluster.network
+        network.in_order = False
+        network.duplication = self._dice.choice((0.0, 0.2))
+        network.delay_seconds = max(network.delay_seconds, 0.02)
+        self._cluster.trace.fault("messages come in any order")
+
+        def heal() -> None:
+            network.in_order = True
+            network.duplication = 0.0
+            network.delay_seconds = self._cluster.profile.delay_seconds
+
+        self._after(2 * self._duration(), heal)
+
+    def _breaks(self) -> None:
+        """Break connections, with or without losing the data in flight."""
+        wires = self._cluster.wires
+        wires.breaks = self._dice.choice((0.01, 0.05, 0.2))
+        self._cluster.trace.fault(f"connections break: {wires.breaks}")
+
+        def heal() -> None:
+            wires.breaks = 0.0
+
+        self._after(2 * self._duration(), heal)
+
+    # --- disks --------------------------------------------------------------------------------------------
+
+    def _stall(self) -> None:
+        member = self._random_member()
+        if member is not None:
+            seconds = 2 * self._duration()
+            member.machine.stalled_until = self._cluster.loop.now + seconds
+            self._cluster.trace.fault(f"{member.name}'s disk stalls for {seconds:.3f}")
+
+    def _outage(self) -> None:
+        """Stall a member's disk, and cut its network once a sync may wait. Both return almost together."""
+        cluster, member = self._cluster, self._random_member()
+        if member is not None:
+            begin, seconds = self._dice.uniform(0.0, 0.5), 2 * self._duration()
+            member.machine.stalled_until = cluster.loop.now + begin + seconds + self._dice.uniform(0.0, 0.1)
+            links = {(other.address, member.address) for other in cluster.members if other is not member}
+            self._after(begin, lambda: self._cut(links, f"{member.name} has no disk and no network", seconds))
+
+    def _overwrite(self) -> None:
+        """Stall the leader's disk and cut it off, so that a new leader replaces entries during their sync.
+
+        In half of the cases, the member loses its power soon after that sync.
+        """
+        cluster, member = self._cluster, self._cluster.leader()
+        if member is None:
+            return
+        apart = 2.5 * cluster.profile.election_ms / 1000
+        stalled = apart + self._dice.uniform(0.1, 1.0)
+        member.machine.stalled_until = cluster.loop.now + stalled
+        links = {(member.address, other.address) for other in cluster.members if other is not member}
+        links |= {(sender, receiver) for receiver, sender in links}
+        self._cut(links, f"{member.name} is cut off while its disk stalls", apart)
+
+        def cut_power() -> None:
+            if member.running is not None:
+                cluster.crashed(member, power=True)
+
+        if self._dice.random() < 0.5:
+            self._after(stalled + self._dice.uniform(0.0, 4 * member.machine.sync_seconds), cut_power)
+
+    def _slow_disk(self) -> None:
+        member = self._random_member()
+        if member is not None:
+            machine = member.machine
+            machine.sync_seconds = self._dice.choice((0.03, 0.2))
+            self._cluster.trace.fault(f"{member.name}'s disk takes {machine.sync_seconds}")
+
+            def heal() -> None:
+                machine.sync_seconds = self._cluster.profile.sync_seconds
+
+            self._after(2 * self._duration(), heal)
+
+    def _sync_error(self) -> None:
+        member = self._random_member()
+        if member is not None:
+            member.machine.fail_next_sync = True
+            self._cluster.trace.fault(f"{member.name}'s next sync fails")
+
+    def _install_error(self) -> None:
+        """Cut the power before the next received snapshot has replaced the database."""
+        member = self._random_member()
+        if member is not None:
+            member.machine.fail_next_install = True
+            self._cluster.trace.fault(f"{member.name} loses its power when it installs a snapshot")
+
+    def _commit_error(self) -> None:
+        """Make the database's next commit fail."""
+        member = self._random_member()
+        if member is not None:
+            member.machine.fail_next_commit = True
+            self._cluster.trace.fault(f"{member.name}'s next commit fails")
+
+    def _disk_full(self) -> None:
+        member = self._random_member()
+        if member is not None:
+            member.machine.fill()
+            self._cluster.trace.fault(f"{member.name}'s disk is full")
+
+    def _cut_between_calls(self) -> None:
+        """Cut the power during one of the member's next operations on its log or its database."""
+        member = self._random_member()
+        if member is not None and self._dice.random() < 0.4:
+            syncs = member.machine.database.fail_at = self._dice.randrange(4)
+            self._cluster.trace.fault(f"{member.name} loses its power in {syncs} syncs of its database")
+        elif member is not None:
+            disk = member.machine.disk
+            disk.fail_at = self._dice.randrange(12)
+            disk.fail_errno = errno.EIO
+            self._cluster.trace.fault(f"{member.name} loses its power in {disk.fail_at} calls")
+
+
+def _names(members: list[SimulatedMember]) -> str:
+    return " ".join(member.name for member in members) or "nobody"

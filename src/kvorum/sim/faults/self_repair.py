@@ -1,0 +1,415 @@
+"""The faults that self-repair must survive, and the operator who is needed after the loss of a majority.
+
+They begin once the founded cluster has its full strength, and overlap with those of ``nemesis.py``. Unless
+the profile has ``harms_majority``, a disk fails only while the other healthy voters are a majority.
+
+A rollback that leaves no trace in the files can only be noticed by a witness, a member that has seen the
+later state. So ``volume_snapshot`` and ``lost_log_write`` provide one (see ``_with_witness``). All other
+faults happen under any partition.
+"""
+
+import asyncio
+import random
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Final, final
+
+from kvorum.errors import EtcdError
+from kvorum.member.self_repair.states import REPAIR_LIMIT
+from kvorum.sim.faults.nemesis import Nemesis
+from kvorum.sim.member import SimulatedMember
+from kvorum.sim.platform.volume import VolumeCopy
+from kvorum.sim.self_repair import Rejoining
+from kvorum.sim.trace import ViolationError
+from kvorum.storage.layout import IDENTITY_FILE
+
+if TYPE_CHECKING:
+    from kvorum.sim.cluster import SimulatedCluster
+
+RECOVERY_SECONDS: Final = 60.0
+"""The time after the storm within which all members must vote again. Two repairs may have to wait for the
+timeout of a request, and for each other."""
+OPERATOR_SECONDS: Final = 6.0
+"""How long a cluster without a healthy majority waits for its operator."""
+WITNESS_CHECKS: Final = 2.5
+"""Election timeouts after which every member has seen a state, through the exchange of statuses."""
+_CHECK_SECONDS: Final = 0.1
+
+
+@final
+class RepairFaults:
+    """Harms disks, starts twins, removes members as an operator, and waits for the cluster's recovery."""
+
+    def __init__(self, cluster: "SimulatedCluster", nemesis: Nemesis, dice: random.Random) -> None:
+        self._cluster: Final = cluster
+        self._checker: Final = cluster.repair_checker
+        self._nemesis: Final = nemesis
+        self._dice: Final = dice
+        self._copies: Final[dict[str, VolumeCopy]] = {}
+        self._knows: Final[dict[int, int]] = {}
+        """The commit index that each ID has synced."""
+        self._leaving: Final[set[int]] = set()
+        """The IDs whose removal an operator has asked for."""
+        self._is_founded: Final = asyncio.Event()
+        self._is_over = False
+        self._faults: Final[dict[str, Callable[[SimulatedMember], None]]] = {
+            "wipe": self._wipe,
+            "lose_file": self._lose_file,
+            "flip_database": self._flip_database,
+            "flip_page": self._flip_page,
+            "flip_log": self._flip_log,
+            "flip_records": self._flip_records,
+            "lost_database_write": self._lose_database_write,
+            "old_copy": self._old_copy,
+        }
+
+    @property
+    def _members(self) -> list[SimulatedMember]:
+        return self._cluster.members[: self._cluster.profile.members]
+
+    def _note(self, text: str) -> None:
+        self._cluster.trace.fault(text)
+
+    # --- the storm ------------------------------------------------------------------------------------------
+
+    async def watch(self) -> None:
+        """Follow the members until the end of the run."""
+        while True:
+            await asyncio.sleep(_CHECK_SECONDS)
+            self._checker.look()
+            if not (self._is_founded.is_set() or self._weakness()):
+                self._is_founded.set()
+            for member in self._cluster.up:
+                self._knows[member.id] = member.require().parts.raft.synced_state.commit
+
+    async def cause_faults(self) -> None:
+        """Cause one fault after another until the storm is over."""
+        cluster, dice = self._cluster, self._dice
+        await self._is_founded.wait()
+        while cluster.profile.repair_faults:
+            for member in cluster.up:
+                if member.name not in self._copies or dice.random() < 0.3:
+                    self._copies[member.name] = member.volume.copy()
+            await asyncio.sleep(dice.expovariate(1 / cluster.profile.repair_fault_seconds))
+            if self._is_over:
+                return
+            name, member, leader = dice.choice(cluster.profile.repair_faults), self._any(), cluster.leader()
+            if leader is not None and leader in self._members and dice.random() < 0.3:
+                member = leader
+            await self._cause(name, member)
+
+    def _any(self) -> SimulatedMember:
+        return self._dice.choice(self._members)
+
+    async def _cause(self, name: str, member: SimulatedMember) -> None:
+        if name == "twin":
+            self._start_twin(member)
+        elif name == "operator_removes":
+            self._remove(member)
+        elif name == "failing_disk":  # always the same one, as soon as it is repaired
+            self._fail_again(self._members[0])
+        elif name in ("volume_snapshot", "lost_log_write"):
+            await self._with_witness(member, is_snapshot=name == "volume_snapshot")
+        elif self._may_harm(member):
+            self._faults[name](member)
+
+    def at_step(self, name: str) -> None:
+        """End the process that has reached a failpoint of a repair: now, a few calls later, or not at all."""
+        loop = asyncio.get_running_loop()
+        member = next(one for one in self._cluster.members if one.process is loop)
+        if self._is_over or self._dice.random() >= self._cluster.profile.step_crashes:
+            return
+        assert member.rejoining is not None, "the member has a process"
+        if self._dice.random() < 0.5:
+            calls = member.machine.disk.fail_at = self._dice.randrange(self._dice.choice((8, 40)))
+            self._note(f"{member.name} loses its power {calls} calls after {name}")
+            return
+        self._note(f"{member.name} ends at {name}")
+        member.rejoining.die(power=self._dice.random() < 0.5)
+        raise asyncio.CancelledError
+
+    # --- who is healthy -------------------------------------------------------------------------------------
+
+    def _is_healthy(self, member: SimulatedMember) -> bool:
+        is_intact = member.id not in self._checker.harmed and member.id not in self._leaving
+        return is_intact and member.id in self._checker.voters
+
+    def _has_majority(self, without: SimulatedMember | None = None) -> bool:
+        """Return whether the healthy voters are a majority, also after the promotion of a harmed learner."""
+        healthy = {one.id for one in self._members if self._is_healthy(one) and one is not without}
+        harmed = self._checker.harmed | {0 if without is None else without.id}
+        counted = [one for one in self._checker.listed.values() if not one.is_learner or one.id in harmed]
+        return 2 * len(healthy) > len(counted)
+
+    def _may_harm(self, member: SimulatedMember) -> bool:
+        cluster = self._cluster
+        others = [one for one in self._members if one is not member]
+        if member.id in self._leaving:
+            return False
+        if cluster.profile.harms_majority:  # without any trace of the cluster, a new one would be right
+            return self._checker.archive_has_history or any(map(self._is_healthy, others))
+        shrinks = cluster.profile.remove_after_seconds or self._leaving
+        if shrinks and any(self._checker.is_harmed(one) or one.id in self._leaving for one in others):
+            return False
+        # A voter that does not know the last change may count by the members before it.
+        knowing = (self._knows.get(one.id, 0) for one in others if self._is_healthy(one))
+        return self._has_majority(member) and min(knowing) >= self._checker.changed_at
+
+    def _weakness(self) -> str:
+        """Return why the cluster lacks its full strength, or an empty text."""
+        for member in self._members:
+            running = member.running
+            if running is None or running.failed.done() or not running.published.is_set():
+                return f"{member.name} does not serve"
+            if running.node.damage.cause:
+                return f"{member.name} is damaged"
+            if {one.id for one in running.node.cluster.voters()} != {one.id for one in self._members}:
+                return f"{member.name} does not know all members as voters"
+        return ""
+
+    # --- disks ----------------------------------------------------------------------------------------------
+
+    def _when_stopped(
+        self, member: SimulatedMember, what: str, harm: Callable[..., None], *given: object
+    ) -> None:
+        """End a member in one of three ways, and change its files before its next start."""
+        self._checker.harmed.add(member.id)
+        self._note(f"{member.name} {what}")
+        member.before_start.append(partial(harm, *given))
+        process = member.process
+        if process is None:
+            return
+        if member.running is not None and not process.paused and self._dice.random() < 0.3:
+            member.stop()
+        else:
+            self._cluster.crashed(member, power=self._dice.random() < 0.5)
+
+    def _at_any_time(self, member: SimulatedMember, what: str, harm: Callable[[], None]) -> None:
+        if member.running is None or member.machine.has_fault or self._dice.random() < 0.4:
+            self._when_stopped(member, f"{what} while it is down", harm)
+        else:
+            self._checker.harmed.add(member.id)
+            self._note(f"{member.name} {what} while it runs")
+            harm()
+
+    def _wipe(self, member: SimulatedMember) -> None:
+        self._when_stopped(member, "gets an empty disk", member.volume.wipe)
+
+    def _lose_file(self, member: SimulatedMember) -> None:
+        config = member.config
+        path = str(self._dice.choice((config.data_dir, config.wal_path, config.database_path)))
+        what = f"loses {path.removeprefix(self._cluster.directory)}"
+        self._when_stopped(member, what, member.volume.wipe, path)
+
+    def _fail_again(self, member: SimulatedMember) -> None:
+        if member.id not in self._checker.voters or member.running is None or not self._may_harm(member):
+            return
+        if self._dice.random() < 0.3:
+            self._flip_log(member)
+        else:
+            self._when_stopped(member, "loses its log", member.volume.wipe, str(member.config.wal_path))
+
+    def _flip_database(self, member: SimulatedMember) -> None:
+        values = [now.value for now in self._cluster.oracle.model.keys.values() if len(now.value) > 3]
+        if values:
+            flip = partial(member.volume.flip_in_database, self._dice.choice(values), self._dice)
+            self._at_any_time(member, "has a bit flipped in its database", flip)
+
+    def _flip_page(self, member: SimulatedMember) -> None:
+        """Damage LMDB's structure. Under a running member, that could end the simulator with a signal."""
+        self._when_stopped(member, "has a bit flipped in a page", member.volume.flip_in_page, self._dice)
+
+    def _flip_log(self, member: SimulatedMember) -> None:
+        flip = partial(member.volume.flip_in_log, self._dice)
+        self._at_any_time(member, "has a bit flipped in its log", flip)
+
+    def _flip_records(self, member: SimulatedMember) -> None:
+        flip = partial(member.volume.flip_in_records, self._dice)
+        self._at_any_time(member, "has a bit flipped in a small file", flip)
+
+    def _lose_database_write(self, member: SimulatedMember) -> None:
+        if (copy := self._copies.get(member.name)) is not None:
+            lose = partial(member.volume.lose_write_of_database, copy, self._dice)
+            self._at_any_time(member, "loses a write of its database", lose)
+
+    def _old_copy(self, member: SimulatedMember) -> None:
+        if (copy := self._copies.get(member.name)) is not None:
+            restore = partial(member.volume.restore, copy, leaves_trace=True)
+            self._when_stopped(member, "gets an old copy of its files", restore)
+
+    async def _with_witness(self, member: SimulatedMember, *, is_snapshot: bool) -> None:
+        """Roll a member back without a trace, under one of the three conditions that make this safe.
+
+        - A follower reaches the leader, which knows of each acknowledgement at once.
+        - A leader reaches the others, which elect its successor before it takes part again.
+        - Any member reaches one other member, with which it has exchanged statuses since it had more.
+        """
+        cluster, dice = self._cluster, self._dice
+        election_seconds = cluster.profile.election_ms / 1000
+        with self._nemesis.calm():
+            await asyncio.sleep(election_seconds)
+            if self._weakness() or (leader := cluster.leader()) is None:
+                return
+            runs, raft = [one.running for one in self._members], leader.require().parts.raft
+            copy, last, term = member.volume.copy(), member.require().parts.raft.last_index, raft.term
+            await asyncio.sleep(dice.choice((0.02, 0.2, 1.0)))
+            others = [one for one in self._members if one is not member]
+            witnesses = others if member is leader else [leader]
+            is_old = is_snapshot and dice.random() < 0.3 and member.running is not None
+            if is_old := is_old and member.require().parts.raft.commit > last:
+                witnesses = [dice.choice(others)]
+                await asyncio.sleep(WITNESS_CHECKS * election_seconds)
+            is_same = all(one.running is run for one, run in zip(self._members, runs, strict=True))
+            if not (is_same and raft.is_leader and raft.term == term) or self._is_over or self._weakness():
+                return
+            if not self._may_harm(member) or any(map(self._checker.is_harmed, witnesses)):
+                return
+            if member is not leader:  # what the leader has not received yet was promised to no member
+                cluster.raft_checker.excuse(member.id, raft.status().progress[member.id].match)
+            elif not is_old:
+                cluster.raft_checker.former_leaders.add(member.id)
+            self._roll_back(member, copy if is_snapshot else None, witnesses)
+            await asyncio.sleep(election_seconds * (1 if len(witnesses) == 1 else 4))
+
+    def _roll_back(
+        self, member: SimulatedMember, copy: VolumeCopy | None, witnesses: list[SimulatedMember]
+    ) -> None:
+        self._checker.harmed.add(member.id)
+        self._cluster.crashed(member, power=False)
+        names = " ".join(one.name for one in witnesses)
+        self._note(f"{member.name} is rolled back without a trace, and can reach {names}")
+        if copy is None:
+            member.volume.lose_write_of_log(self._dice)
+        else:
+            member.volume.restore(copy, leaves_trace=False)
+        apart = [
+            one for one in self._members if one not in (member, *witnesses) and self._dice.random() < 0.5
+        ]
+        self._nemesis.separate(member, apart)
+        member.start()
+
+    # --- operators ------------------------------------------------------------------------------------------
+
+    def _start_twin(self, member: SimulatedMember) -> None:
+        """Start a blank process with a member's name for a while, at the member's address or at its own."""
+        cluster = self._cluster
+        if cluster.profile.remove_after_seconds or any(one.process for one in cluster.members if one.removed):
+            return
+        twin = cluster.new_twin(member, has_own_address=self._dice.random() < 0.6)
+        self._note(f"{twin.name} starts as {member.name} at {twin.config.advertise_peer_urls[0]}")
+        twin.start()
+        cluster.loop.call_later(self._dice.uniform(2.0, 8.0), self._end_twin, twin)
+
+    def _end_twin(self, twin: SimulatedMember) -> None:
+        self._checker.harmed.add(twin.id)
+        if twin.process is not None and not self._cluster.is_over:
+            self._cluster.crashed(twin, power=False)
+
+    def _remove(self, member: SimulatedMember) -> None:
+        """Remove a member as an operator does, and leave it running with its files."""
+        leader = self._cluster.leader()
+        if (
+            leader is None
+            or self._leaving
+            or self._weakness()
+            or not all(map(self._is_healthy, self._members))
+        ):
+            return
+        self._note(f"an operator removes {member.name}")
+        self._leaving.add(member.id)
+        running, member_id = leader.require(), member.id
+
+        async def remove() -> None:
+            with suppress(EtcdError):
+                await running.process.result_of(lambda: running.node.reconfigure.remove_member(member_id))
+
+        self._cluster.spawn(remove())
+
+    def _replace_disks(self) -> None:
+        """Empty the directory of each member that an operator has removed, or that has raised the alert."""
+        for member in self._members:
+            repair = None if member.rejoining is None else member.rejoining.repair
+            problems = member.running.node.problems if member.running else repair and repair.problems
+            has_alert = bool(problems and any(one.kind == REPAIR_LIMIT for one in problems.current()))
+            if (has_alert or member.name in self._checker.barred) and not member.before_start:
+                self._checker.barred.discard(member.name)
+                self._when_stopped(member, "gets a new disk from an operator", member.volume.wipe)
+
+    # --- after the storm ------------------------------------------------------------------------------------
+
+    async def recover(self) -> bool:
+        """Wait under load until all members vote. Returns False if the cluster is lost, as it may be."""
+        cluster, self._is_over = self._cluster, True
+        for twin in cluster.members[cluster.profile.members :]:
+            self._end_twin(twin)
+        self._nemesis.end()
+        if cluster.profile.harms_majority and not self._has_majority():
+            await asyncio.sleep(OPERATOR_SECONDS)
+            if not self._has_majority():
+                return await self._force()
+        await self._wait_for_full_strength()
+        return True
+
+    async def _wait_for_full_strength(self) -> None:
+        """Also wait for a scrub of each member whose damage has not been noticed. It may be harmless."""
+        cluster = self._cluster
+        until = cluster.loop.now + RECOVERY_SECONDS
+        scrubs: dict[Rejoining, asyncio.Task[None]] = {}
+        while True:
+            await asyncio.sleep(5 * _CHECK_SECONDS)
+            self._replace_disks()
+            if weakness := self._weakness():
+                if cluster.loop.now > until:
+                    states = "; ".join(f"{one.name} {one.describe()}" for one in self._members)
+                    raise ViolationError("full-strength", f"{weakness}: {states}")
+                continue
+            latent = [
+                one.rejoining for one in self._members if one.rejoining and self._checker.is_harmed(one)
+            ]
+            scrubs |= {one: one.process.create_task(one.scrub()) for one in latent if one not in scrubs}
+            if all(scrubs[one].done() for one in latent):
+                break
+            until += 5 * _CHECK_SECONDS  # a scrub waits a minute for a member that has lost its power
+        cluster.trace.fault("the cluster has its full strength")
+
+    async def _force(self) -> bool:
+        """Force the survivor that the members name, unless that would lose a committed entry."""
+        cluster, checker = self._cluster, self._checker
+        repairs = [one.rejoining.repair for one in self._members if one.rejoining]
+        advised = {wait.why.survivor for repair in repairs for wait in repair.waits}
+        survivor = next((one for one in self._members if advised == {one.name}), None)
+        if survivor is None or len(repairs) < len(self._members):
+            return False
+        raft_checker = cluster.raft_checker
+        last = raft_checker.last_committed
+        if checker.is_harmed(survivor) or not raft_checker.held[survivor.id].has(
+            last, raft_checker.committed[last]
+        ):
+            return False
+        if survivor.id in self._leaving or survivor.id not in checker.listed:
+            return False
+        self._note(f"an operator starts {survivor.name} with --force-new-cluster")
+        cluster.crashed(survivor, power=False)
+        checker.may_force = survivor
+        cluster.oracle.promotions[survivor.id] += 1  # a learner promotes itself
+        checker.forced_out.update({*checker.listed, *(one.id for one in self._members)} - {survivor.id})
+        raft_checker.forget_uncommitted(survivor.id)
+        survivor.config = replace(survivor.config, force_new_cluster=True)
+        survivor.start()
+        await self._wait_for_full_strength()
+        await self._forget_flag(survivor, is_record_damaged=False)
+        await self._forget_flag(survivor, is_record_damaged=True)
+        return True
+
+    async def _forget_flag(self, survivor: SimulatedMember, *, is_record_damaged: bool) -> None:
+        """Start the survivor again with ``--force-new-cluster``, at a moment without a quorum."""
+        self._note(f"the power fails, and {survivor.name} starts first, still with --force-new-cluster")
+        for member in self._members:
+            self._cluster.crashed(member, power=True)
+        if is_record_damaged:
+            self._checker.harmed.add(survivor.id)
+            survivor.volume.flip_in_records(self._dice, IDENTITY_FILE)
+        survivor.start()
+        await self._wait_for_full_strength()

@@ -1,0 +1,1 @@
+"""What a simulated member runs on: time, processes, disks and the network."""

@@ -1,0 +1,272 @@
+"""The machine of one member: a clock with drift, a disk that can lose data, and power that can fail.
+
+The log and the ``.snap`` files are on the disk of ``storage/wal/memdisk.py``, the worst that POSIX allows:
+after a power cut, each sector that was not synced may or may not be there. The database is a real LMDB file
+in a temporary directory. Its unsynced sectors are lost in the same way (``database_disk.py``). A commit and
+each sync can fail.
+
+A process can end in two ways. After a kill, its writes stay in the kernel's cache: the next process reads
+them, although a power cut could still destroy them. After a power cut, only synced data is certain to be
+there.
+"""
+
+import errno
+import os
+import random
+from collections.abc import Callable, Sequence
+from typing import Any, Final, final
+
+from kvorum.raft.types import Entry, HardState
+from kvorum.sim.platform.database_disk import DatabaseDisk
+from kvorum.sim.platform.loop import SimulatedLoop
+from kvorum.sim.platform.process import Process
+from kvorum.storage.mvcc.backend import Backend
+from kvorum.storage.wal.memdisk import MemoryDisk
+from kvorum.storage.wal.record import WalSnapshot
+from kvorum.storage.wal.wal import Batch, Wal
+from kvorum.storage.wal.writer import Done
+
+SEGMENT_BYTES: Final = 16 * 1024
+"""Small, so that a run cuts many segments."""
+
+
+STALL_CHECK_SECONDS: Final = 0.25
+WORK_SECONDS: Final = 0.02
+START_OF_TIME: Final = 1.6e9
+"""The wall clock at the start of a run, in seconds since 1970."""
+
+
+@final
+class SimulatedMachine:
+    """A member's disk, wall clock and power, and the faults they have at the moment."""
+
+    __slots__ = (
+        "database",
+        "dice",
+        "directory",
+        "disk",
+        "fail_next_commit",
+        "fail_next_install",
+        "fail_next_sync",
+        "has_power",
+        "loop",
+        "stalled_until",
+        "stop_at_save",
+        "sync_seconds",
+        "wall_error_seconds",
+    )
+
+    def __init__(self, loop: SimulatedLoop, directory: str, dice: random.Random) -> None:
+        self.loop: Final = loop
+        self.directory: Final = directory
+        """The directory of the member's database, the only part on the real disk."""
+        self.dice: Final = dice
+        self.disk = MemoryDisk()
+        self.database = DatabaseDisk()
+        self.sync_seconds = 0.001
+        """Average duration of a sync."""
+        self.stalled_until = 0.0
+        self.has_power = True
+        """False from a power cut to the next start."""
+        self.stop_at_save = False
+        """Whether the member is asked to stop when it begins to save a ``.snap`` file."""
+        self.wall_error_seconds = 0.0
+        """How far the wall clock is ahead of the true time."""
+        self.fail_next_sync = False
+        self.fail_next_commit = False
+        self.fail_next_install = False
+        """Whether the power fails after the log got a snapshot's marker, before the database is replaced."""
+
+    @property
+    def loses_power(self) -> bool:
+        """Whether a failure of the disk stands for a power cut."""
+        return self.disk.fail_at == 0 or self.database.fail_at == 0 or self.fail_next_install
+
+    @property
+    def has_fault(self) -> bool:
+        """Whether the disk fails at the moment."""
+        is_failing = self.disk.capacity_bytes == 0 or self.fail_next_sync or self.fail_next_commit
+        return is_failing or self.loses_power
+
+    def when_synced(self, process: Process, synced: Callable[[], None]) -> None:
+        """Call ``synced`` when a sync that starts now is done. Stalls of the disk delay it."""
+        loop = self.loop
+
+        def look() -> None:
+            if self.stalled_until > loop.now:
+                loop.call_later(min(self.stalled_until - loop.now, STALL_CHECK_SECONDS), process.run, look)
+            else:
+                synced()
+
+        took = self.sync_seconds * (0.5 + 0.5 * self.dice.expovariate(1.0)) + 0.0001
+        loop.call_later(took, process.run, look)
+
+    def work_seconds(self) -> float:
+        """Return how long a thread or another process needs for a job."""
+        return WORK_SECONDS * self.dice.expovariate(1.0)
+
+    def wall_seconds(self) -> float:
+        """Return the time of the wall clock, in seconds since 1970."""
+        return START_OF_TIME + self.loop.now + self.wall_error_seconds
+
+    def set_wall_clock(self) -> None:
+        """Set the wall clock for the next run: usually to the first start's time, else up to an hour off."""
+        back = -self.loop.now
+        self.wall_error_seconds = self.dice.choice((back, back, back, back, -3600.0, 3600.0, 0.0))
+
+    def inject_commit_errors(self, backend: Backend) -> None:
+        """Make commits of a database fail as ``fail_next_commit`` says."""
+        before = backend.before_commit
+
+        def before_commit() -> None:
+            if before is not None:
+                before()
+            if self.fail_next_commit:
+                raise backend.fail("commit", OSError(errno.EIO, os.strerror(errno.EIO)))
+
+        backend.before_commit = before_commit
+
+    def process_died(self) -> None:
+        """Drop the disk's open files and its faults: the process was killed."""
+        self._clear_faults()
+        self.disk.kill()
+
+    def power_cut(self) -> None:
+        """Cut the power. Each write that was not synced is kept or lost at random."""
+        path = os.path.join(self.directory, "member", "snap", "db")
+        self.database.cut_power(path, random.Random(self.dice.random()))
+        self._clear_faults()
+        self.has_power = False
+        self.disk = self.disk.crash(self.dice)
+
+    def _clear_faults(self) -> None:
+        self.disk.fail_at = -1
+        self.disk.fail_errno = errno.EIO
+        self.disk.capacity_bytes = 1 << 40
+        self.fail_next_sync = self.fail_next_install = self.fail_next_commit = False
+        self.database = DatabaseDisk()
+
+    def fill(self) -> None:
+        """Fill the disk."""
+        self.disk.fail_errno = errno.ENOSPC
+        self.disk.capacity_bytes = 0
+
+
+@final
+class WrittenBatch:
+    """What one batch writes to the log."""
+
+    __slots__ = ("entries", "hard_state", "marker")
+
+    def __init__(
+        self, hard_state: HardState | None, entries: Sequence[Entry], marker: WalSnapshot | None
+    ) -> None:
+        self.hard_state: Final = hard_state
+        self.entries: Final = entries
+        self.marker: Final = marker
+
+
+@final
+class RecordingWal:
+    """A ``Wal`` that records what it was given, to tell the Raft checker what a sync makes durable."""
+
+    def __init__(self, wal: Wal) -> None:
+        self._wal: Final = wal
+        self.prepared: list[WrittenBatch] = []
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._wal, name)
+
+    @property
+    def failure(self) -> BaseException | None:
+        """The error after which the log accepts nothing more."""
+        return self._wal.failure
+
+    def prepare(
+        self, hard_state: HardState | None, entries: Sequence[Entry], received: WalSnapshot | None = None
+    ) -> Batch:
+        """Record the batch and prepare it (see ``Wal.prepare``)."""
+        self.prepared.append(WrittenBatch(hard_state, tuple(entries), received))
+        return self._wal.prepare(hard_state, entries, received)
+
+    def prepare_snapshot(self, marker: WalSnapshot) -> Batch:
+        """Prepare the marker of the member's own snapshot. It replaces no entries, so it is not recorded."""
+        return self._wal.prepare_snapshot(marker)
+
+    @property
+    def state(self) -> HardState:
+        """The last hard state that the log was given."""
+        return self._wal.state
+
+    def write_commit(self, hard_state: HardState) -> bool:
+        """Write a commit index. It is not recorded, because that makes nothing durable."""
+        return self._wal.write_commit(hard_state)
+
+
+@final
+class SimulatedWriter:
+    """Writes a batch at once and syncs it after the disk's delay (``storage/wal/writer.py``).
+
+    ``durable`` receives what a finished sync made durable, before the member does.
+    """
+
+    def __init__(
+        self,
+        log: RecordingWal,
+        machine: SimulatedMachine,
+        process: Process,
+        durable: Callable[[Sequence[WrittenBatch]], None],
+    ) -> None:
+        self._log: Final = log
+        self._machine: Final = machine
+        self._process: Final = process
+        self._durable: Final = durable
+        self._done: Done | None = None
+        self._submitted_at = 0.0
+
+    @property
+    def busy(self) -> bool:
+        """Whether a batch is in progress."""
+        return self._done is not None
+
+    def stalled_seconds(self) -> float:
+        """Return how long the current batch has been in progress, or 0.0 without one."""
+        return self._process.time() - self._submitted_at if self._done is not None else 0.0
+
+    def submit(self, batch: Batch, done: Done) -> None:
+        """Make ``batch`` durable, then call ``done``."""
+        assert self._done is None, "a batch is in progress"
+        self._done = done
+        self._submitted_at = self._process.time()
+        written, self._log.prepared = self._log.prepared, []
+        handle = -1
+        if not batch.next_head:
+            try:
+                handle = self._log.write_unsynced(batch)
+            except Exception as error:
+                refused = error
+                self._process.call_soon(lambda: self._finish(refused, 0.0))
+                return
+        self._machine.when_synced(self._process, lambda: self._synced(batch, handle, written))
+
+    def _synced(self, batch: Batch, handle: int, written: list[WrittenBatch]) -> None:
+        machine = self._machine
+        failure: Exception | None = None
+        try:
+            if machine.fail_next_sync:
+                raise OSError(errno.EIO, os.strerror(errno.EIO))
+            if handle >= 0:
+                machine.disk.fdatasync(handle)
+            else:
+                self._log.flush(batch)
+        except Exception as error:
+            failure = error
+            self._log.fail(error)
+        else:
+            self._durable(written)
+        self._finish(failure, self.stalled_seconds())
+
+    def _finish(self, error: BaseException | None, took: float) -> None:
+        done, self._done = self._done, None
+        assert done is not None, "no batch is in progress"
+        done(error, took)

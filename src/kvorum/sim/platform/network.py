@@ -1,0 +1,116 @@
+"""Messages between members: lost, delayed, duplicated, reordered, or delivered in one direction only.
+
+They are encoded with ``raft/codec.py``. Two guarantees of TCP hold here as well. A proposal that a follower
+forwards is not delivered twice: the leader would append it as two entries, and Raft does not prevent that. A
+snapshot arrives complete; it may arrive twice, the second time much later.
+"""
+
+import asyncio
+import random
+from collections.abc import Callable, Sequence
+from typing import Final, final
+
+from kvorum.raft.codec import decode_message, encode_message
+from kvorum.raft.types import MSG_PROP, Message
+from kvorum.sim.platform.loop import SimulatedLoop
+from kvorum.sim.platform.process import Process
+
+RESPONSE_SECONDS: Final = 5.0
+"""How long the sender of a snapshot waits for the response, by its own clock."""
+REPEATED_SNAPSHOTS: Final = 0.15
+"""The share of snapshots that arrive twice."""
+
+ReceiveSnapshot = Callable[[int, bytes, Sequence[bytes], Callable[[bool], None]], None]
+"""Passes a member a message and the parts of its database.
+
+The last argument is called with whether the member accepted them.
+"""
+
+
+@final
+class Network:
+    """The links between members, by ``(sender, receiver)``."""
+
+    def __init__(
+        self,
+        loop: SimulatedLoop,
+        dice: random.Random,
+        deliver: Callable[[Message], None],
+        lost: Callable[[Message], None],
+        deliver_snapshot: ReceiveSnapshot,
+    ) -> None:
+        self.loop: Final = loop
+        self._dice: Final = dice
+        self._deliver: Final = deliver
+        self._lost: Final = lost
+        self._deliver_snapshot: Final = deliver_snapshot
+        self.cuts: set[tuple[int, int]] = set()
+        self.loss = 0.0
+        self.duplication = 0.0
+        self.delay_seconds = 0.001
+        self.snapshot_seconds = 0.3
+        self.in_order = True
+        self._last_arrival: Final[dict[tuple[int, int], float]] = {}
+
+    def is_cut(self, sender: int, receiver: int) -> bool:
+        """Return whether the link from ``sender`` to ``receiver`` is cut."""
+        return (sender, receiver) in self.cuts
+
+    def send(self, message: Message) -> None:
+        """Send a message."""
+        link = message.from_, message.to
+        if self._is_lost(link):
+            self._lost(message)
+            return
+        self._start(link, message)
+        if self.duplication and message.type != MSG_PROP and self._dice.random() < self.duplication:
+            self._start(link, message)
+
+    def delay(self) -> float:
+        """Return the delay of a message that is sent now."""
+        return self.delay_seconds * (0.2 + self._dice.expovariate(1.0))
+
+    def _is_lost(self, link: tuple[int, int]) -> bool:
+        return link in self.cuts or (self.loss > 0 and self._dice.random() < self.loss)
+
+    def _start(self, link: tuple[int, int], message: Message) -> None:
+        at = self.loop.now + self.delay()
+        if self.in_order:
+            at = self._last_arrival[link] = max(at, self._last_arrival.get(link, 0.0))
+        self.loop.call_at(at, self._arrive, link, encode_message(message))
+
+    def _arrive(self, link: tuple[int, int], data: bytes) -> None:
+        if link not in self.cuts:
+            self._deliver(decode_message(data))
+
+    async def send_snapshot(
+        self, process: Process, message: Message, whole: bytes, pieces: Sequence[bytes]
+    ) -> bool:
+        """Send a snapshot for a process.
+
+        Returns whether the receiver confirmed that it accepted the snapshot.
+        """
+        link = message.from_, message.to
+        answer: asyncio.Future[bool] = process.create_future()
+
+        def settle(taken: bool) -> None:
+            if not answer.done():
+                answer.set_result(taken)
+
+        def answered(taken: bool) -> None:
+            if link[::-1] not in self.cuts:
+                self.loop.call_later(self.delay(), process.run, lambda: settle(taken))
+
+        def arrive() -> None:
+            if link in self.cuts:
+                answered(False)
+            else:
+                self._deliver_snapshot(message.to, whole, pieces, answered)
+
+        if self._is_lost(link):
+            return False
+        self.loop.call_later(self.snapshot_seconds * self._dice.expovariate(1.0), arrive)
+        if self._dice.random() < REPEATED_SNAPSHOTS:
+            self.loop.call_later(10 * self.snapshot_seconds * self._dice.expovariate(1.0), arrive)
+        process.call_later(RESPONSE_SECONDS, settle, False)
+        return await answer

@@ -1,0 +1,390 @@
+"""One run of a member's program: an event loop that the simulator can pause, slow down and kill.
+
+A ``Process`` is asyncio's running loop while the member's code runs. The tasks, futures and timers that the
+code creates therefore belong to this one run. They wait while the process is paused, and they stop when it
+ends. Time and order come from the ``SimulatedLoop`` that all members share.
+"""
+
+import asyncio
+import contextvars
+import io
+import signal
+from asyncio import events
+from collections import deque
+from collections.abc import Callable, Coroutine, Generator, Iterator, Sequence
+from concurrent.futures import Executor
+from contextlib import contextmanager, suppress
+from typing import Any, Final, Protocol, TypeVar, TypeVarTuple, final
+
+from kvorum.runtime.out_of_memory import has_ended_callback
+from kvorum.sim.faults.memory import Memory, is_injected
+from kvorum.sim.platform.loop import SimulatedLoop
+from kvorum.storage.snapshot.child import STANDARD_INPUT
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+
+_SHORTEST_DELAY_SECONDS: Final = 1e-6
+"""A real clock advances during any delay. Code that waits for the rest of a rounded time depends on that."""
+UNWINDING_STEPS: Final = 100_000
+"""More steps than the tasks of a killed process need to end."""
+
+
+class Environment(Protocol):
+    """The world outside a process: other members, threads and programs."""
+
+    async def dial(
+        self, process: "Process", factory: Callable[[], asyncio.Protocol], host: str
+    ) -> tuple[asyncio.Transport, asyncio.Protocol]:
+        """Open a connection to a host. Raises OSError."""
+
+    @property
+    def memory(self) -> Memory:
+        """The machine's memory."""
+
+    def fail(self, error: BaseException) -> None:
+        """End the member because of an error."""
+
+    def work_seconds(self) -> float:
+        """Return how long a thread or another process needs for the next job."""
+
+    def run_program(self, arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
+        """Run a program to its end. Returns its exit code, its output and its errors."""
+
+
+@final
+class Process(asyncio.BaseEventLoop):
+    """One run of a member's program. ``after`` is called after each callback: that is one step."""
+
+    def __init__(
+        self,
+        loop: SimulatedLoop,
+        rate: float,
+        after: Callable[[], None],
+        environment: Environment,
+        turn_seconds: float = 0.0,
+    ) -> None:
+        """``rate`` is the speed of the process's clock; 1.0 is correct.
+
+        One turn of its loop takes ``turn_seconds``, and so does a callback without a delay.
+        """
+        super().__init__()
+        self._loop: Final = loop
+        self._rate: Final = rate
+        self._turn_seconds: Final = turn_seconds
+        self.busy_seconds = 0.0
+        """How much longer each turn takes at the moment, as if the member had other work."""
+        self._after: Final = after
+        self._environment: Final = environment
+        self._started: Final = loop.now
+        self._backlog: list[asyncio.Handle] = []
+        self._tasks: Final[dict[asyncio.Task[Any], None]] = {}
+        self._last_steps: Final[deque[asyncio.Handle]] = deque()
+        self._work_ends = 0.0
+        self.alive = True
+        self.paused = False
+        loop.at_close[self] = self.unwind
+
+    # --- time and order -----------------------------------------------------------------------------------
+
+    def time(self) -> float:
+        """Return the seconds on this process's clock. It starts at 1000 and runs at ``rate``."""
+        return 1000.0 + (self._loop.now - self._started) * self._rate
+
+    def call_later(
+        self,
+        delay: float,
+        callback: Callable[[*Ts], object],
+        *args: *Ts,
+        context: contextvars.Context | None = None,
+    ) -> asyncio.TimerHandle:
+        """Call ``callback`` after ``delay`` seconds of this process's clock."""
+        handle = asyncio.TimerHandle(self.time() + delay, callback, args, self, context)
+        if self.alive:
+            turn_seconds = self._turn_seconds + self.busy_seconds
+            seconds = max(delay, _SHORTEST_DELAY_SECONDS) if delay > 0 else delay or turn_seconds
+            self._loop.call_later(seconds / self._rate, self._do, handle)
+        return handle
+
+    def call_at(
+        self,
+        when: float,
+        callback: Callable[[*Ts], object],
+        *args: *Ts,
+        context: contextvars.Context | None = None,
+    ) -> asyncio.TimerHandle:
+        """Call ``callback`` at a time of this process's clock."""
+        return self.call_later(when - self.time(), callback, *args, context=context)
+
+    def call_soon(
+        self, callback: Callable[[*Ts], object], *args: *Ts, context: contextvars.Context | None = None
+    ) -> asyncio.Handle:
+        """Call ``callback`` in the next turn of the loop."""
+        handle = asyncio.Handle(callback, args, self, context)
+        if self.alive:
+            self._loop.call_soon(self._do, handle)
+        else:
+            self._last_steps.append(handle)
+        return handle
+
+    def run(self, callback: Callable[[], object]) -> None:
+        """Run ``callback`` inside the process: now, after a pause, or never if the process has ended."""
+        self._do(asyncio.Handle(callback, (), self))
+
+    def _do(self, handle: asyncio.Handle) -> None:
+        if handle.cancelled():
+            return
+        if self.paused:
+            self._backlog.append(handle)
+        elif self.alive:
+            outside = events._get_running_loop()
+            events._set_running_loop(self)
+            try:
+                self._environment.memory.run(handle._run)
+            finally:
+                events._set_running_loop(outside)
+            if self.alive:
+                self._after()
+
+    @contextmanager
+    def inside(self) -> Iterator[None]:
+        """Make this the running loop, for member code that is called from outside."""
+        outside = events._get_running_loop()
+        events._set_running_loop(self)
+        try:
+            yield
+        finally:
+            events._set_running_loop(outside)
+
+    def resume(self) -> None:
+        """Continue, and run the waiting callbacks: all in one turn of the loop, or each in its own turn."""
+        self.paused = False
+        backlog, self._backlog = self._backlog, []
+        is_slow = len(backlog) % 2 == 1
+        for number, handle in enumerate(backlog):
+            if is_slow:
+                self._loop.call_later(number * 1e-6, self._do, handle)
+            else:
+                self._loop.call_soon(self._do, handle)
+
+    # --- the end ------------------------------------------------------------------------------------------
+
+    def end(self) -> None:
+        """End the process. None of its callbacks runs after that."""
+        if self.alive:
+            self.alive = self.paused = False
+            self._backlog.clear()
+            self._loop.call_soon(self.unwind)
+
+    def unwind(self) -> None:
+        """Cancel and close the coroutines of the dead process, so that Python prints no warnings about them.
+
+        The code that runs meanwhile (``finally`` blocks) cannot reach a timer, thread, connection or client.
+        """
+        if self.is_closed():
+            return
+        self.alive = self.paused = False
+        self._loop.at_close.pop(self)
+        with self.inside():
+            for task in list(self._tasks):
+                task.cancel()
+            for _ in range(UNWINDING_STEPS):
+                if not self._last_steps:
+                    break
+                handle = self._last_steps.popleft()
+                if not handle.cancelled():
+                    handle._run()
+            for task in list(self._tasks):  # their next step was dropped when the process ended
+                coroutine = task.get_coro()
+                if isinstance(coroutine, Coroutine):
+                    with suppress(RuntimeError):  # it awaits something while it ends
+                        coroutine.close()
+        self.close()
+
+    # --- the rest of asyncio's loop interface ---------------------------------------------------------------
+
+    def create_future(self) -> asyncio.Future[Any]:
+        """Return a future of this process."""
+        return asyncio.Future(loop=self)
+
+    def create_task(
+        self,
+        coro: Generator[Any, None, T] | Coroutine[Any, Any, T],
+        *,
+        name: object = None,
+        context: contextvars.Context | None = None,
+    ) -> asyncio.Task[T]:
+        """Start a task of this process."""
+        task = asyncio.Task(coro, loop=self, name=None if name is None else str(name), context=context)
+        self._tasks[task] = None
+        task.add_done_callback(self._tasks.pop)
+        return task
+
+    async def result_of(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Run ``work`` inside the process for a caller outside.
+
+        The caller waits forever if the process dies.
+        """
+        done: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+
+        async def do() -> None:
+            try:
+                result = await work()
+            except Exception as error:
+                done.set_exception(error)
+            else:
+                done.set_result(result)
+
+        self.run(lambda: self.create_task(do()))
+        return await done
+
+    def run_in_executor(
+        self, executor: Executor | None, func: Callable[[*Ts], T], *args: *Ts
+    ) -> asyncio.Future[T]:
+        """Run a thread's job in one moment, after the jobs submitted before it.
+
+        The threads of a dead process do nothing, except for closing files: the member uses the default
+        executor for that.
+        """
+        done: asyncio.Future[T] = self.create_future()
+        if not self.alive:
+            if executor is None:
+                func(*args)
+            done.cancel()
+            return done
+        if isinstance(getattr(func, "__self__", None), io.IOBase) and func.__name__ == "close":
+            func(*args)  # the process may die before the job runs, and closing twice does no harm
+        self._work_ends = max(self._work_ends, self.time()) + self._environment.work_seconds()
+        self.call_at(self._work_ends, _do_work, done, func, args)
+        return done
+
+    async def create_connection(  # only the arguments that the peer client uses
+        self, protocol_factory: Callable[[], Any], host: Any = None, port: Any = None, **_: Any
+    ) -> tuple[Any, Any]:
+        """Connect to another member."""
+        return await self._environment.dial(self, protocol_factory, host)
+
+    async def subprocess_exec(
+        self, protocol_factory: Callable[[], Any], program: Any, *args: Any, **_: Any
+    ) -> tuple[Any, Any]:
+        """Start a program. All its work happens in one moment, after the end of its input if it reads any."""
+        protocol = protocol_factory()
+        transport = Program(self, protocol)
+        protocol.connection_made(transport)
+
+        def start(given: bytes) -> None:
+            self.call_later(
+                self._environment.work_seconds(),
+                lambda: transport.run(lambda: self._environment.run_program((program, *args), given)),
+            )
+
+        if STANDARD_INPUT in args:
+            transport.pipe.on_end = start
+        else:
+            start(b"")
+        return transport, protocol
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        """Handle the error of a callback, or of a task that is not awaited. It usually ends the run."""
+        if not self.alive:
+            return
+        if not is_injected(context.get("exception")):
+            self._loop.call_exception_handler(context)
+        elif has_ended_callback(context):  # as ``member/process/lifecycle.py``
+            self._environment.fail(context["exception"])
+
+    def _timer_handle_cancelled(self, _handle: asyncio.TimerHandle) -> None:
+        """Do nothing: a cancelled timer is ignored when its time comes."""
+
+
+def _do_work(done: asyncio.Future[T], work: Callable[..., T], arguments: Sequence[Any]) -> None:
+    """Run a thread's job and set its result."""
+    try:
+        result = work(*arguments)
+    except Exception as error:
+        if not done.cancelled():
+            done.set_exception(error)
+    else:
+        if not done.cancelled():
+            done.set_result(result)
+
+
+@final
+class _Pipe(asyncio.Transport):
+    """A pipe between the member and a program. ``on_end`` gets all that the member has written to it."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._written: Final = bytearray()
+        self.on_end: Callable[[bytes], None] = lambda _written: None
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        """Keep the bytes for the program."""
+        self._written.extend(data)
+
+    def write_eof(self) -> None:
+        """End the program's input."""
+        self.on_end(bytes(self._written))
+
+    def is_closing(self) -> bool:
+        """Return True: there is nothing to close."""
+        return True
+
+    def close(self) -> None:
+        """Do nothing."""
+
+
+@final
+class Program(asyncio.SubprocessTransport):
+    """A program that the member started."""
+
+    def __init__(self, process: Process, protocol: asyncio.SubprocessProtocol) -> None:
+        super().__init__()
+        self._protocol: Final = protocol
+        self.pipe: Final = _Pipe()
+        self._code: int | None = None
+        self._exited: Final[asyncio.Future[int]] = process.create_future()
+
+    def run(self, work: Callable[[], tuple[int, bytes, bytes]]) -> None:
+        """Do the program's work unless it was killed, and report its output and exit code to the member."""
+        if self._code is not None:
+            return
+        code, output, errors = work()
+        for number, data in ((1, output), (2, errors)):
+            if data:
+                self._protocol.pipe_data_received(number, data)
+            self._protocol.pipe_connection_lost(number, None)
+        self._exit(code)
+
+    def kill(self) -> None:
+        """Kill the program before it has done anything."""
+        self.run(lambda: (-signal.SIGKILL, b"", b""))
+
+    def _exit(self, code: int) -> None:
+        self._code = code
+        if not self._exited.done():
+            self._exited.set_result(code)
+        self._protocol.process_exited()
+
+    def get_pid(self) -> int:
+        """Return a fixed process ID."""
+        return 1
+
+    def get_returncode(self) -> int | None:
+        """Return the exit code, or None while the program runs."""
+        return self._code
+
+    def get_pipe_transport(self, fd: int) -> asyncio.BaseTransport | None:
+        """Return the member's end of a pipe."""
+        return self.pipe
+
+    def is_closing(self) -> bool:
+        """Return whether the program has ended."""
+        return self._code is not None
+
+    def close(self) -> None:
+        """Do nothing: there is nothing to release."""
+
+    async def _wait(self) -> int:
+        """Return the exit code once the program has ended (``asyncio.subprocess.Process.wait``)."""
+        return await self._exited
