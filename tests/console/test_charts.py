@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.client import Client
-from kvorum.console.readings import from_metrics, from_sample, point
+from kvorum.console.pages.readings import from_metrics, from_sample, point
 from kvorum.proto.inspect_pb2 import DurationCounts, Sample
 from kvorum.telemetry.metrics import histogram
 from tests.conftest import StartMember

@@ -11,8 +11,8 @@ import pytest
 from kvorum.client import EVERYTHING, AsyncClient, Client, KeyRange, KeyValues, Put
 from kvorum.client.errors import error_of
 from kvorum.console.calls import Answer, CallArguments, console_error
-from kvorum.console.keys import list_branch
 from kvorum.console.limits import RESPONSE_BYTES
+from kvorum.console.pages.keys.tree import list_branch
 from kvorum.diagnosis import limits
 from kvorum.errors import UNKNOWN
 from tests.support.console import Console, RefusedCallError

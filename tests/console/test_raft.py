@@ -13,7 +13,7 @@ import pytest
 from kvorum.client import Client
 from kvorum.console import limits
 from kvorum.console.calls import ConsoleError
-from kvorum.console.raft import EventOrder, MemberClock
+from kvorum.console.pages.raft import EventOrder, MemberClock
 from kvorum.server.observe.raft_trace import MAX_STREAMS
 from tests.client.root import enable_root
 from tests.support import process

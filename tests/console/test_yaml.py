@@ -7,7 +7,7 @@ from typing import Final
 import pytest
 import yaml
 
-from kvorum.console.yaml_text import check
+from kvorum.console.pages.keys.yaml_text import check
 from tests.support.console import Console
 
 pytestmark = pytest.mark.long

@@ -7,49 +7,51 @@ All may raise ConsoleError and EtcdError. They are cancelled when the page no lo
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final, TypeAlias
 
-from kvorum.console import (
-    audit,
-    bulk_plan,
-    bulk_write,
-    changes,
+from kvorum.console.calls import Answer
+from kvorum.console.clusters import PageCall
+from kvorum.console.pages import (
     charts,
     deleted,
     doctor,
     events,
-    history,
-    keys,
     leases,
     locks,
+    maintenance,
     members,
     raft,
-    revision_times,
     search,
-    selection,
     simulator,
     slow,
     space,
     top,
     transaction,
     transaction_code,
-    upkeep,
     users,
     v2_keys,
+)
+from kvorum.console.pages.keys import (
+    audit,
+    bulk_plan,
+    bulk_write,
+    changes,
+    history,
+    revision_times,
+    selection,
+    tree,
     values,
 )
-from kvorum.console.calls import Answer
-from kvorum.console.clusters import PageCall
 
 CallHandler: TypeAlias = Callable[[PageCall], Awaitable[Answer] | AsyncGenerator[Answer, None]]
 FileHandler: TypeAlias = Callable[[PageCall], AsyncGenerator[bytes, None]]
 
 READS: Final[dict[str, CallHandler]] = {
     # Keys
-    "list": keys.list_branch,
+    "list": tree.list_branch,
     "sizes": space.sizes,
     "space": space.survey,
-    "revision_span": keys.revision_span,
-    "get": keys.get,
-    "readable": keys.readable,
+    "revision_span": tree.revision_span,
+    "get": tree.get,
+    "readable": tree.readable,
     "changes": changes.follow,
     "history": history.list_versions,
     "audit": audit.search,
@@ -88,8 +90,8 @@ READS: Final[dict[str, CallHandler]] = {
 
 WRITES: Final[dict[str, CallHandler]] = {
     # Keys
-    "put": keys.put,
-    "delete": keys.delete,
+    "put": tree.put,
+    "delete": tree.delete,
     "delete_batch": bulk_write.delete_batch,
     "copy_batch": bulk_write.copy_batch,
     "import_batch": bulk_write.import_batch,
@@ -100,13 +102,13 @@ WRITES: Final[dict[str, CallHandler]] = {
     # Leases, Locks
     "revoke_lease": leases.revoke,
     # Members
-    "add_learner": upkeep.add_learner,
-    "promote_member": upkeep.promote,
-    "remove_member": upkeep.remove,
-    "move_leader": upkeep.move_leader,
-    "compact": upkeep.compact,
-    "defragment": upkeep.defragment,
-    "disarm": upkeep.disarm,
+    "add_learner": maintenance.add_learner,
+    "promote_member": maintenance.promote,
+    "remove_member": maintenance.remove,
+    "move_leader": maintenance.move_leader,
+    "compact": maintenance.compact,
+    "defragment": maintenance.defragment,
+    "disarm": maintenance.disarm,
     # Users
     "add_user": users.add_user,
     "delete_user": users.delete_user,
@@ -122,5 +124,5 @@ WRITES: Final[dict[str, CallHandler]] = {
 FILES: Final[dict[str, FileHandler]] = {
     # The browser discards a file if its generator fails.
     "export": selection.export,
-    "snapshot": upkeep.snapshot,
+    "snapshot": maintenance.snapshot,
 }

@@ -1,6 +1,6 @@
 """Records a run for the console: ``python -m kvorum.sim --seed N --record``.
 
-Each line of the output is a JSON list of events (``console/raft_events.py``). The recorder draws no random
+Each line of the output is a JSON list of events (``console/pages/raft_events.py``). The recorder draws no random
 number and sets no timer, so the run is the same as without it.
 """
 
@@ -16,7 +16,7 @@ from typing import Final, final
 
 from kvorum.console.calls import Answer
 from kvorum.console.limits import SIMULATOR_SECONDS
-from kvorum.console.raft_events import id_text, message_fields, state_fields
+from kvorum.console.pages.raft_events import id_text, message_fields, state_fields
 from kvorum.raft.log import RaftLog
 from kvorum.raft.types import Message
 from kvorum.server.observe.raft_views import election_key, log_key, message_view, state_view

@@ -13,8 +13,8 @@ from kvorum.client import AsyncClient, CompactedError, EtcdError, Get, KeyValues
 from kvorum.console import limits
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
-from kvorum.console.keys import previewed
-from kvorum.console.values import whole_object
+from kvorum.console.pages.keys.tree import previewed
+from kvorum.console.pages.keys.values import whole_object
 from kvorum.diagnosis.inspect import NeedsKvorumError, ask
 from kvorum.errors import ERR_COMPACTED, ERR_TOO_MANY_OPS
 from kvorum.proto.versions_pb2 import LastChangeRequest, LastChangeResponse

@@ -3,7 +3,7 @@
 from kvorum.console import limits
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
-from kvorum.console.members import locate
+from kvorum.console.pages.members import locate
 from kvorum.diagnosis.top import ask_members, grouped, split_consoles
 
 

@@ -20,7 +20,7 @@ from kvorum.client import (
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.values import whole_object
+from kvorum.console.pages.keys.values import whole_object
 from kvorum.diagnosis.readable import readable_parts
 from kvorum.diagnosis.scan import scan
 

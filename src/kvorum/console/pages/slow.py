@@ -2,7 +2,7 @@
 
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
-from kvorum.console.members import locate
+from kvorum.console.pages.members import locate
 from kvorum.diagnosis.slow import grouped, slow_requests
 
 

@@ -10,10 +10,11 @@ from collections.abc import AsyncGenerator
 from typing import Final, final
 
 from kvorum.client import EtcdError
-from kvorum.console import limits, readings
+from kvorum.console import limits
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
-from kvorum.console.members import locate
+from kvorum.console.pages import readings
+from kvorum.console.pages.members import locate
 from kvorum.diagnosis import inspect, metric_lines
 from kvorum.diagnosis.member_http import NoResponseError
 from kvorum.diagnosis.members import LocatedMember

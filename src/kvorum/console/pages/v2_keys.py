@@ -7,7 +7,7 @@ from kvorum.base.golang import MAX_INT64
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.v2_client import FoundNode, V2Key
+from kvorum.console.pages.v2_client import FoundNode, V2Key
 
 
 async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:

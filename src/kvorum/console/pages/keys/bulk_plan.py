@@ -11,10 +11,10 @@ from typing import Final, NamedTuple, final
 
 from kvorum.client import AsyncClient, KeyRange, KeyValue, PermissionDeniedError
 from kvorum.console import limits
-from kvorum.console.bulk_write import new_name
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.selection import SelectedKeys
+from kvorum.console.pages.keys.bulk_write import new_name
+from kvorum.console.pages.keys.selection import SelectedKeys
 from kvorum.console.txn_limits import HEADER_BYTES, OPERATION_BYTES, txn_limits
 from kvorum.diagnosis.scan import scan
 

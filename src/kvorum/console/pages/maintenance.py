@@ -8,7 +8,7 @@ from kvorum.client import CompactedError, DeadlineExceededError, UnavailableErro
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.members import locate, voters_of
+from kvorum.console.pages.members import locate, voters_of
 from kvorum.diagnosis.members import LocatedMember, leader_of
 from kvorum.proto import rpc_pb2 as pb
 

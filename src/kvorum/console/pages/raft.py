@@ -17,8 +17,8 @@ from kvorum.client import AsyncClient, AuthenticationError, EtcdError, Status
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.members import locate
-from kvorum.console.raft_events import id_text, message_fields, state_fields
+from kvorum.console.pages.members import locate
+from kvorum.console.pages.raft_events import id_text, message_fields, state_fields
 from kvorum.diagnosis import inspect
 from kvorum.diagnosis.members import LocatedMember, is_barred, problem_of
 from kvorum.errors import CANCELLED, RESOURCE_EXHAUSTED

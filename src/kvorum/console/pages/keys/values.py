@@ -17,6 +17,6 @@ async def check_yaml(call: PageCall) -> Answer:
     """Check ``text``, and ``indent`` it on request. ``yaml_text.check`` describes the answer."""
     if find_spec("yaml") is None:
         return {"unchecked": "package"}
-    from kvorum.console import yaml_text  # it imports PyYAML
+    from kvorum.console.pages.keys import yaml_text  # it imports PyYAML
 
     return yaml_text.check(call.text("text"), indents=call.flag("indent"))

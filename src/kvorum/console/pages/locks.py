@@ -17,7 +17,7 @@ from kvorum.client import EVERYTHING, AsyncClient, CompactedError, KeyValue, Per
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.leases import read_keys, read_times, shortened
+from kvorum.console.pages.leases import read_keys, read_times, shortened
 from kvorum.console.polling import PacedReads, changed_fields, read_each
 from kvorum.diagnosis.scan import scan
 

@@ -3,7 +3,7 @@
 from kvorum.base.limits import AUDIT_SEARCH_LINES
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
-from kvorum.console.members import locate
+from kvorum.console.pages.members import locate
 from kvorum.diagnosis import audit
 
 

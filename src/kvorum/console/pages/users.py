@@ -14,7 +14,7 @@ from kvorum.client import AsyncClient, AuthenticationError, EtcdError, KeyRange,
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.members import locate
+from kvorum.console.pages.members import locate
 from kvorum.console.polling import read_each
 from kvorum.diagnosis.top import ask_members
 from kvorum.errors import ERR_AUTH_NOT_ENABLED, ERR_ROLE_NOT_FOUND, ERR_USER_NOT_FOUND

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
-from kvorum.console.transaction import Draft, DraftComparison, DraftStep
+from kvorum.console.pages.transaction import Draft, DraftComparison, DraftStep
 from kvorum.diagnosis.shell import Shell
 
 

@@ -6,7 +6,7 @@ from kvorum.base.golang import MAX_INT64
 from kvorum.base.limits import TIMED_REVISIONS
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.members import locate
+from kvorum.console.pages.members import locate
 from kvorum.diagnosis import times
 
 

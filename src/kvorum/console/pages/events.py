@@ -19,8 +19,8 @@ from kvorum.base.golang import MAX_INT64
 from kvorum.client import AsyncWatch, EtcdError, Event, prefix
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
-from kvorum.console.changes import kind_of
 from kvorum.console.clusters import PageCall
+from kvorum.console.pages.keys.changes import kind_of
 from kvorum.console.revisions import current_revision, oldest_revision
 from kvorum.errors import RESOURCE_EXHAUSTED
 

@@ -15,7 +15,7 @@ from kvorum.client.operations import Comparison, Subject
 from kvorum.console import limits
 from kvorum.console.calls import Answer, CallArguments, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.keys import previewed
+from kvorum.console.pages.keys.tree import previewed
 
 _Target: TypeAlias = Literal["value", "version", "create_revision", "mod_revision", "lease"]
 _TARGETS: Final[tuple[_Target, ...]] = ("value", "version", "create_revision", "mod_revision", "lease")

@@ -1,0 +1,1 @@
+"""The calls behind each page of the console. ``console/table.py`` gives them their names."""
