@@ -15,7 +15,7 @@ import pytest
 from kvorum.config.sources import load
 from kvorum.member.start.bootstrap import Bootstrap, BootstrapError, Machine, MemberParts
 from kvorum.storage.damage import REMEDY, DamageError
-from kvorum.storage.mvcc.lmdb_walk import check_structure
+from kvorum.storage.mvcc.lmdb.walk import check_structure
 from kvorum.storage.mvcc.sync_record import skip_sync
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.telemetry.logging import Logger

@@ -33,7 +33,7 @@ from kvorum.net.http1.router import NOT_FOUND
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.sockets import ListeningSocket
 from kvorum.net.tls.info import TlsInfo
-from kvorum.storage.snapshot import process
+from kvorum.runtime.helpers import process
 from kvorum.telemetry.logging import Logger
 
 _TO_CONSOLE: Final = HttpResponse(302, b"", (("Location", ROOT),))

@@ -15,7 +15,7 @@ from kvorum.client.environment import Arguments
 from kvorum.console import limits
 from kvorum.console.clusters import MemberPort, ShownCluster
 from kvorum.console.server import ConsoleServer
-from kvorum.storage.snapshot.child import end_with_member
+from kvorum.runtime.helpers.child import end_with_member
 
 
 def main() -> None:

@@ -11,7 +11,7 @@ from kvorum.base.limits import MAX_COMMIT_BYTES
 from kvorum.runtime import failpoint
 from kvorum.storage.mvcc.backend import KEY_TABLE, Backend, SnapshotExpiredError
 from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.lmdb_files import BulkWriter
+from kvorum.storage.mvcc.lmdb.files import BulkWriter
 from kvorum.storage.mvcc.store import Store
 
 

@@ -17,7 +17,7 @@ from kvorum.storage.mvcc.backend import KEY_TABLE, Backend, lock_path
 from kvorum.storage.mvcc.defragment import DatabaseCopy, Defragmentation, ReplacedError
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.install import prepare
-from kvorum.storage.mvcc.lmdb_files import CommittedReader
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.revision import pack_revision
 from kvorum.storage.mvcc.store import Store
 

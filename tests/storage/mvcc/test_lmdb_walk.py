@@ -9,10 +9,10 @@ import lmdb
 import pytest
 
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
-from kvorum.storage.mvcc.lmdb_files import CommittedReader
-from kvorum.storage.mvcc.lmdb_pages import PageFile
-from kvorum.storage.mvcc.lmdb_salvage import DamagedFile
-from kvorum.storage.mvcc.lmdb_walk import Lost, check_structure
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
+from kvorum.storage.mvcc.lmdb.pages import PageFile
+from kvorum.storage.mvcc.lmdb.salvage import DamagedFile
+from kvorum.storage.mvcc.lmdb.walk import Lost, check_structure
 from kvorum.storage.mvcc.store import Store
 
 PAGE = 4096

@@ -22,17 +22,18 @@ from kvorum.errors import ERR_NO_SPACE
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.raft.codec import decode_conf_state, encode_conf_state
 from kvorum.raft.types import ConfState
-from kvorum.storage.mvcc import lmdb_files
+from kvorum.runtime.helpers import process
+from kvorum.runtime.helpers.child import DATABASE_REPLACED
 from kvorum.storage.mvcc.check import check_database
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.keyvalue import encode
-from kvorum.storage.mvcc.lmdb_files import CommittedReader, FileIdentity, FileReplacedError
+from kvorum.storage.mvcc.lmdb import files
+from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity, FileReplacedError
 from kvorum.storage.mvcc.revision import etcd_key, revision
 from kvorum.storage.mvcc.store import Store
-from kvorum.storage.snapshot import export_bbolt, process
+from kvorum.storage.snapshot import export_bbolt
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
 from kvorum.storage.snapshot.bbolt_writer import BboltWriter
-from kvorum.storage.snapshot.child import DATABASE_REPLACED
 from kvorum.storage.snapshot.export_bbolt import ExportResult, export
 from kvorum.storage.snapshot.import_bbolt import import_database, write_database
 from kvorum.storage.snapshot.schema import (
@@ -464,7 +465,7 @@ def test_a_failed_sync_during_an_import_is_reported(tmp_path: Path, monkeypatch:
         if failures:
             raise failures.pop()
 
-    monkeypatch.setattr(lmdb_files, "BULK_SYNC_BYTES", 1)
+    monkeypatch.setattr(files, "BULK_SYNC_BYTES", 1)
     monkeypatch.setattr(os, "fsync", fsync)
     monkeypatch.setattr("kvorum.runtime.system.file_sync.FULL_SYNC", 0)  # macOS would not call fsync
     with pytest.raises(BackendError, match="pages were lost"):

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.storage.mvcc.lmdb_files import BulkWriter
+from kvorum.storage.mvcc.lmdb.files import BulkWriter
 from kvorum.storage.snapshot.import_members import adopt_members
 from kvorum.storage.v2.store import V2Store
 

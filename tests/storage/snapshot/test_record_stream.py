@@ -6,7 +6,7 @@ import time
 import pytest
 
 from kvorum.raft.types import ConfState
-from kvorum.storage.mvcc.lmdb_files import CommittedReader
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.record_stream import RecordReader, RecordStreamError, write_records
 from kvorum.storage.snapshot.schema import BUCKETS, SnapshotPosition

@@ -643,7 +643,7 @@ def exports(module: str = "export_bbolt") -> list[psutil.Process]:
 
 CHILD: Final = """
 import time
-from kvorum.storage.snapshot.child import end_with_member
+from kvorum.runtime.helpers.child import end_with_member
 end_with_member()
 print("is there", flush=True)
 time.sleep(600)

@@ -11,7 +11,7 @@ from typing import Any
 
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.v2 import V2Members, is_rebuilt
-from kvorum.storage.mvcc.lmdb_files import CommittedReader
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.snapshot.snap_file import read_snap_file
 from kvorum.storage.v2.dump import save_json
 from kvorum.storage.v2.store import V2Store

@@ -12,7 +12,7 @@ from kvorum.cluster.peer.codec import frame
 from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.snapshots import DIRECT_PATH
 from kvorum.raft.types import MSG_SNAP, Message, Snapshot, SnapshotMetadata
-from kvorum.storage.mvcc.lmdb_files import CommittedReader
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.snapshot.record_stream import DIRECT_FORM, write_records
 from kvorum.storage.snapshot.schema import META, own_position
 from tests.support import process

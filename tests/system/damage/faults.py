@@ -7,8 +7,8 @@ from contextlib import closing
 from pathlib import Path
 
 from kvorum.base.steps import finish
-from kvorum.storage.mvcc.lmdb_pages import PageFile
-from kvorum.storage.mvcc.lmdb_walk import Walk
+from kvorum.storage.mvcc.lmdb.pages import PageFile
+from kvorum.storage.mvcc.lmdb.walk import Walk
 from tests.tools.utl.repair.conftest import PAGE, database_of, log_of
 
 _FAULTS = ("bit", "bit", "zero", "junk", "stale", "stale", "misplaced", "misplaced", "truncated", "deleted")

@@ -12,11 +12,11 @@ from pathlib import Path
 import grpc
 import pytest
 
+from kvorum.runtime.helpers import process
+from kvorum.runtime.helpers.child import DATABASE_DAMAGED
 from kvorum.storage.damage import REMEDY
-from kvorum.storage.mvcc.lmdb_files import FileIdentity
+from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.store import Store
-from kvorum.storage.snapshot import process
-from kvorum.storage.snapshot.child import DATABASE_DAMAGED
 from tests.support.client import Client
 from tests.support.etcdctl import Etcdctl
 from tests.support.process import Member
@@ -75,8 +75,8 @@ def test_a_helper_reports_a_truncation_under_its_map(tmp_path: Path, helper: str
 
 PROGRAM = """
 import ctypes, faulthandler, os, sys, threading
-from kvorum.storage.mvcc.lmdb_crash import explain_crashes
-from kvorum.storage.snapshot.child import end_as_damaged
+from kvorum.storage.mvcc.lmdb.crash import explain_crashes
+from kvorum.runtime.helpers.child import end_as_damaged
 faulthandler.enable()
 explain_crashes(sys.argv[1], end_as_damaged)
 threading.Thread(target=lambda: eval(sys.argv[2])).start()

@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from kvorum.storage.mvcc.backend import has_unsynced_commits
-from kvorum.storage.mvcc.lmdb_files import CommittedReader
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.snapshot.record_stream import DIRECT_FORM
 from kvorum.tools.utl.main import main
 from tests.support import process

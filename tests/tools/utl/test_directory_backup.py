@@ -142,7 +142,7 @@ def test_a_failed_backup_leaves_nothing(stopped: Stopped, tmp_path: Path, kvorum
 
 _DIES_AS_A_READER: Final = """
 import os, sys
-from kvorum.storage.mvcc.lmdb_files import CommittedReader, FileIdentity
+from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity
 for _ in range(int(sys.argv[2])):
     if not os.fork():
         reader = CommittedReader(sys.argv[1], 1 << 30, FileIdentity.of(sys.argv[1]))

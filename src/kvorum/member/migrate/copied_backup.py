@@ -27,7 +27,7 @@ from kvorum.member.migrate.member_folders import (
 )
 from kvorum.runtime.system.regular_files import check_regular
 from kvorum.storage import layout
-from kvorum.storage.mvcc.lmdb_pages import is_lmdb_file
+from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import check_digest

@@ -20,7 +20,7 @@ from kvorum.member.migrate.member_folders import (
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Snapshot, SnapshotMetadata
 from kvorum.runtime.system.file_sync import sync_file
-from kvorum.storage.mvcc.lmdb_files import CommittedReader
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.snapshot.export_bbolt import export
 from kvorum.storage.snapshot.schema import META, own_position
 from kvorum.storage.snapshot.snap_file import Snapshotter

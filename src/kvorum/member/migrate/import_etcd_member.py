@@ -40,8 +40,8 @@ from kvorum.raft.types import Snapshot
 from kvorum.storage import layout
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.lmdb_files import BulkWriter
-from kvorum.storage.mvcc.lmdb_pages import is_lmdb_file
+from kvorum.storage.mvcc.lmdb.files import BulkWriter
+from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import BboltReader, is_bbolt_file

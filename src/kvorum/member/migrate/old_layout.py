@@ -25,7 +25,7 @@ from kvorum.member.migrate.member_folders import MemberFolders, TakeoverError, f
 from kvorum.server.checks.log_check import find_mismatch
 from kvorum.storage import layout
 from kvorum.storage.mvcc.backend import SCHEDULED_COMPACT, lock_path
-from kvorum.storage.mvcc.lmdb_pages import is_lmdb_file
+from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.sync_record import forget_record
 from kvorum.storage.snapshot.bbolt_format import BboltError

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Final, NoReturn
 
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
-from kvorum.storage.mvcc.lmdb_crash import explain_crashes
+from kvorum.storage.mvcc.lmdb.crash import explain_crashes
 from kvorum.telemetry.logging import Logger
 
 _PAUSE_SECONDS: Final = 2.0

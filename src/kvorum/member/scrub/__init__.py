@@ -3,7 +3,7 @@
 | module | contents |
 |---|---|
 | ``scrubber.py`` | when a scrub runs, and what follows from its findings |
-| ``files.py`` | has a helper process read the member's files (``storage/snapshot/scrub_files.py``) |
+| ``files.py`` | has a helper process read the member's files (``storage/check/scrub_files.py``) |
 | ``digests.py`` | hashes this member's data at a low priority, also for the other members |
 | ``comparison.py`` | asks the other members, and decides which side is wrong |
 | ``pace.py`` | the rests between slices of work |

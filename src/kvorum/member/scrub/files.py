@@ -15,17 +15,17 @@ from kvorum.base.findings import DELETED
 from kvorum.base.golang import human_bytes
 from kvorum.member.scrub.pace import Pace
 from kvorum.member.start.bootstrap import MemberParts
+from kvorum.runtime.helpers import process
+from kvorum.runtime.helpers.child import DATABASE_REPLACED
 from kvorum.runtime.timers import pause
 from kvorum.server.node import Node
 from kvorum.server.snapshots.transfer import commit_applied
-from kvorum.storage.mvcc.lmdb_files import FileIdentity
-from kvorum.storage.snapshot import process
-from kvorum.storage.snapshot.child import DATABASE_REPLACED
-from kvorum.storage.snapshot.scrub_files import HOLDS_DATABASE, Findings
-from kvorum.storage.snapshot.scrub_log import LogFiles, check_log
+from kvorum.storage.check.scrub_files import HOLDS_DATABASE, Findings
+from kvorum.storage.check.scrub_log import LogFiles, check_log
+from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.wal.disk import Disk, OsDisk
 
-_PROGRAM: Final = "kvorum.storage.snapshot.scrub_files"
+_PROGRAM: Final = "kvorum.storage.check.scrub_files"
 _BAD_PAGE: Final = (-signal.SIGBUS, -signal.SIGSEGV)
 """How a damaged page ends LMDB. Other signals may come from a lack of memory or from an operator."""
 _STARTS: Final = 8

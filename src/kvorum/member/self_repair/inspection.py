@@ -24,7 +24,7 @@ from kvorum.server import requests
 from kvorum.state import request_numbers
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.lmdb_pages import is_lmdb_file
+from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.request import MalformedRequestError, V2Request
 from kvorum.storage.wal import segments

@@ -36,7 +36,7 @@ from kvorum.runtime import failpoint
 from kvorum.server.checks.log_check import OTHER_CLUSTER, find_mismatch
 from kvorum.server.checks.log_note import LogNote, place_of, read_note, update_note
 from kvorum.storage.damage import REMEDY, RESTORE_REMEDY, DamageError
-from kvorum.storage.mvcc.lmdb_files import check_format
+from kvorum.storage.mvcc.lmdb.files import check_format
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.sync_record import Sync, skip_sync, sync_data
 from kvorum.storage.snapshot import pending_install

@@ -17,15 +17,15 @@ from kvorum.base import limits
 from kvorum.base.golang import human_bytes
 from kvorum.errors import ERR_STOPPED, UNKNOWN, EtcdError
 from kvorum.runtime import failpoint
+from kvorum.runtime.helpers import process
+from kvorum.runtime.helpers.child import DATABASE_DAMAGED
 from kvorum.runtime.scheduler import Lane, scheduler_of
 from kvorum.runtime.timers import Timers, pause
 from kvorum.storage.mvcc.backend import Backend
 from kvorum.storage.mvcc.defragment import AT_ONCE, Change, DatabaseCopy, Defragmentation, ReplacedError
 from kvorum.storage.mvcc.errors import BackendError, fault_in
-from kvorum.storage.mvcc.lmdb_files import FileIdentity
+from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.store import Store
-from kvorum.storage.snapshot import process
-from kvorum.storage.snapshot.child import DATABASE_DAMAGED
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
 from kvorum.storage.snapshot.room import room_for_copy
 from kvorum.telemetry.logging import Logger

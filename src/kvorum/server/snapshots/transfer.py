@@ -32,16 +32,16 @@ from kvorum.base import limits
 from kvorum.base.golang import human_bytes
 from kvorum.raft.types import Message, Snapshot, SnapshotMetadata
 from kvorum.runtime import failpoint
+from kvorum.runtime.helpers import process
+from kvorum.runtime.helpers.child import DATABASE_DAMAGED, DATABASE_REPLACED, STANDARD_INPUT
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.server.checks.table_check import check_tables
 from kvorum.server.snapshots.local import LoadedState
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.errors import BackendError, fault_in
 from kvorum.storage.mvcc.install import PreparedStore, prepare
-from kvorum.storage.mvcc.lmdb_files import FileIdentity
+from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.store import Store
-from kvorum.storage.snapshot import process
-from kvorum.storage.snapshot.child import DATABASE_DAMAGED, DATABASE_REPLACED, STANDARD_INPUT
 from kvorum.storage.snapshot.export_bbolt import ExportResult
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX, received_path
 from kvorum.storage.snapshot.room import room_for_copy

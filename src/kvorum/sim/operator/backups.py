@@ -10,7 +10,7 @@ from kvorum.sim.member import SimulatedMember
 from kvorum.sim.platform import programs
 from kvorum.sim.platform.machine import SEGMENT_BYTES
 from kvorum.storage.mvcc.backend import lock_path
-from kvorum.storage.mvcc.lmdb_files import FileIdentity
+from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot import export_bbolt
 from kvorum.storage.snapshot.import_bbolt import import_database

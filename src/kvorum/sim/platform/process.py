@@ -16,10 +16,10 @@ from concurrent.futures import Executor
 from contextlib import contextmanager, suppress
 from typing import Any, Final, Protocol, TypeVar, TypeVarTuple, final
 
+from kvorum.runtime.helpers.child import STANDARD_INPUT
 from kvorum.runtime.out_of_memory import has_ended_callback
 from kvorum.sim.faults.memory import Memory, is_injected
 from kvorum.sim.platform.loop import SimulatedLoop
-from kvorum.storage.snapshot.child import STANDARD_INPUT
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")

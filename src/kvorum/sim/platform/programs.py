@@ -1,4 +1,4 @@
-"""The helper programs that a member starts (``storage/snapshot/process.py``), run in the simulator's process.
+"""The helper programs that a member starts (``runtime/helpers/process.py``), run in the simulator's process.
 
 LMDB cannot open a database twice in one process. The export therefore reads a copy of the file. The copy
 holds what is committed at this moment, as another process would see it.
@@ -13,17 +13,11 @@ from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from functools import partial
 from typing import Final
 
+from kvorum.runtime.helpers import child
+from kvorum.storage.check import scrub_files
 from kvorum.storage.mvcc.backend import lock_path
-from kvorum.storage.mvcc.lmdb_files import FileIdentity
-from kvorum.storage.snapshot import (
-    child,
-    compact_copy,
-    export_bbolt,
-    export_records,
-    import_bbolt,
-    import_records,
-    scrub_files,
-)
+from kvorum.storage.mvcc.lmdb.files import FileIdentity
+from kvorum.storage.snapshot import compact_copy, export_bbolt, export_records, import_bbolt, import_records
 
 
 def run(arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
@@ -85,5 +79,5 @@ _PROGRAMS: Final[dict[str, Callable[[Sequence[str]], int]]] = {
     "kvorum.storage.snapshot.compact_copy": _compact,
     "kvorum.storage.snapshot.import_bbolt": import_bbolt.main,
     "kvorum.storage.snapshot.import_records": import_records.main,
-    "kvorum.storage.snapshot.scrub_files": _scrub,
+    "kvorum.storage.check.scrub_files": _scrub,
 }

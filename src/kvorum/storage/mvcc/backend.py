@@ -60,8 +60,8 @@ from kvorum.storage.mvcc.checksum import META_TABLE as META_TABLE
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
 from kvorum.storage.mvcc.file_format import FORMAT_KEY as FORMAT_KEY
 from kvorum.storage.mvcc.file_format import FORMAT_VERSION as FORMAT_VERSION
-from kvorum.storage.mvcc.lmdb_library import cause_of, open_file
-from kvorum.storage.mvcc.lmdb_walk import check_structure
+from kvorum.storage.mvcc.lmdb.library import cause_of, open_file
+from kvorum.storage.mvcc.lmdb.walk import check_structure
 from kvorum.storage.mvcc.records import RecordFile, TableRecords
 from kvorum.storage.mvcc.sync_record import Sync, SyncRecord, needs_roll_back, roll_back
 from kvorum.storage.mvcc.syncs import MAX_UNSYNCED_COMMITS, Syncs

@@ -26,7 +26,7 @@ from kvorum.storage.mvcc.backend import (
     SCHEDULED_COMPACT,
 )
 from kvorum.storage.mvcc.keyvalue import KeyValueView, parse
-from kvorum.storage.mvcc.lmdb_files import CommittedReader
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.revision import REVISION_BYTES, from_etcd_key, is_tombstone, main_of, sub_of
 
 _MAX_PROBLEMS: Final = 100

@@ -17,7 +17,7 @@ import lmdb
 
 from kvorum.storage.mvcc.checksum import META_TABLE, seal, unseal
 from kvorum.storage.mvcc.errors import DamagedDatabaseError, NewerFormatError
-from kvorum.storage.mvcc.lmdb_library import stored_table_names
+from kvorum.storage.mvcc.lmdb.library import stored_table_names
 
 FORMAT_KEY: Final = b"kvorumFormat"
 """The key of the format version, in decimal and without a checksum."""

@@ -6,11 +6,11 @@ Run it as ``python -m kvorum.storage.snapshot.compact_copy``.
 import sys
 from collections.abc import Sequence
 
+from kvorum.runtime.helpers.child import DATABASE_DAMAGED, end_as_damaged, end_with_member
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.lmdb_crash import explain_crashes
-from kvorum.storage.mvcc.lmdb_files import CommittedReader, FileIdentity
-from kvorum.storage.snapshot.child import DATABASE_DAMAGED, end_as_damaged, end_with_member
+from kvorum.storage.mvcc.lmdb.crash import explain_crashes
+from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity
 
 
 def main(argv: Sequence[str]) -> int:

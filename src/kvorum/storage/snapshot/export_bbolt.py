@@ -23,12 +23,12 @@ from dataclasses import asdict, dataclass
 from typing import BinaryIO, Final
 
 from kvorum.raft.codec import CodecError, decode_conf_state, encode_conf_state
+from kvorum.runtime.helpers.child import DATABASE_DAMAGED, DATABASE_REPLACED, end_as_damaged, end_with_member
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.lmdb_crash import explain_crashes
-from kvorum.storage.mvcc.lmdb_files import CommittedReader, FileIdentity, FileReplacedError
+from kvorum.storage.mvcc.lmdb.crash import explain_crashes
+from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity, FileReplacedError
 from kvorum.storage.snapshot.bbolt_writer import BboltWriter
-from kvorum.storage.snapshot.child import DATABASE_DAMAGED, DATABASE_REPLACED, end_as_damaged, end_with_member
 from kvorum.storage.snapshot.schema import (
     BUCKETS,
     CLUSTER_VERSION,

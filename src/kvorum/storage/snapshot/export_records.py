@@ -10,9 +10,9 @@ import os
 import sys
 from collections.abc import Sequence
 
-from kvorum.storage.mvcc.lmdb_crash import explain_crashes
-from kvorum.storage.mvcc.lmdb_files import CommittedReader
-from kvorum.storage.snapshot.child import end_as_damaged, end_with_member
+from kvorum.runtime.helpers.child import end_as_damaged, end_with_member
+from kvorum.storage.mvcc.lmdb.crash import explain_crashes
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.snapshot.export_bbolt import report, run_export
 from kvorum.storage.snapshot.record_stream import write_records
 

@@ -22,13 +22,13 @@ from typing import Final
 
 from kvorum.base.tables import CLUSTER_TABLE, V2_MEMBERS_KEY
 from kvorum.raft.codec import encode_conf_state
+from kvorum.runtime.helpers.child import DATABASE_DAMAGED, DATABASE_REPLACED, end_as_damaged, end_with_member
 from kvorum.storage.mvcc.backend import CONF_STATE, CONSISTENT_INDEX, TERM
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
-from kvorum.storage.mvcc.lmdb_crash import explain_crashes
-from kvorum.storage.mvcc.lmdb_files import BulkWriter, CommittedReader, FileIdentity, FileReplacedError
+from kvorum.storage.mvcc.lmdb.crash import explain_crashes
+from kvorum.storage.mvcc.lmdb.files import BulkWriter, CommittedReader, FileIdentity, FileReplacedError
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
-from kvorum.storage.snapshot.child import DATABASE_DAMAGED, DATABASE_REPLACED, end_as_damaged, end_with_member
 from kvorum.storage.snapshot.import_members import adopt_members
 from kvorum.storage.snapshot.record_stream import RecordStreamError
 from kvorum.storage.snapshot.schema import (

@@ -11,10 +11,10 @@ import sys
 from collections.abc import Sequence
 from contextlib import nullcontext
 
+from kvorum.runtime.helpers.child import NICENESS, STANDARD_INPUT, end_as_damaged, end_with_member
 from kvorum.runtime.system.priority import lower_priority
-from kvorum.storage.mvcc.lmdb_crash import explain_crashes
-from kvorum.storage.mvcc.lmdb_files import CommittedReader
-from kvorum.storage.snapshot.child import NICENESS, STANDARD_INPUT, end_as_damaged, end_with_member
+from kvorum.storage.mvcc.lmdb.crash import explain_crashes
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.snapshot.import_bbolt import ImportResult, run_import, write_database
 from kvorum.storage.snapshot.record_stream import RecordReader
 from kvorum.storage.snapshot.schema import SnapshotPosition

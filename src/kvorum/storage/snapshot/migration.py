@@ -16,7 +16,7 @@ from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage.mvcc.backend import META_TABLE, recover_file
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
 from kvorum.storage.mvcc.file_format import FORMAT_VERSION
-from kvorum.storage.mvcc.lmdb_files import BulkWriter, CommittedReader
+from kvorum.storage.mvcc.lmdb.files import BulkWriter, CommittedReader
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
 from kvorum.storage.snapshot.plausibility import is_plausible
 from kvorum.storage.snapshot.room import room_for_copy

@@ -30,7 +30,7 @@ from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage.damage import REMEDY, DamageError
 from kvorum.storage.mvcc.backend import CONSISTENT_INDEX, lock_path
 from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.lmdb_files import CommittedReader
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.snapshot.schema import META
 
 TEMPORARY_PREFIX: Final = "tmp"

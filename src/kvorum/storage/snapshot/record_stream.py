@@ -21,7 +21,7 @@ from crc32c import crc32c
 
 from kvorum.raft.codec import encode_conf_state
 from kvorum.storage.mvcc.backend import take_batch
-from kvorum.storage.mvcc.lmdb_files import CommittedReader
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.snapshot.schema import BUCKETS, SnapshotPosition
 
 DIRECT_FORM: Final = "records-1-format-4"

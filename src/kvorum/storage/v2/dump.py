@@ -61,7 +61,7 @@ class View(Protocol):
 
 
 class EmptyTables(Protocol):
-    """Tables that are filled in the order of their keys (``storage/mvcc/lmdb_files.py``)."""
+    """Tables that are filled in the order of their keys (``storage/mvcc/lmdb/files.py``)."""
 
     def append(self, table: bytes, records: Iterable[tuple[bytes, bytes]]) -> int:
         """Write records, sorted by key, into an empty table; return their number."""

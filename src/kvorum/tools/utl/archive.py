@@ -26,7 +26,7 @@ from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.runtime.system.file_sync import sync_file, sync_path
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.lmdb_files import CommittedReader
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.export_bbolt import export
 from kvorum.tools.cli.terminal import ProgressLine, coloured

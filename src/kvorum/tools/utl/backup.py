@@ -29,14 +29,14 @@ from kvorum.base.urls import parse_cluster, parse_urls
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.migrate import new_cluster
 from kvorum.member.start.joining import JoinError, initial_members
+from kvorum.runtime.helpers import process
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage import layout
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.keyvalue import key_of
-from kvorum.storage.mvcc.lmdb_pages import is_lmdb_file
+from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.revision import MAX_MAIN, from_etcd_key, is_tombstone, main_of
 from kvorum.storage.mvcc.store import Store
-from kvorum.storage.snapshot import process
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import BboltReader, check_digest
 from kvorum.storage.snapshot.import_bbolt import import_database

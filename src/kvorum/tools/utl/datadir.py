@@ -14,7 +14,7 @@ from kvorum.raft.codec import decode_entry
 from kvorum.storage import layout
 from kvorum.storage.damage import REMEDY
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
-from kvorum.storage.mvcc.lmdb_files import check_format
+from kvorum.storage.mvcc.lmdb.files import check_format
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.bbolt_reader import is_bbolt_file
 from kvorum.storage.snapshot.pending_install import awaits_install, received_path

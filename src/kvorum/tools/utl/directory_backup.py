@@ -33,11 +33,11 @@ from kvorum.member.migrate.member_folders import MemberFolders, MemberLog, creat
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.types import NONE, ConfState, Entry, HardState
+from kvorum.runtime.helpers import process
 from kvorum.server.checks.replay import Replica
 from kvorum.storage.mvcc.backend import lock_path
-from kvorum.storage.mvcc.lmdb_files import CommittedReader, FileIdentity
+from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity
 from kvorum.storage.mvcc.store import Store
-from kvorum.storage.snapshot import process
 from kvorum.storage.snapshot.schema import META, SnapshotPosition, own_position
 from kvorum.storage.wal.errors import WalError, WalLockedError
 from kvorum.telemetry.logging import Logger

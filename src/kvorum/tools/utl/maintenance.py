@@ -13,7 +13,7 @@ from kvorum.member.migrate.member_folders import MemberFolders
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.hash import HashKvResult
-from kvorum.storage.mvcc.lmdb_files import CommittedReader
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.import_bbolt import import_database

@@ -12,8 +12,8 @@ from kvorum.server.checks.log_note import read_note, update_note
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc import keyvalue
 from kvorum.storage.mvcc.backend import Backend
-from kvorum.storage.mvcc.lmdb_pages import PageFile
-from kvorum.storage.mvcc.lmdb_salvage import DamagedFile
+from kvorum.storage.mvcc.lmdb.pages import PageFile
+from kvorum.storage.mvcc.lmdb.salvage import DamagedFile
 from kvorum.storage.mvcc.revision import etcd_key, revision
 from kvorum.storage.wal.expected import LogEnd
 from kvorum.telemetry.logging import Logger

@@ -21,7 +21,7 @@ from typing import final
 
 from kvorum.storage.mvcc.backend import CONSISTENT_INDEX, KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.checksum import checksum_in, seal, unseal
-from kvorum.storage.mvcc.lmdb_pages import META_PAGES, NO_PAGE, MetaPage, PageError, PageFile, PageTree
+from kvorum.storage.mvcc.lmdb.pages import META_PAGES, NO_PAGE, MetaPage, PageError, PageFile, PageTree
 from kvorum.storage.mvcc.revision import main_of
 from kvorum.tools.utl.repair.database import TABLES, Salvaged
 

@@ -29,7 +29,7 @@ from kvorum.server.checks.replay import Replica
 from kvorum.storage import layout
 from kvorum.storage.damage import RESTORE_REMEDY
 from kvorum.storage.mvcc.errors import NewerFormatError
-from kvorum.storage.mvcc.lmdb_files import check_format
+from kvorum.storage.mvcc.lmdb.files import check_format
 from kvorum.storage.mvcc.revision import MAX_MAIN
 from kvorum.storage.snapshot.snap_file import Snapshotter
 from kvorum.storage.wal.expected import LogEnd

@@ -9,7 +9,7 @@ from typing import Final, final
 
 from kvorum.base.steps import finish
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
-from kvorum.storage.mvcc.lmdb_pages import (
+from kvorum.storage.mvcc.lmdb.pages import (
     META_BYTES,
     META_PAGES,
     PAGE_SIZES,
@@ -19,7 +19,7 @@ from kvorum.storage.mvcc.lmdb_pages import (
     PageTree,
     parse_meta,
 )
-from kvorum.storage.mvcc.lmdb_walk import Lost, Walk
+from kvorum.storage.mvcc.lmdb.walk import Lost, Walk
 
 
 @final

@@ -1,6 +1,6 @@
 """Reads all files of a running member for its scrubber, in a separate process that a bad page may kill.
 
-Run it as ``python -m kvorum.storage.snapshot.scrub_files``. After each slice of work it prints the slice's
+Run it as ``python -m kvorum.storage.check.scrub_files``. After each slice of work it prints the slice's
 seconds, and waits for a byte on standard input, so the member sets the pace. The last line is ``Findings`` in
 JSON. The database is read in one transaction, because counts and digests only hold for a whole commit.
 """
@@ -14,15 +14,15 @@ from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, field
 from typing import Final, final
 
+from kvorum.runtime.helpers.child import DATABASE_REPLACED, NICENESS
 from kvorum.runtime.system.medium import find_bad_block
 from kvorum.runtime.system.priority import lower_priority
+from kvorum.storage.check.scrub_log import LogFiles, check_log
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.lmdb_files import CommittedReader, FileIdentity, FileReplacedError
-from kvorum.storage.mvcc.lmdb_pages import PageFile
-from kvorum.storage.mvcc.lmdb_walk import check_in_steps
-from kvorum.storage.snapshot.child import DATABASE_REPLACED, NICENESS
-from kvorum.storage.snapshot.scrub_log import LogFiles, check_log
+from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity, FileReplacedError
+from kvorum.storage.mvcc.lmdb.pages import PageFile
+from kvorum.storage.mvcc.lmdb.walk import check_in_steps
 from kvorum.storage.wal.disk import OsDisk
 
 HOLDS_DATABASE: Final = b"holds"

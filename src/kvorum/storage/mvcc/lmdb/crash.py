@@ -13,8 +13,8 @@ from typing import NoReturn
 
 from kvorum.runtime.system.fatal_signals import mapped_file, on_crash
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
-from kvorum.storage.mvcc.lmdb_pages import PageError, PageFile
-from kvorum.storage.mvcc.lmdb_walk import Walk, check_structure
+from kvorum.storage.mvcc.lmdb.pages import PageError, PageFile
+from kvorum.storage.mvcc.lmdb.walk import Walk, check_structure
 
 
 def explain_crashes(

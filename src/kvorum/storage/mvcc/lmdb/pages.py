@@ -1,7 +1,7 @@
 """Read the pages of a database file without LMDB, and check each page on its own.
 
 LMDB trusts its file. A missing or wrong page ends the process with a signal, or makes a table silently
-shorter. This module uses ``pread`` and no memory map, so the same page raises ``PageError``. ``lmdb_walk.py``
+shorter. This module uses ``pread`` and no memory map, so the same page raises ``PageError``. ``walk.py``
 follows the trees.
 
 Layout: LMDB's ``mdb.c`` (``MDB_page``, ``MDB_node``, ``MDB_db`` and ``MDB_meta``), releases 0.9 and 1.0, on a

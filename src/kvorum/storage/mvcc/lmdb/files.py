@@ -33,10 +33,10 @@ from kvorum.storage.mvcc.backend import (
     recover_file,
 )
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError, NewerFormatError
-from kvorum.storage.mvcc.lmdb_crash import proven_damage
-from kvorum.storage.mvcc.lmdb_library import cause_of, open_file
-from kvorum.storage.mvcc.lmdb_pages import PageFile
-from kvorum.storage.mvcc.lmdb_walk import check_in_steps, check_structure
+from kvorum.storage.mvcc.lmdb.crash import proven_damage
+from kvorum.storage.mvcc.lmdb.library import cause_of, open_file
+from kvorum.storage.mvcc.lmdb.pages import PageFile
+from kvorum.storage.mvcc.lmdb.walk import check_in_steps, check_structure
 from kvorum.storage.mvcc.records import RecordFile, TableRecords
 from kvorum.storage.mvcc.revision import main_of
 from kvorum.storage.mvcc.unfinished import without_unfinished

@@ -1,7 +1,7 @@
 """What callers need to know about the LMDB library: its supported releases, and the causes of its errors.
 
 py-lmdb 3 contains both LMDB 0.9 and LMDB 1.0, and opens each file with the release that created it. It can
-also be built against the system's library. ``lmdb_pages.py`` has the layout of both releases' files.
+also be built against the system's library. ``pages.py`` has the layout of both releases' files.
 """
 
 from __future__ import annotations

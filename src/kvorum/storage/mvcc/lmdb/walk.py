@@ -1,6 +1,6 @@
 """Check the structure of a database file before LMDB reads it.
 
-The walk reads each page of one commit once (``lmdb_pages.py``), and checks what LMDB assumes:
+The walk reads each page of one commit once (``pages.py``), and checks what LMDB assumes:
 
 - Each page is of the kind that its depth demands, and its keys ascend within the range that its parent gives.
 - Each tree has as many pages and records as its counters say.
@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, final
 
 from kvorum.base.steps import Steps, finish
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
-from kvorum.storage.mvcc.lmdb_pages import (
+from kvorum.storage.mvcc.lmdb.pages import (
     META_PAGES,
     NO_PAGE,
     MetaPage,

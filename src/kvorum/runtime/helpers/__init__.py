@@ -1,0 +1,1 @@
+"""Helper processes, in which a member runs long work and the console."""

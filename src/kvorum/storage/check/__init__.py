@@ -1,0 +1,1 @@
+"""Reads all files of a running member for its scrubber (``member/scrub/``)."""
