@@ -14,7 +14,7 @@ from google.protobuf.message_factory import GetMessageClass
 from kvorum.base.golang import MAX_INT64, MAX_UINT64, MIN_INT64
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.pool import POOL
-from kvorum.tools.ctl.commands import COMMANDS
+from kvorum.tools.ctl.table import COMMANDS
 from tests.tools.ctl.conftest import Run
 
 pytestmark = pytest.mark.long

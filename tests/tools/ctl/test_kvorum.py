@@ -14,8 +14,8 @@ import pytest
 
 from kvorum.errors import ERR_NO_LEADER
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.tools.ctl import check
 from kvorum.tools.ctl.client import Client as ToolClient
+from kvorum.tools.ctl.commands import check
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.settings import Settings
 from tests.support import process

@@ -14,7 +14,7 @@ import pytest
 
 from kvorum.client import Client, prefix
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.tools.ctl.commands import COMMANDS, GROUPS
+from kvorum.tools.ctl.table import COMMANDS, GROUPS
 from tests.client.root import enable_root
 from tests.console.stores import add_revisions
 from tests.proxy.support import grpc_proxy

@@ -19,14 +19,14 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import CtlError
 from kvorum.tools.cli.text_table import render
 from kvorum.tools.ctl.client import address_of
-from kvorum.tools.ctl.endpoints import member_list
+from kvorum.tools.ctl.commands.endpoints import member_list
+from kvorum.tools.ctl.commands.leases import steady_renewals
+from kvorum.tools.ctl.commands.txn import parse_compare, parse_operation, split_words
+from kvorum.tools.ctl.commands.watching import LastingWatch, next_start, print_watch
 from kvorum.tools.ctl.errors import CallError
-from kvorum.tools.ctl.leases import steady_renewals
 from kvorum.tools.ctl.response_format import to_plain
 from kvorum.tools.ctl.session import Session, StandardStreams
 from kvorum.tools.ctl.settings import Settings
-from kvorum.tools.ctl.txn import parse_compare, parse_operation, split_words
-from kvorum.tools.ctl.watching import LastingWatch, next_start, print_watch
 from tests.tools.ctl.conftest import Run
 
 pytestmark = pytest.mark.long

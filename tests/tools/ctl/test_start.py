@@ -58,7 +58,7 @@ def test_a_write_needs_only_messages_and_connections(start_member: StartMember) 
     assert packages(modules) == {"google", "hpack", "kvorum"}
     assert not modules & {
         "kvorum.client.public",
-        "kvorum.tools.ctl.users",
+        "kvorum.tools.ctl.commands.users",
         "kvorum.telemetry.logging",
         "shutil",
     }

@@ -8,10 +8,10 @@ from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.telemetry.redaction import HIDDEN
 from kvorum.tools.cli.arguments import ParsedCommand, add_environment
 from kvorum.tools.cli.tool import Command, Tool, say
-from kvorum.tools.ctl.commands import COMMANDS, GROUPS
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session, StandardStreams
 from kvorum.tools.ctl.settings import GLOBAL_NAMES, NAMES, Settings, global_options, settings_of
+from kvorum.tools.ctl.table import COMMANDS, GROUPS
 
 if TYPE_CHECKING:
     from kvorum.telemetry.logging import Logger
@@ -32,7 +32,7 @@ def _logger() -> "Logger":
 def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int | None:
     """Run a command with a session, the words and the command's own flags."""
     if command.is_legacy or params.get("data_dir"):
-        from kvorum.tools.ctl import offline
+        from kvorum.tools.ctl.commands import offline
 
         return offline.run(line)
     given = frozenset(name.replace("-", "_") for name, _ in line.flags)

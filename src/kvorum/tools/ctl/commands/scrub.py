@@ -11,9 +11,9 @@ from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_E
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.cli.text_table import render
 from kvorum.tools.ctl.client import Client
-from kvorum.tools.ctl.endpoints import cluster_endpoints
+from kvorum.tools.ctl.commands.endpoints import cluster_endpoints
+from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
-from kvorum.tools.ctl.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
 _NO_SCRUBBER: Final = "it runs etcd or an older release of Kvorum, which has no scrubber"

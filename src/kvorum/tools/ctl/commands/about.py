@@ -11,7 +11,7 @@ from kvorum.tools.ctl.session import Session
 from kvorum.tools.ctl.settings import NAMES, global_options
 
 if TYPE_CHECKING:
-    from kvorum.tools.ctl.keys import Params, Words
+    from kvorum.tools.ctl.commands.keys import Params, Words
 
 
 def run_version(session: Session, words: "Words", params: "Params") -> None:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.tools.cli.tool import Command, Group
 
 if TYPE_CHECKING:
-    from kvorum.tools.ctl import (
+    from kvorum.tools.ctl.commands import (
         about,
         audit,
         check,
@@ -35,10 +35,10 @@ if TYPE_CHECKING:
 else:
 
     class _Late:
-        """A module of this package. It is imported when a command calls one of its functions."""
+        """A module of ``commands/``. It is imported when a command calls one of its functions."""
 
         def __init__(self, name: str) -> None:
-            self._name = f"kvorum.tools.ctl.{name}"
+            self._name = f"kvorum.tools.ctl.commands.{name}"
 
         def __getattr__(self, function: str) -> Callable[..., Any]:
             return lambda *args: getattr(import_module(self._name), function)(*args)

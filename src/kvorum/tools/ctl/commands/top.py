@@ -11,7 +11,7 @@ from kvorum.base.golang import human_bytes, json_text, quote
 from kvorum.config.flags import BOOL, DURATION, INT, STRING, Flag
 from kvorum.diagnosis.top import COLUMNS, ORDERS, GroupLoad, Reports, ask_members, grouped
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
-from kvorum.tools.ctl.keys import Params, Words
+from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
 _CLEAR: Final = "\x1b[H\x1b[2J"

@@ -7,7 +7,7 @@ from kvorum.base.utc import time_text
 from kvorum.config.flags import INT, Flag
 from kvorum.diagnosis.slow import STEPS, SlowRequest, SlowRequests, slow_requests
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
-from kvorum.tools.ctl.keys import Params, Words
+from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
 

@@ -14,7 +14,7 @@ from kvorum.base.limits import AUDIT_SEARCH_LINES
 from kvorum.config.flags import BOOL, INT, STRING, Flag
 from kvorum.diagnosis import audit
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
-from kvorum.tools.ctl.keys import Params, Words
+from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
 _SHOWN_KEYS: Final = 5

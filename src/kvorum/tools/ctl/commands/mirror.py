@@ -22,11 +22,11 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.client import Client
+from kvorum.tools.ctl.commands.keys import Params, Words, key_pages
+from kvorum.tools.ctl.commands.watching import LastingWatch
 from kvorum.tools.ctl.errors import CallError
-from kvorum.tools.ctl.keys import Params, Words, key_pages
 from kvorum.tools.ctl.session import Session
 from kvorum.tools.ctl.settings import login
-from kvorum.tools.ctl.watching import LastingWatch
 
 Q = TypeVar("Q")
 R = TypeVar("R")

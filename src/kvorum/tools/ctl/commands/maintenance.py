@@ -16,9 +16,9 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.file_sync import sync_file
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
-from kvorum.tools.ctl.endpoints import cluster_endpoints
+from kvorum.tools.ctl.commands.endpoints import cluster_endpoints
+from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
-from kvorum.tools.ctl.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
 _SECTOR_BYTES: Final = 512

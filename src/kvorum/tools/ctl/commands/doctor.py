@@ -11,7 +11,7 @@ from kvorum.diagnosis.facts import gather
 from kvorum.diagnosis.shell import Shell, with_variable
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import coloured
-from kvorum.tools.ctl.keys import Params, Words
+from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 from kvorum.tools.ctl.settings import Settings
 

@@ -17,8 +17,8 @@ from kvorum.errors import ERR_PERMISSION_DENIED
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.ctl.client import Client
+from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
-from kvorum.tools.ctl.keys import Params, Words
 from kvorum.tools.ctl.printers import Health
 from kvorum.tools.ctl.session import Session
 from kvorum.tools.ctl.settings import Settings

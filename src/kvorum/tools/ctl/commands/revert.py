@@ -20,10 +20,8 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
-from kvorum.tools.ctl.errors import CallError
-from kvorum.tools.ctl.keys import Params, Words
-from kvorum.tools.ctl.response_format import lease_id
-from kvorum.tools.ctl.revert_plan import (
+from kvorum.tools.ctl.commands.keys import Params, Words
+from kvorum.tools.ctl.commands.revert_plan import (
     CHANGED,
     DELETE,
     KINDS,
@@ -36,6 +34,8 @@ from kvorum.tools.ctl.revert_plan import (
     differences,
     temporary_differences,
 )
+from kvorum.tools.ctl.errors import CallError
+from kvorum.tools.ctl.response_format import lease_id
 from kvorum.tools.ctl.session import Session
 
 _SHOWN_KEY_BYTES: Final = 200

@@ -21,10 +21,10 @@ from kvorum.proto import kv_pb2 as mvccpb
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
+from kvorum.tools.ctl.commands.exported_keys import ExportedKeys, exported_line
+from kvorum.tools.ctl.commands.keys import Params, Words, key_pages
+from kvorum.tools.ctl.commands.mirror import MOST_OPERATIONS, Copy
 from kvorum.tools.ctl.errors import CallError
-from kvorum.tools.ctl.exported_keys import ExportedKeys, exported_line
-from kvorum.tools.ctl.keys import Params, Words, key_pages
-from kvorum.tools.ctl.mirror import MOST_OPERATIONS, Copy
 from kvorum.tools.ctl.session import Session
 
 _AT_ONCE: Final = 1000

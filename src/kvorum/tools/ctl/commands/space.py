@@ -18,7 +18,7 @@ from kvorum.diagnosis.readable import intersection, readable_parts
 from kvorum.diagnosis.space import Space, Survey, Usage, described, measure
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
-from kvorum.tools.ctl.keys import Params, Words
+from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
 _SHOWN_KEY_BYTES: Final = 200

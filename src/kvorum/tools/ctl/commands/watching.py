@@ -21,8 +21,8 @@ from kvorum.tools.cli.arguments import CommandNode, parse, values_of
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, EXIT_INVALID_INPUT, CtlError
 from kvorum.tools.ctl.child import run_child
 from kvorum.tools.ctl.client import ResponseStream
+from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
-from kvorum.tools.ctl.keys import Params, Words
 from kvorum.tools.ctl.response_format import enum_name
 from kvorum.tools.ctl.session import Session
 

@@ -16,7 +16,7 @@ from kvorum.diagnosis.leases import MIN_TTL_MINUTES, is_recent
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
-from kvorum.tools.ctl.keys import Params, Words
+from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
 _CALLS_AT_ONCE: Final = 64

@@ -14,7 +14,7 @@ from kvorum.config.flags import BOOL, Flag
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.arguments import CommandNode, find_command, parse, values_of
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_INVALID_INPUT, CtlError
-from kvorum.tools.ctl import keys
+from kvorum.tools.ctl.commands import keys
 from kvorum.tools.ctl.session import Session
 
 ReadLine = Callable[[], bytes]

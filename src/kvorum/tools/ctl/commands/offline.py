@@ -8,7 +8,7 @@ from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
 from kvorum.tools.cli.arguments import ParsedCommand, values_of
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.cli.tool import Command, Tool
-from kvorum.tools.ctl.endpoints import endpoint_options
+from kvorum.tools.ctl.commands.endpoints import endpoint_options
 
 
 def options(name: str) -> list[Flag]:

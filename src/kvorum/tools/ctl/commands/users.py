@@ -16,8 +16,8 @@ from kvorum.errors import ERR_ROLE_ALREADY_EXIST, ERR_ROOT_ROLE_NOT_EXIST
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission, UserAddOptions
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, CtlError
+from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
-from kvorum.tools.ctl.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 from kvorum.tools.ctl.settings import ask_password
 

@@ -24,8 +24,8 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_FEATURE, EXIT_ERROR, EXIT_INVALID_INPUT, CtlError
 from kvorum.tools.cli.terminal import ProgressLine, coloured
 from kvorum.tools.ctl.client import address_of
+from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
-from kvorum.tools.ctl.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
 

@@ -15,8 +15,8 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.arguments import parse_number
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_CONNECTION, EXIT_ERROR, CtlError
 from kvorum.tools.ctl import response_format
+from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
-from kvorum.tools.ctl.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
 _LEADER_SECONDS: Final = 7.0

@@ -15,9 +15,9 @@ from kvorum.errors import ERR_LEARNER_NOT_READY
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.arguments import parse_number
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
-from kvorum.tools.ctl.endpoints import member_list
+from kvorum.tools.ctl.commands.endpoints import member_list
+from kvorum.tools.ctl.commands.keys import Params, Words, consistency_option, is_serializable
 from kvorum.tools.ctl.errors import CallError
-from kvorum.tools.ctl.keys import Params, Words, consistency_option, is_serializable
 from kvorum.tools.ctl.session import Session
 
 R = TypeVar("R", bound=Message)

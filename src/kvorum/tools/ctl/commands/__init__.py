@@ -1,0 +1,1 @@
+"""The commands of ``kvorumctl``. ``tools/ctl/table.py`` lists them."""
