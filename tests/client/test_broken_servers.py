@@ -23,8 +23,8 @@ from kvorum.client import (
     limits,
 )
 from kvorum.client.address import parse_address
-from kvorum.client.channel import MemberPool
-from kvorum.client.connection import ConnectionOptions, MemberConnection
+from kvorum.client.transport.channel import MemberPool
+from kvorum.client.transport.connection import ConnectionOptions, MemberConnection
 from kvorum.errors import (
     ERR_AUTH_FAILED,
     ERR_AUTH_OLD_REVISION,

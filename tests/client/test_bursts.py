@@ -42,6 +42,6 @@ def test_calls_on_a_broken_connection_log_no_warnings(caplog: pytest.LogCaptureF
             await asyncio.gather(*(client.get("a") for _ in range(10)))
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("kvorum.client.connection.CALLS_PER_WRITE", 1)
+        patch.setattr("kvorum.client.transport.connection.CALLS_PER_WRITE", 1)
         asyncio.run(run())
     assert not caplog.messages

@@ -12,8 +12,8 @@ import pytest
 from kvorum import embed
 from kvorum.client import AsyncClient, Client, DeadlineExceededError, EtcdError, UnavailableError
 from kvorum.client.address import parse_address
-from kvorum.client.channel import MemberPool
-from kvorum.client.connection import ConnectionOptions
+from kvorum.client.transport.channel import MemberPool
+from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.kv_pb2 import Event, KeyValue
 from tests.client.scripted import Served, serving

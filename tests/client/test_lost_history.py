@@ -9,16 +9,9 @@ from pathlib import Path
 import pytest
 
 from kvorum import etcd3
-from kvorum.client import (
-    AsyncClient,
-    Client,
-    CompactedError,
-    FutureRevisionError,
-    limits,
-    prefix,
-    watch_progress,
-)
-from kvorum.client.calls import ClientStream
+from kvorum.client import AsyncClient, Client, CompactedError, FutureRevisionError, limits, prefix
+from kvorum.client.transport.calls import ClientStream
+from kvorum.client.watching import progress
 from tests.client.asynchronous import SECONDS
 from tests.support import process
 from tests.support.process import Member
@@ -96,7 +89,7 @@ def test_old_releases_are_not_asked_for_progress(member: Member) -> None:
     async def is_asked() -> bool:
         async with AsyncClient(member.endpoint) as client:
             connection = await client._session.channel.reach(None, SECONDS)
-            return await watch_progress._is_reliable(client._session, connection)
+            return await progress._is_reliable(client._session, connection)
 
     assert asyncio.run(is_asked()) == (member.program.name in ("kvorum", "etcd-3.6", "etcd-3.7"))
 

@@ -13,9 +13,9 @@ import pytest
 from kvorum import embed
 from kvorum.base import limits
 from kvorum.client.address import Address, parse_address
-from kvorum.client.channel import MemberPool
-from kvorum.client.connection import ConnectionOptions, MemberConnection
 from kvorum.client.errors import UnavailableError
+from kvorum.client.transport.channel import MemberPool
+from kvorum.client.transport.connection import ConnectionOptions, MemberConnection
 from kvorum.net.http2 import frames
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3lock_pb2 import LockRequest

@@ -9,19 +9,19 @@ from operator import index
 from typing import TYPE_CHECKING, Final, Literal, SupportsIndex, TypeAlias, final
 
 from kvorum.client import limits
-from kvorum.client.channel import is_from_learner
-from kvorum.client.deadlines import retry_seconds
 from kvorum.client.errors import AuthenticationError, EtcdError, UnavailableError, error_of
 from kvorum.client.expiry import Ttl, grant
 from kvorum.client.keys import Keys, key_range
 from kvorum.client.mistakes import Unfinished, warn, warn_of_all_keys, warn_of_single_key
 from kvorum.client.operations import one_of
+from kvorum.client.transport.channel import is_from_learner
+from kvorum.client.transport.deadlines import retry_seconds
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import auth_pb2
 from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from kvorum.client.session import ClientSession
+    from kvorum.client.transport.session import ClientSession
 
 
 @final

@@ -12,8 +12,6 @@ from google.protobuf.message import Message
 from kvorum.client import limits
 from kvorum.client.address import parse_endpoints
 from kvorum.client.admin import AsyncLeases, AsyncMaintenance, AsyncMembers, AsyncRoles, AsyncUsers
-from kvorum.client.calls import only_reads
-from kvorum.client.connection import ConnectionOptions
 from kvorum.client.expiry import Ttl, put_expiring
 from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
 from kvorum.client.lease import AsyncLease
@@ -41,11 +39,13 @@ from kvorum.client.results import (
     txn_result,
 )
 from kvorum.client.security import Tls, context_of, latest_context
-from kvorum.client.session import ClientSession, ClientSettings
 from kvorum.client.subscription import AsyncSubscription, check_callbacks
-from kvorum.client.tracing import CallTracing
+from kvorum.client.transport.calls import only_reads
+from kvorum.client.transport.connection import ConnectionOptions
+from kvorum.client.transport.session import ClientSession, ClientSettings
+from kvorum.client.transport.tracing import CallTracing
 from kvorum.client.watch import AsyncWatch, Event
-from kvorum.client.watch_current import watch_for_callback
+from kvorum.client.watching.current import watch_for_callback
 from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:

@@ -22,7 +22,7 @@ from kvorum.errors import DEADLINE_EXCEEDED, ERR_EMPTY_KEY, ERR_TOO_MANY_OPS
 from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from kvorum.client.session import ClientSession
+    from kvorum.client.transport.session import ClientSession
 
 Ttl: TypeAlias = float | timedelta
 """A time to live, in seconds or as a ``timedelta``."""

@@ -14,7 +14,7 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
-    from kvorum.client.session import ClientSession
+    from kvorum.client.transport.session import ClientSession
 
 
 @final

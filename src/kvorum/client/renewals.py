@@ -14,15 +14,15 @@ from typing import TYPE_CHECKING, Any, Final, final
 from google.protobuf.message import DecodeError
 
 from kvorum.client import forks, limits
-from kvorum.client.calls import ClientStream
 from kvorum.client.errors import AuthenticationError, EtcdError
+from kvorum.client.transport.calls import ClientStream
 from kvorum.errors import PERMISSION_DENIED
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts
 from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
-    from kvorum.client.session import ClientSession
+    from kvorum.client.transport.session import ClientSession
 
 _LOGGER: Final = logging.getLogger(__name__)
 

@@ -11,17 +11,17 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import forks, limits
-from kvorum.client.calls import ClientStream, second_reader, wait_readable
-from kvorum.client.channel import is_from_learner
-from kvorum.client.deadlines import retry_seconds
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of, is_temporary
 from kvorum.client.keys import Keys, key_range, prefix
 from kvorum.client.results import KeyValue, key_value
-from kvorum.client.session import decode
-from kvorum.client.slow_read import patience_seconds
-from kvorum.client.watch_attempts import WatchAttempts
-from kvorum.client.watch_progress import keep_current
-from kvorum.client.watch_start import WatchStart
+from kvorum.client.transport.calls import ClientStream, second_reader, wait_readable
+from kvorum.client.transport.channel import is_from_learner
+from kvorum.client.transport.deadlines import retry_seconds
+from kvorum.client.transport.session import decode
+from kvorum.client.transport.slow_read import patience_seconds
+from kvorum.client.watching.attempts import WatchAttempts
+from kvorum.client.watching.progress import keep_current
+from kvorum.client.watching.start import WatchStart
 from kvorum.errors import (
     CODE_NAMES,
     DEADLINE_EXCEEDED,
@@ -39,7 +39,7 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
-    from kvorum.client.session import ClientSession
+    from kvorum.client.transport.session import ClientSession
 
 _NOT_BEGUN: Final = "the member has not begun the watch in time"
 _RESTORED: Final = "the history that the watch has seen was replaced, as by the restore of a backup"

@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 
 from kvorum.client import AsyncClient, EtcdError
 from kvorum.client.errors import error_of
-from kvorum.client.session import decode
+from kvorum.client.transport.session import decode
 from kvorum.diagnosis import limits
 from kvorum.errors import DEADLINE_EXCEEDED, UNIMPLEMENTED
 from kvorum.proto.checkup_pb2 import VitalsRequest, VitalsResponse

@@ -12,7 +12,7 @@ from kvorum.base.urls import Url
 from kvorum.client import Tls
 from kvorum.client.address import Address
 from kvorum.client.security import context_for, server_name_of
-from kvorum.client.session import MORE_FIELDS
+from kvorum.client.transport.session import MORE_FIELDS
 from kvorum.diagnosis import limits
 from kvorum.net import forward_proxy
 from kvorum.net.http1.client import HttpClient, renewal

@@ -20,9 +20,9 @@ from collections.abc import AsyncGenerator, Sequence
 from typing import Final, final
 
 from kvorum.client import AsyncClient, KeyRange
-from kvorum.client.calls import ClientStream
 from kvorum.client.errors import error_of
-from kvorum.client.session import decode
+from kvorum.client.transport.calls import ClientStream
+from kvorum.client.transport.session import decode
 from kvorum.client.watch import watch_refusal
 from kvorum.errors import DEADLINE_EXCEEDED, ERR_COMPACTED, FAILED_PRECONDITION, UNAVAILABLE
 from kvorum.proto import kv_pb2

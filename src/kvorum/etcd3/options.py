@@ -7,8 +7,8 @@ from typing import Any, Final, NamedTuple, TypeAlias, final
 
 from kvorum.client import limits
 from kvorum.client.address import Address, parse_address
-from kvorum.client.connection import ConnectionOptions
 from kvorum.client.security import Tls, latest_context
+from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.net import forward_proxy
 
 GrpcOptions: TypeAlias = Iterable[tuple[str, Any]] | Mapping[str, Any]

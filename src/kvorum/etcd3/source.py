@@ -6,8 +6,8 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any, Final, final
 
-from kvorum.client.calls import ClientStream
 from kvorum.client.errors import EtcdError
+from kvorum.client.transport.calls import ClientStream
 from kvorum.client.watch import _ALL_WATCHES, AsyncWatch, _Answer
 from kvorum.errors import DEADLINE_EXCEEDED, ERR_NO_LEADER
 from kvorum.etcd3.events import Event, new_event

@@ -18,7 +18,7 @@ from kvorum.client import forks
 from kvorum.client.errors import CompactedError, EtcdError
 from kvorum.client.keys import KeyRange
 from kvorum.client.portal import has_green_threads
-from kvorum.client.session import MORE_FIELDS, ClientSession
+from kvorum.client.transport.session import MORE_FIELDS, ClientSession
 from kvorum.errors import CANCELLED
 from kvorum.etcd3.events import Event
 from kvorum.etcd3.exceptions import RevisionCompactedError, RpcError, StatusCode, WatchTimedOut, rpc_error

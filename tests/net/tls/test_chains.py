@@ -11,8 +11,8 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from kvorum.client.address import parse_address
-from kvorum.client.connection import ConnectionOptions, MemberConnection
 from kvorum.client.security import Tls, context_of, trusting
+from kvorum.client.transport.connection import ConnectionOptions, MemberConnection
 from kvorum.net.tls import ClientTls, TlsInfo
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.contexts import server_context

@@ -32,7 +32,7 @@ from kvorum.client.results import (
 from kvorum.client.security import Tls
 from kvorum.client.subscription import Subscription, check_callbacks
 from kvorum.client.watch import Event
-from kvorum.client.watch_current import watch_for_callback
+from kvorum.client.watching.current import watch_for_callback
 
 if TYPE_CHECKING:
     from opentelemetry.trace import Tracer

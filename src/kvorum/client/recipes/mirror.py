@@ -14,7 +14,7 @@ from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import is_outage, shown
 from kvorum.client.results import KeyValue
 from kvorum.client.watch import AsyncWatch, Event
-from kvorum.client.watch_current import read_all
+from kvorum.client.watching.current import read_all
 from kvorum.errors import CANCELLED
 from kvorum.runtime import timeouts
 

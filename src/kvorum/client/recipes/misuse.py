@@ -14,7 +14,7 @@ from kvorum.client.portal import TAKING_THREAD
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
-    from kvorum.client.session import ClientSession
+    from kvorum.client.transport.session import ClientSession
 
 _LOGGER: Final = logging.getLogger(__name__)
 _LOGGED: Final["weakref.WeakKeyDictionary[ClientSession, set[str]]"] = weakref.WeakKeyDictionary()

@@ -23,7 +23,7 @@ from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
-    from kvorum.client.session import ClientSession
+    from kvorum.client.transport.session import ClientSession
 
 T = TypeVar("T")
 _LOGGER: Final = logging.getLogger(__name__)

@@ -10,9 +10,9 @@ from google.protobuf.message import Message
 
 from kvorum.base.key_range import prefix_end
 from kvorum.client.address import parse_endpoints
-from kvorum.client.connection import ConnectionOptions
 from kvorum.client.limits import KEEPALIVE_SECONDS
-from kvorum.client.session import ClientSession, ClientSettings, decode
+from kvorum.client.transport.connection import ConnectionOptions
+from kvorum.client.transport.session import ClientSession, ClientSettings, decode
 from kvorum.cluster.discovery.errors import UnavailableError
 from kvorum.config.settings import Config, ConfigError
 from kvorum.errors import EtcdError

@@ -7,9 +7,9 @@ from typing import Final, final
 
 from kvorum.base.duration import Duration
 from kvorum.client.address import parse_address
-from kvorum.client.channel import MemberPool
-from kvorum.client.connection import ConnectionOptions
 from kvorum.client.limits import KEEPALIVE_SECONDS, KEEPALIVE_TIMEOUT_SECONDS
+from kvorum.client.transport.channel import MemberPool
+from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.config.flags import Value
 from kvorum.net.tls.certificate import Certificate
 from kvorum.net.tls.contexts import check_pairs, client_context

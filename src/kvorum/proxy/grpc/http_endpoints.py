@@ -10,7 +10,7 @@ import json
 from collections.abc import Awaitable, Callable
 from typing import Final, final
 
-from kvorum.client.channel import MemberPool
+from kvorum.client.transport.channel import MemberPool
 from kvorum.errors import DEADLINE_EXCEEDED, ERR_PERMISSION_DENIED, EtcdError
 from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.net.http1.client import HttpClient

@@ -14,7 +14,7 @@ import asyncio
 from collections import OrderedDict
 from typing import Final, final
 
-from kvorum.client.calls import ClientStream as MemberStream
+from kvorum.client.transport.calls import ClientStream as MemberStream
 from kvorum.errors import ERR_USER_EMPTY, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.net.grpc.connection import StreamHandler
 from kvorum.net.grpc.stream_call import StreamCall

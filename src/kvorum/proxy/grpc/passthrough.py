@@ -10,7 +10,7 @@ import functools
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias, final
 
-from kvorum.client.calls import ClientStream
+from kvorum.client.transport.calls import ClientStream
 from kvorum.errors import INTERNAL, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
 from kvorum.net.grpc.messages import StatusError

@@ -11,7 +11,7 @@ from typing import ClassVar, Final, final
 
 from kvorum.base.duration import Duration
 from kvorum.base.urls import Url, parse_url
-from kvorum.client.channel import MemberPool
+from kvorum.client.transport.channel import MemberPool
 from kvorum.config.flags import Value
 from kvorum.errors import CODE_NAMES, EtcdError
 from kvorum.net.calls import CallRecord, Interceptor, Interceptors

@@ -12,10 +12,10 @@ from functools import lru_cache
 from typing import Final, TypeAlias, final
 
 from kvorum.client.address import parse_address
-from kvorum.client.calls import ClientStream
-from kvorum.client.channel import MemberPool
-from kvorum.client.connection import ConnectionOptions
 from kvorum.client.limits import MESSAGE_BYTES
+from kvorum.client.transport.calls import ClientStream
+from kvorum.client.transport.channel import MemberPool
+from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.errors import RESOURCE_EXHAUSTED, UNAVAILABLE, EtcdError
 from kvorum.net.http2.frames import encode_fields
 from kvorum.proto import rpc_pb2

@@ -10,7 +10,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Final, Protocol, final
 
-from kvorum.client.calls import ClientStream
+from kvorum.client.transport.calls import ClientStream
 from kvorum.errors import PERMISSION_DENIED, UNAUTHENTICATED, EtcdError
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.leader import WATCH

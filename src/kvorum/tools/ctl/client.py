@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, final
 from google.protobuf.message import Message
 
 from kvorum.client.address import Address, parse_address
-from kvorum.client.calls import ClientStream
-from kvorum.client.connection import ConnectionOptions
 from kvorum.client.errors import EtcdError, UnavailableError
 from kvorum.client.limits import MESSAGE_BYTES
 from kvorum.client.portal import Portal
 from kvorum.client.security import Tls, context_of
-from kvorum.client.session import ClientSession, ClientSettings, decode
+from kvorum.client.transport.calls import ClientStream
+from kvorum.client.transport.connection import ConnectionOptions
+from kvorum.client.transport.session import ClientSession, ClientSettings, decode
 from kvorum.errors import CANCELLED, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED
 from kvorum.net import forward_proxy
 from kvorum.runtime.system.regular_files import check_readable

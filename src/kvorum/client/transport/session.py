@@ -11,14 +11,14 @@ from google.protobuf.message import DecodeError, Message
 
 from kvorum.client import forks, limits
 from kvorum.client.address import Address
-from kvorum.client.calls import ClientStream
-from kvorum.client.channel import MemberPool
-from kvorum.client.connection import ConnectionOptions
-from kvorum.client.deadlines import retry_seconds
 from kvorum.client.errors import EtcdError, UnavailableError
 from kvorum.client.renewals import Renewals
-from kvorum.client.tracing import CallTracing
-from kvorum.client.watch_start import STARTING, wait_for_watches
+from kvorum.client.transport.calls import ClientStream
+from kvorum.client.transport.channel import MemberPool
+from kvorum.client.transport.connection import ConnectionOptions
+from kvorum.client.transport.deadlines import retry_seconds
+from kvorum.client.transport.tracing import CallTracing
+from kvorum.client.watching.start import STARTING, wait_for_watches
 from kvorum.errors import (
     CANCELLED,
     ERR_AUTH_NOT_ENABLED,

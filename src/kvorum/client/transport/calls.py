@@ -13,7 +13,7 @@ from kvorum.errors import OK
 from kvorum.net.http2.client import ClientCall, End
 
 if TYPE_CHECKING:
-    from kvorum.client.connection import MemberConnection
+    from kvorum.client.transport.connection import MemberConnection
     from kvorum.proto.rpc_pb2 import TxnRequest
 
 

@@ -1,14 +1,14 @@
-"""The start of a watch at members that may hang or be slow. ``slow_read.py`` does the same for reads."""
+"""The start of a watch at members that may hang or be slow. ``client/transport/slow_read.py`` does the same for reads."""
 
 import asyncio
 from contextlib import suppress
 from typing import Final, final
 
 from kvorum.client import limits
-from kvorum.client.calls import ClientStream, wait_readable
-from kvorum.client.channel import MemberPool
-from kvorum.client.connection import MemberConnection
-from kvorum.client.slow_read import is_silent
+from kvorum.client.transport.calls import ClientStream, wait_readable
+from kvorum.client.transport.channel import MemberPool
+from kvorum.client.transport.connection import MemberConnection
+from kvorum.client.transport.slow_read import is_silent
 from kvorum.runtime import timeouts
 
 

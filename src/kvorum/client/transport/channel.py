@@ -18,12 +18,12 @@ from typing import Final, final
 
 from kvorum.client import limits
 from kvorum.client.address import Address, parse_address
-from kvorum.client.calls import ClientStream, SingleCall
-from kvorum.client.connection import ConnectionOptions, MemberConnection, TlsRequiredError
-from kvorum.client.deadlines import Deadlines, retry_seconds
 from kvorum.client.errors import EtcdError, RequestTooLargeError, UnavailableError, error_of, is_temporary
 from kvorum.client.hints import hints
-from kvorum.client.slow_read import Sent, SlowRead, patience_seconds
+from kvorum.client.transport.calls import ClientStream, SingleCall
+from kvorum.client.transport.connection import ConnectionOptions, MemberConnection, TlsRequiredError
+from kvorum.client.transport.deadlines import Deadlines, retry_seconds
+from kvorum.client.transport.slow_read import Sent, SlowRead, patience_seconds
 from kvorum.errors import (
     CANCELLED,
     DEADLINE_EXCEEDED,

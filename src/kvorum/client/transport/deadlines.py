@@ -8,8 +8,8 @@ from kvorum.client import limits
 from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
-    from kvorum.client.calls import SingleCall
-    from kvorum.client.connection import MemberConnection
+    from kvorum.client.transport.calls import SingleCall
+    from kvorum.client.transport.connection import MemberConnection
 
 _SLOTS_PER_SECOND: Final = 100
 

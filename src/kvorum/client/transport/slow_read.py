@@ -6,8 +6,8 @@ from math import inf
 from typing import Final, final
 
 from kvorum.client import limits
-from kvorum.client.calls import SingleCall
-from kvorum.client.connection import MemberConnection
+from kvorum.client.transport.calls import SingleCall
+from kvorum.client.transport.connection import MemberConnection
 from kvorum.net.http2.client import End
 
 Sent = tuple[MemberConnection, SingleCall]

@@ -4,11 +4,11 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import limits
-from kvorum.client.calls import ClientStream
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
 from kvorum.client.keys import KeyRange, Keys
 from kvorum.client.mistakes import warn_of_single_key
 from kvorum.client.results import KeyValue
+from kvorum.client.transport.calls import ClientStream
 from kvorum.client.watch import AsyncWatch, Event
 from kvorum.errors import UNAVAILABLE
 from kvorum.proto import rpc_pb2 as pb

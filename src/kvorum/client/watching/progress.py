@@ -10,12 +10,12 @@ import weakref
 from typing import TYPE_CHECKING, Final
 
 from kvorum.client import limits
-from kvorum.client.connection import MemberConnection
 from kvorum.client.errors import EtcdError, PermissionDeniedError
+from kvorum.client.transport.connection import MemberConnection
 from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from kvorum.client.session import ClientSession
+    from kvorum.client.transport.session import ClientSession
     from kvorum.client.watch import AsyncWatch
 
 _FIRST_RELIABLE: Final = (3, 5, 13)

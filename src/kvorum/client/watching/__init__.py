@@ -1,0 +1,1 @@
+"""The parts of ``client/watch.py``: how a watch starts, and how it keeps its position current."""
