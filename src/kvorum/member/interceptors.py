@@ -8,12 +8,12 @@ from kvorum.api.caller import Callers
 from kvorum.api.gate import Gate
 from kvorum.api.load.budgets import Budgets
 from kvorum.api.load.interceptor import LoadCounter
-from kvorum.api.v3.call_reports import HandlingTimes, SlowLog
+from kvorum.api.v3.interceptors.call_reports import HandlingTimes, SlowLog
+from kvorum.api.v3.interceptors.read_times import ReadTimes
+from kvorum.api.v3.interceptors.request_checks import RequestChecks
+from kvorum.api.v3.interceptors.slow_calls import SlowCalls
+from kvorum.api.v3.interceptors.tracing import Traces
 from kvorum.api.v3.kv_requests import KvRequests
-from kvorum.api.v3.read_times import ReadTimes
-from kvorum.api.v3.request_checks import RequestChecks
-from kvorum.api.v3.slow_calls import SlowCalls
-from kvorum.api.v3.tracing import Traces
 from kvorum.config.settings import Config
 from kvorum.net.calls import Interceptors
 from kvorum.net.grpc.call_counters import RpcCounters

@@ -26,9 +26,9 @@ from kvorum.api.json.handlers import JsonGateway
 from kvorum.api.load.limit_file import Rules, read_rules
 from kvorum.api.load.service import LoadService
 from kvorum.api.v3.inspect import InspectService
+from kvorum.api.v3.interceptors.tracing import Traces, open_traces
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.timing import TimingService
-from kvorum.api.v3.tracing import Traces, open_traces
 from kvorum.archive.archiver import Archiver
 from kvorum.base import limits
 from kvorum.base.duration import MILLISECOND, Duration

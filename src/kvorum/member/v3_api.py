@@ -6,15 +6,15 @@ from kvorum.api.gate import DATA_METHODS, Gate
 from kvorum.api.v3.auth import AuthService
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.cluster import CheckChange, ClusterService
-from kvorum.api.v3.election import ElectionService
-from kvorum.api.v3.election_observer import KeptValues
+from kvorum.api.v3.concurrency.election import ElectionService
+from kvorum.api.v3.concurrency.election_observer import KeptValues
+from kvorum.api.v3.concurrency.local_client import LocalClient
+from kvorum.api.v3.concurrency.lock import LockService
+from kvorum.api.v3.concurrency.queues import Queues
 from kvorum.api.v3.kv import KvService
 from kvorum.api.v3.lease import LeaseService
-from kvorum.api.v3.local_client import LocalClient
-from kvorum.api.v3.lock import LockService
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.maintenance import MaintenanceService, StatusService
-from kvorum.api.v3.queues import Queues
 from kvorum.api.v3.service import Methods, Responder, Writes
 from kvorum.api.v3.space import SpaceService
 from kvorum.api.v3.versions import VersionsService

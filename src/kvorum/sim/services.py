@@ -8,7 +8,7 @@ from collections.abc import Callable, Hashable
 from typing import Final, cast, final
 
 from kvorum.api.gate import Gate
-from kvorum.api.v3.request_checks import RequestChecks
+from kvorum.api.v3.interceptors.request_checks import RequestChecks
 from kvorum.base import limits
 from kvorum.base.pieces import Piece, joined
 from kvorum.cluster.request_ids import RequestIdGenerator

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from kvorum.api.load.prefixes import prefix_of, prefix_of_request
 from kvorum.api.load.table import OTHERS, LoadTable
-from kvorum.api.v3.call_contents import first_keys
+from kvorum.api.v3.interceptors.call_contents import first_keys
 from kvorum.base.limits import LOAD_ROWS
 from kvorum.net.metering import LARGE_BYTES, Meter, Tally
 from kvorum.proto import rpc_pb2 as pb

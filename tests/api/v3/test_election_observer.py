@@ -5,7 +5,7 @@ import time
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvorum.api.v3.election_observer import FOLLOWING, UNSURE, VACANT, KeptValues, Leadership
+from kvorum.api.v3.concurrency.election_observer import FOLLOWING, UNSURE, VACANT, KeptValues, Leadership
 from kvorum.base.limits import ELECTION_OBSERVER_QUEUE_VALUES
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.runtime.memory import Pool

@@ -7,8 +7,8 @@ from unittest import mock
 import pytest
 
 from kvorum.api.gate import Gate
-from kvorum.api.v3.local_client import CreatedKey, LocalClient
-from kvorum.api.v3.queues import Queues
+from kvorum.api.v3.concurrency.local_client import CreatedKey, LocalClient
+from kvorum.api.v3.concurrency.queues import Queues
 from kvorum.base import limits
 from kvorum.member.v3_api import local_client
 from tests.support.client import Client, op_put

@@ -13,7 +13,7 @@ import bcrypt
 import pytest
 
 from kvorum import errors
-from kvorum.api.v3.local_client import LocalClient
+from kvorum.api.v3.concurrency.local_client import LocalClient
 from kvorum.base import limits
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission, Role

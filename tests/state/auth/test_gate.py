@@ -95,7 +95,7 @@ def test_every_route_of_every_port_has_a_rule(inside: Inside) -> None:
 
 def test_a_method_without_a_rule_cannot_be_added(inside: Inside) -> None:
     from kvorum.api.gate import Gate
-    from kvorum.api.v3.request_checks import RequestChecks
+    from kvorum.api.v3.interceptors.request_checks import RequestChecks
     from kvorum.net.calls import Interceptors
     from kvorum.net.grpc.server import GrpcServer
     from kvorum.net.metering import Meter

@@ -15,8 +15,8 @@ import grpc
 import pytest
 
 from kvorum import errors
-from kvorum.api.v3.local_client import LocalClient, put
-from kvorum.api.v3.queues import QueueEntry, Queues
+from kvorum.api.v3.concurrency.local_client import LocalClient, put
+from kvorum.api.v3.concurrency.queues import QueueEntry, Queues
 from kvorum.base import limits
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.net.http2.frames import CANCEL

@@ -14,7 +14,7 @@ from kvorum.api.audit import lines, subjects
 from kvorum.api.audit.file import AuditFile
 from kvorum.api.audit.routes import ROUTES, AuditedRoute
 from kvorum.api.caller import Callers
-from kvorum.api.v3.call_contents import number_after_header, revision_of
+from kvorum.api.v3.interceptors.call_contents import number_after_header, revision_of
 from kvorum.api.v3.kv_requests import PATHS, KvRequests
 from kvorum.api.v3.service import parse
 from kvorum.base import limits

@@ -16,7 +16,7 @@ from kvorum.api.audit.lines import (
     one_key,
     text_field,
 )
-from kvorum.api.v3.queues import queue_key
+from kvorum.api.v3.concurrency.queues import queue_key
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as election
 from kvorum.proto import v3lock_pb2 as lock

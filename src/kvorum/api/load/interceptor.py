@@ -12,7 +12,7 @@ from kvorum.api.load.table import Counts, LoadTable, RowKey
 from kvorum.api.v2.key_request import PREFIX as V2_KEYS
 from kvorum.api.v2.key_request import parse_key_request
 from kvorum.api.v2.responses import too_many_requests
-from kvorum.api.v3.call_contents import first_keys
+from kvorum.api.v3.interceptors.call_contents import first_keys
 from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.base.limits import LOAD_SECONDS
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, RESOURCE_EXHAUSTED, EtcdError

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import Any, Final, final
 
 from kvorum import errors
-from kvorum.api.v3.queues import QueueEntry
+from kvorum.api.v3.concurrency.queues import QueueEntry
 from kvorum.base import limits
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import CallConnection

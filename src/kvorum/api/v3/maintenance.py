@@ -12,7 +12,7 @@ from typing import Final, final
 from kvorum import ETCD_VERSION, errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
-from kvorum.api.v3.request_checks import SNAPSHOT
+from kvorum.api.v3.interceptors.request_checks import SNAPSHOT
 from kvorum.api.v3.service import Methods, Responder, Writes, only_request, parse, parse_streamed
 from kvorum.base import limits
 from kvorum.cluster.leader_transfer import LeaderTransfer

@@ -3,8 +3,8 @@
 from typing import Final, final
 
 from kvorum.api.gate import TIMING
+from kvorum.api.v3.interceptors.slow_calls import SlowCalls
 from kvorum.api.v3.service import Methods, parse
-from kvorum.api.v3.slow_calls import SlowCalls
 from kvorum.base import limits
 from kvorum.errors import ERR_REQUEST_TOO_LARGE
 from kvorum.net.grpc.server import UnaryCall

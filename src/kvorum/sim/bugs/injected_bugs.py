@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_requests
-from kvorum.api.v3.local_client import LocalClient
-from kvorum.api.v3.queues import Queues
+from kvorum.api.v3.concurrency.local_client import LocalClient
+from kvorum.api.v3.concurrency.queues import Queues
 from kvorum.archive import moments
 from kvorum.archive.retention import Retention
 from kvorum.cluster import reconfigure

@@ -16,10 +16,10 @@ from weakref import WeakValueDictionary
 
 from kvorum import errors
 from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
-from kvorum.api.v3.election_observer import UNSURE, VACANT, KeptValues, Leadership, Subscription
-from kvorum.api.v3.local_client import created_at, get, put
+from kvorum.api.v3.concurrency.election_observer import UNSURE, VACANT, KeptValues, Leadership, Subscription
+from kvorum.api.v3.concurrency.local_client import created_at, get, put
+from kvorum.api.v3.concurrency.queues import QueueEntry, Queues, queue_key
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
-from kvorum.api.v3.queues import QueueEntry, Queues, queue_key
 from kvorum.api.v3.service import Methods, Responder, only_request, parse, parse_streamed
 from kvorum.api.v3.stepped_response import SteppedResponse
 from kvorum.base.steps import Steps

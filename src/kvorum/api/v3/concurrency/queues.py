@@ -20,7 +20,7 @@ from functools import partial
 from typing import Final, final
 
 from kvorum import errors
-from kvorum.api.v3.local_client import CreatedKey, LocalClient, created_at, put_at
+from kvorum.api.v3.concurrency.local_client import CreatedKey, LocalClient, created_at, put_at
 from kvorum.base import limits
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.kv_pb2 import KeyValue

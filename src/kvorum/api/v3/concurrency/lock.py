@@ -17,8 +17,8 @@ from typing import Final, final
 
 from kvorum import errors
 from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
-from kvorum.api.v3.local_client import created_at, get, put
-from kvorum.api.v3.queues import QueueEntry, Queues, queue_key
+from kvorum.api.v3.concurrency.local_client import created_at, get, put
+from kvorum.api.v3.concurrency.queues import QueueEntry, Queues, queue_key
 from kvorum.api.v3.service import Methods, Responder, Writes, parse
 from kvorum.errors import EtcdError, known_error
 from kvorum.net.grpc.server import UnaryCall

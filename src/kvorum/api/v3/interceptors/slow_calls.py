@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, final
 
 from kvorum.api.caller import Callers
 from kvorum.api.v2.key_request import PREFIX as V2_KEYS
-from kvorum.api.v3.call_contents import first_keys
+from kvorum.api.v3.interceptors.call_contents import first_keys
 from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.base import limits
 from kvorum.base.duration import SECOND, Duration

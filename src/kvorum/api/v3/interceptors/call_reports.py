@@ -12,7 +12,7 @@ from typing import ClassVar, Final, NamedTuple, final
 
 from google.protobuf.message import DecodeError, Message
 
-from kvorum.api.v3.call_contents import number_after_header
+from kvorum.api.v3.interceptors.call_contents import number_after_header
 from kvorum.base import limits
 from kvorum.base.duration import SECOND, Duration
 from kvorum.errors import CODE_NAMES, OK
