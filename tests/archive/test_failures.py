@@ -16,11 +16,12 @@ import pytest
 from pyrage.x25519 import Identity
 
 from kvorum import embed
-from kvorum.archive import moments, names
+from kvorum.archive import names
 from kvorum.archive.batches import AppliedBatch
 from kvorum.archive.catalogue import ArchivedHistory, Target, choose
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.files import HistoryFiles
+from kvorum.archive.restore import moments
 from kvorum.archive.stores import open_store
 from kvorum.base.utc import time_text
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest

@@ -6,12 +6,12 @@ from dataclasses import replace
 import pytest
 
 from kvorum.client import ListedMember, Status
-from kvorum.diagnosis.doctor import judge
-from kvorum.diagnosis.facts import Facts, MemberFacts, RecentSyncs, _add_kvorums, add_metrics
+from kvorum.diagnosis.doctor.checks import judge
+from kvorum.diagnosis.doctor.facts import Facts, MemberFacts, RecentSyncs, _add_kvorums, add_metrics
+from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.diagnosis.leases import LeaseSample
 from kvorum.diagnosis.members import GivenEndpoints
 from kvorum.diagnosis.metric_lines import MetricLines
-from kvorum.diagnosis.reach import Reach
 from kvorum.diagnosis.shell import Shell
 from kvorum.net.tls.expiry import CertificateExpiry, expiries_in
 from kvorum.proto.checkup_pb2 import VitalsResponse

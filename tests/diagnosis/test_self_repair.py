@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from kvorum.diagnosis.doctor import judge
-from kvorum.diagnosis.facts import Facts
-from kvorum.diagnosis.reach import Reach
+from kvorum.diagnosis.doctor.checks import judge
+from kvorum.diagnosis.doctor.facts import Facts
+from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.diagnosis.repair_status import Sighting
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import CurrentProblem, KnownMember, RepairStatus

@@ -37,8 +37,8 @@ from kvorum.archive.planner import (
     UploadSnapshot,
 )
 from kvorum.archive.precautions import Precautions
-from kvorum.archive.refused_learners import without_refused_learners
 from kvorum.archive.reports import FailureReports
+from kvorum.archive.restore.refused_learners import without_refused_learners
 from kvorum.archive.stores import ArchiveStore
 from kvorum.archive.surroundings import Surroundings, replace_text
 from kvorum.base import limits

@@ -14,7 +14,7 @@ from kvorum.archive import names, snapshots
 from kvorum.archive.catalogue import ArchivedHistory
 from kvorum.archive.errors import ArchiveError, DamagedError
 from kvorum.archive.names import FullSnapshot, Position
-from kvorum.archive.replay import BeginStep, read_ahead
+from kvorum.archive.restore.replay import BeginStep, read_ahead
 
 _DELETED_AT_ONCE: Final = 1000
 """S3's limit for one request."""

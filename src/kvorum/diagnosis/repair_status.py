@@ -13,9 +13,9 @@ from google.protobuf.json_format import Parse, ParseError
 from kvorum.client import Tls
 from kvorum.client.address import Address
 from kvorum.diagnosis import limits, member_http
+from kvorum.diagnosis.doctor.reach import unanswered, usable_addresses
 from kvorum.diagnosis.member_http import NoResponseError
 from kvorum.diagnosis.members import LocatedMember
-from kvorum.diagnosis.reach import unanswered, usable_addresses
 from kvorum.proto.checkup_pb2 import RepairStatus
 
 BLANK: Final = "blank"

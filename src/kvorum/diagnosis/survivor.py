@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvorum.base.survivors import Survivor, last_resort, ranked
-from kvorum.diagnosis.facts import Facts
-from kvorum.diagnosis.findings import Trouble, printable
+from kvorum.diagnosis.doctor.facts import Facts
+from kvorum.diagnosis.doctor.findings import Trouble, printable
 from kvorum.diagnosis.repair_status import BLANK, RETIRED, has_flags
 from kvorum.proto.checkup_pb2 import RepairStatus
 

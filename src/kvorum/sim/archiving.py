@@ -15,12 +15,13 @@ from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.archive import moments, names, replay
+from kvorum.archive import names
 from kvorum.archive.archiver import ArchiveOptions, Archiver
 from kvorum.archive.catalogue import ArchivedHistory, Target
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.files import HistoryFiles
 from kvorum.archive.planner import Schedule, Work
+from kvorum.archive.restore import moments, replay
 from kvorum.archive.surroundings import Surroundings
 from kvorum.base.limits import CLOCK_TOLERANCE_MS
 from kvorum.errors import EtcdError

@@ -2,8 +2,8 @@
 
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
-from kvorum.diagnosis.doctor import judge
-from kvorum.diagnosis.facts import gather
+from kvorum.diagnosis.doctor.checks import judge
+from kvorum.diagnosis.doctor.facts import gather
 
 
 async def examine(call: PageCall) -> Answer:

@@ -7,8 +7,8 @@ from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
 from kvorum.console.polling import changed_fields
 from kvorum.diagnosis import members
+from kvorum.diagnosis.doctor.reach import Reach, reach_of
 from kvorum.diagnosis.members import ALARM, LocatedMember, alarms_of, is_barred, leader_of
-from kvorum.diagnosis.reach import Reach, reach_of
 
 
 async def locate(call: PageCall) -> list[LocatedMember]:

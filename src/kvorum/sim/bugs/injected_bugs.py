@@ -15,7 +15,7 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_requests
 from kvorum.api.v3.concurrency.local_client import LocalClient
 from kvorum.api.v3.concurrency.queues import Queues
-from kvorum.archive import moments
+from kvorum.archive.restore import moments
 from kvorum.archive.retention import Retention
 from kvorum.cluster import reconfigure
 from kvorum.cluster.forward import LeaderClient

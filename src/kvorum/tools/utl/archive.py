@@ -11,13 +11,13 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple, final
 
-from kvorum.archive import moments, replay
 from kvorum.archive.catalogue import ArchivedHistory, Target, choose, parse_time, read_histories
 from kvorum.archive.encryption import Identities
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.names import Position, cluster_of
+from kvorum.archive.restore import moments, replay
+from kvorum.archive.restore.verify import Verified, verify
 from kvorum.archive.state_hash import hash_state
-from kvorum.archive.verify import Verified, verify
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.base.steps import finish
 from kvorum.base.utc import time_text

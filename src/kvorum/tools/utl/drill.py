@@ -3,8 +3,8 @@
 from typing import NamedTuple
 
 from kvorum.archive.catalogue import ArchivedHistory
-from kvorum.archive.drill import Comparison, Drill, drill
 from kvorum.archive.errors import ArchiveError
+from kvorum.archive.restore.drill import Comparison, Drill, drill
 from kvorum.archive.state_hash import V2_KEYS
 from kvorum.base.utc import time_text
 from kvorum.tools.cli.terminal import ProgressLine

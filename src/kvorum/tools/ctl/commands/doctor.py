@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from kvorum.base.golang import human_bytes
 from kvorum.client import Tls
-from kvorum.diagnosis.doctor import Diagnosis, judge
-from kvorum.diagnosis.facts import gather
+from kvorum.diagnosis.doctor.checks import Diagnosis, judge
+from kvorum.diagnosis.doctor.facts import gather
 from kvorum.diagnosis.shell import Shell, with_variable
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import coloured

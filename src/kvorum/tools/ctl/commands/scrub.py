@@ -4,7 +4,7 @@ import dataclasses
 import json
 from typing import Any, Final
 
-from kvorum.diagnosis.findings import printable
+from kvorum.diagnosis.doctor.findings import printable
 from kvorum.errors import UNIMPLEMENTED
 from kvorum.proto.scrub_pb2 import ScrubRequest, ScrubResponse
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError

@@ -11,11 +11,11 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import final
 
-from kvorum.archive import replay
 from kvorum.archive.batches import batches_in
 from kvorum.archive.catalogue import ArchivedHistory, Span, Target
 from kvorum.archive.errors import ArchiveError, DamagedError
 from kvorum.archive.names import Mark, mark_of
+from kvorum.archive.restore import replay
 from kvorum.raft.types import Entry
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.utl.archive import open_histories

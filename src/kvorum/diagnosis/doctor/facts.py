@@ -1,4 +1,4 @@
-"""Gathers the facts that ``doctor.py`` judges. No call adds a log entry, and only a login needs a quorum."""
+"""Gathers the facts that ``checks.py`` judges. No call adds a log entry, and only a login needs a quorum."""
 
 import asyncio
 import math
@@ -22,6 +22,7 @@ from kvorum.client import (
 )
 from kvorum.client.address import Address, parse_address
 from kvorum.diagnosis import inspect, leases, limits, metric_lines, other_data, repair_status
+from kvorum.diagnosis.doctor.reach import Reach, full_members, reach_of
 from kvorum.diagnosis.leases import LeaseSample
 from kvorum.diagnosis.member_http import NoResponseError
 from kvorum.diagnosis.members import (
@@ -38,7 +39,6 @@ from kvorum.diagnosis.members import (
 )
 from kvorum.diagnosis.metric_lines import MetricLines
 from kvorum.diagnosis.other_data import OtherData
-from kvorum.diagnosis.reach import Reach, full_members, reach_of
 from kvorum.diagnosis.repair_status import Sighting, sightings
 from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY
 from kvorum.net.tls.expiry import CertificateExpiry, expiries_in, expiry_of

@@ -5,8 +5,8 @@ from typing import Final
 
 from kvorum.base.golang import human_bytes
 from kvorum.diagnosis import limits
-from kvorum.diagnosis.facts import MemberFacts
-from kvorum.diagnosis.findings import Level, Trouble, endpoints_of, name_of
+from kvorum.diagnosis.doctor.facts import MemberFacts
+from kvorum.diagnosis.doctor.findings import Level, Trouble, endpoints_of, name_of
 from kvorum.diagnosis.leases import MIN_TTL_MINUTES
 from kvorum.diagnosis.members import alarms_of, is_corrupt
 from kvorum.diagnosis.other_data import LEASES, V2_KEYS, OtherData

@@ -14,7 +14,7 @@ from kvorum.archive.batches import batches_in
 from kvorum.archive.catalogue import ArchivedHistory, Span, Target
 from kvorum.archive.errors import ArchiveError, DamagedError
 from kvorum.archive.names import ChangesFile, clock_steps_in
-from kvorum.archive.replay import read_ahead
+from kvorum.archive.restore.replay import read_ahead
 from kvorum.base.time_search import candidates_at
 from kvorum.base.utc import time_text
 from kvorum.server import requests

@@ -7,8 +7,8 @@ from kvorum.base.duration import MILLISECOND, Duration
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import MAX_RECENT_REPAIRS
 from kvorum.diagnosis import limits
-from kvorum.diagnosis.facts import Facts
-from kvorum.diagnosis.findings import Trouble, printable, reported_by
+from kvorum.diagnosis.doctor.facts import Facts
+from kvorum.diagnosis.doctor.findings import Trouble, printable, reported_by
 from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting, has_flags
 from kvorum.proto.checkup_pb2 import RepairStatus, WaitingMember
 

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple, TypeAlias, final
 
-from kvorum.diagnosis.facts import MemberFacts
+from kvorum.diagnosis.doctor.facts import MemberFacts
 from kvorum.proto.checkup_pb2 import CurrentProblem
 
 Level: TypeAlias = Literal["action", "warning"]

@@ -12,11 +12,11 @@ from typing import Final, final
 
 from kvorum.base.findings import DELETED
 from kvorum.base.limits import FEWEST_VOTERS_AFTER_REMOVAL
-from kvorum.diagnosis.facts import Facts, MemberFacts
-from kvorum.diagnosis.findings import Level, Trouble, endpoints_of, name_of, names_of, trouble_of
+from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
+from kvorum.diagnosis.doctor.findings import Level, Trouble, endpoints_of, name_of, names_of, trouble_of
+from kvorum.diagnosis.doctor.self_repair import duration_text
 from kvorum.diagnosis.members import LocatedMember, alarms_of, is_corrupt, leader_of
 from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting, has_flags
-from kvorum.diagnosis.self_repair import duration_text
 from kvorum.diagnosis.shell import Shell
 from kvorum.diagnosis.survivor import best_survivor
 from kvorum.proto.checkup_pb2 import CurrentProblem

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from kvorum.archive import names, snapshots
 from kvorum.archive.catalogue import ArchivedHistory
 from kvorum.archive.errors import DamagedError
-from kvorum.archive.replay import BeginStep, read_ahead
+from kvorum.archive.restore.replay import BeginStep, read_ahead
 
 
 class Verified(NamedTuple):

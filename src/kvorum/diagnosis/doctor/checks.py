@@ -10,12 +10,20 @@ from typing import Any, Final, NamedTuple, final
 
 from kvorum.base.limits import RECENT_ELECTION_SECONDS, SLOW_SYNC_SECONDS
 from kvorum.diagnosis import limits
-from kvorum.diagnosis.facts import Facts, MemberFacts
-from kvorum.diagnosis.findings import Level, Trouble, endpoints_of, name_of, names_of, printable, trouble_of
-from kvorum.diagnosis.membership import DAMAGE, Membership
+from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
+from kvorum.diagnosis.doctor.findings import (
+    Level,
+    Trouble,
+    endpoints_of,
+    name_of,
+    names_of,
+    printable,
+    trouble_of,
+)
+from kvorum.diagnosis.doctor.membership import DAMAGE, Membership
+from kvorum.diagnosis.doctor.quota import history_findings, large_other_data, lease_findings, quota_findings
+from kvorum.diagnosis.doctor.self_repair import repair_findings
 from kvorum.diagnosis.other_data import OtherData
-from kvorum.diagnosis.quota import history_findings, large_other_data, lease_findings, quota_findings
-from kvorum.diagnosis.self_repair import repair_findings
 from kvorum.diagnosis.shell import Shell
 from kvorum.net.tls.expiry import CertificateExpiry
 

@@ -8,11 +8,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from kvorum.archive import hashes, names, replay, snapshots
+from kvorum.archive import hashes, names, snapshots
 from kvorum.archive.catalogue import ArchivedHistory, Span, Target
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.names import FullSnapshot, Position
-from kvorum.archive.replay import BeginStep, Inspection, Restored
+from kvorum.archive.restore import replay
+from kvorum.archive.restore.replay import BeginStep, Inspection, Restored
 from kvorum.archive.state_hash import StateHash, hash_state
 from kvorum.base.golang import human_bytes
 from kvorum.base.steps import finish

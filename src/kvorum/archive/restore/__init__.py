@@ -1,0 +1,1 @@
+"""Point-in-time recovery from an archive, and the checks that it would succeed."""

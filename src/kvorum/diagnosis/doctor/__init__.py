@@ -1,0 +1,1 @@
+"""``kvorumctl doctor``: ``facts.py`` asks the members, and ``checks.py`` judges their responses."""
