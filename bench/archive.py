@@ -17,8 +17,9 @@ from tests.support.client import Client
 from tests.support.minio import BUCKET, Minio
 from tests.support.process import Member
 
-from bench import generator, h2load, messages, report, results, servers
-from bench.large import FLAGS, anonymous_bytes
+from bench import report, results, servers
+from bench.load import generator, h2load, messages
+from bench.parts.large import FLAGS, anonymous_bytes
 
 SECTION: Final = "The archive"
 ROUNDS: Final = 20

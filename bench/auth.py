@@ -23,8 +23,8 @@ from tests.support import process
 from tests.support.client import Client
 from tests.support.process import Member
 
-from bench import h2load, messages
-from bench.h2load import HEADERS, Report
+from bench.load import h2load, messages
+from bench.load.h2load import HEADERS, Report
 from kvorum.proto import rpc_pb2 as pb
 
 PUTS_PER_SECOND: Final = 5000

@@ -24,7 +24,8 @@ from tests.support.process import Member
 from tests.system.browser import sample
 from tests.system.browser.pages import PLACES, go_to
 
-from bench import generator, h2load, messages, report, results
+from bench import report, results
+from bench.load import generator, h2load, messages
 from kvorum.client import Client
 from kvorum.proto import rpc_pb2 as pb
 

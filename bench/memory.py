@@ -25,7 +25,7 @@ from tests.support.cluster import forming
 from tests.support.memory import pool_metric
 
 from bench import report, results
-from bench.large import anonymous_bytes
+from bench.parts.large import anonymous_bytes
 from kvorum.proto import rpc_pb2 as pb
 
 MIB: Final = 1 << 20

@@ -20,7 +20,9 @@ from typing import Final, TypeAlias
 from tests.support.client import Client
 from tests.support.process import Member, Program
 
-from bench import generator, h2load, large, messages, report, results, servers
+from bench import report, results, servers
+from bench.load import generator, h2load, messages
+from bench.parts import large
 
 SECTION: Final = "The cost of checksums"
 ROUNDS: Final = 12

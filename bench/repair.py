@@ -21,9 +21,11 @@ from tests.support.client import Client
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 
-from bench import h2load, large, messages, report, results, servers, stores
-from bench.h2load import LoadError
+from bench import report, results, servers, stores
+from bench.load import h2load, messages
+from bench.load.h2load import LoadError
 from bench.model import FULL, Bench, Part
+from bench.parts import large
 from bench.run import started
 from bench.servers import Server
 
@@ -121,7 +123,7 @@ def _call_until(ended: threading.Event, member: Member) -> list[tuple[float, str
 
 def _grow_to_three(bench: Bench) -> float:
     """Add two members. Returns the seconds of the first, which joins as in the row ``new-member``."""
-    cluster = bench.cluster
+    cluster = bench.parts.cluster
     bench.member.start(wait=False).wait_ready(stores.WAIT_SECONDS)
     seconds, second = large.new_member(bench).value, cluster.members[-1]
     cluster.promote(cluster.id_of(second))
@@ -133,8 +135,8 @@ def _grow_to_three(bench: Bench) -> float:
 
 def _wipe(bench: Bench) -> tuple[float, list[tuple[float, str]]]:
     """Wipe a follower. Returns the seconds until it votes again, and the calls to the others meanwhile."""
-    *others, wiped = bench.cluster.members
-    bench.cluster.lead(others[0])
+    *others, wiped = bench.parts.cluster.members
+    bench.parts.cluster.lead(others[0])
     ended = threading.Event()
     with ThreadPoolExecutor() as threads:
         clients = [threads.submit(_call_until, ended, member) for member in others]
@@ -150,7 +152,7 @@ def _wipe(bench: Bench) -> tuple[float, list[tuple[float, str]]]:
 
 
 def wiped_rows(server: Server, work: Path, keys: int) -> list[tuple[str, str]]:
-    """Measure a new member, and then a wiped one, on the store of ``large.py``."""
+    """Measure a new member, and then a wiped one, on the store of ``parts/large.py``."""
     with (
         TemporaryDirectory(dir=work) as folder,
         stores.written(server, Path(folder), keys, large.VALUE, large.FLAGS) as bench,

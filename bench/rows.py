@@ -3,9 +3,10 @@
 from collections.abc import Callable
 from typing import Final
 
-from bench import checked, cluster, go_load, large, leases, messages, permissions, v2, waits, watches
-from bench.clients import CLIENTS
+from bench.load import messages
 from bench.model import BOUND, COST, RATE, Bench, Part, Row, Sample, one_of
+from bench.parts import checked, cluster, go_load, large, leases, permissions, v2, waits, watches
+from bench.parts.clients import CLIENTS
 
 _H2LOAD: Final = ("h2load",)
 _BENCHMARK: Final = (go_load.BENCHMARK,)

@@ -15,7 +15,7 @@ from tests.support.certificates import Authority
 from tests.support.client import Client
 from tests.support.cluster import forming
 
-from bench.h2load import RUN_SECONDS, LoadError
+from bench.load.h2load import RUN_SECONDS, LoadError
 from bench.model import Bench, Part, Row, Sample, Sizes
 from bench.servers import Server, with_slow_syncs
 
@@ -95,7 +95,7 @@ def run(
                     for row in part.rows:
                         step = f"the row {row.name}"
                         sample = row.measure(bench)
-                        if not all(member.running for member in bench.cluster.members):
+                        if not all(member.running for member in bench.parts.cluster.members):
                             raise LoadError("a member has exited")
                         yield row, server, sample
             except _FAILURES as error:

@@ -19,9 +19,10 @@ import psutil
 from tests.support.cluster import LOOSE
 from tests.support.process import Member
 
-from bench import large, report, results, servers, stores
-from bench.h2load import LoadError
+from bench import report, results, servers, stores
+from bench.load.h2load import LoadError
 from bench.model import Bench
+from bench.parts import large
 from bench.servers import Server
 
 SECTION: Final = "Growth with the data"
@@ -100,7 +101,7 @@ def _join(bench: Bench) -> Cost:
     member = stores.add_blank(bench)
     cost = _measure(bench, lambda: stores.join(bench, member), without=bench.member)
     large.check_keys(bench, member)
-    bench.cluster.remove(member)
+    bench.parts.cluster.remove(member)
     member.kill()
     shutil.rmtree(member.data_dir)
     return cost

@@ -14,7 +14,8 @@ import psutil
 from tests.support import process
 from tests.support.process import Member
 
-from bench import generator, messages, report, results
+from bench import report, results
+from bench.load import generator, messages
 from kvorum.client import Client
 
 _HEADINGS: Final = ("command", "time", "member's CPU time", "latency of other gets: p50", "p99", "maximum")

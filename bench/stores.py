@@ -14,9 +14,10 @@ from tests.support.cluster import Cluster
 from tests.support.process import Member, clean_environment
 from tests.support.waiting import wait_until
 
-from bench import large, messages
-from bench.h2load import LoadError
+from bench.load import messages
+from bench.load.h2load import LoadError
 from bench.model import FULL, Bench
+from bench.parts import large
 from bench.servers import COMPILED, FOLDERS, Server, kvorum
 from kvorum.storage.mvcc import keyvalue
 from kvorum.storage.mvcc.backend import KEY_TABLE
@@ -101,8 +102,8 @@ def written(server: Server, folder: Path, keys: int, value: bytes, flags: Sequen
 
 def add_blank(bench: Bench) -> Member:
     """Return a further member with ``--auto-join``, which has no data and is not started."""
-    members = bench.cluster.members
-    members.append(bench.cluster.make(bench.server.program, [AUTO_JOIN]))
+    members = bench.parts.cluster.members
+    members.append(bench.parts.cluster.make(bench.server.program, [AUTO_JOIN]))
     members[-1].initial_cluster = ",".join(f"{member.name}={member.peer_url}" for member in members)
     return members[-1]
 

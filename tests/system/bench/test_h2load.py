@@ -3,8 +3,8 @@
 import math
 
 import pytest
-from bench import h2load
-from bench.h2load import LoadError
+from bench.load import h2load
+from bench.load.h2load import LoadError
 
 pytestmark = pytest.mark.long
 

@@ -5,7 +5,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from bench import large, messages, repair, scale, servers, stores
+from bench import repair, scale, servers, stores
+from bench.load import messages
+from bench.parts import large
 
 from tests.support import peers
 

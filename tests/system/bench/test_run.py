@@ -8,10 +8,11 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from bench import go_load, permissions, servers
+from bench import servers
 from bench.__main__ import chosen
-from bench.h2load import LoadError
+from bench.load.h2load import LoadError
 from bench.model import QUICK, Part, Sample
+from bench.parts import go_load, permissions
 from bench.rows import ROWS
 from bench.run import run, started, turns
 

@@ -6,12 +6,14 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from bench import leases, messages, servers, watches
-from bench.h2load import LoadError
+from bench import servers
+from bench.load import messages
+from bench.load.h2load import LoadError
+from bench.load.wire import Loop
 from bench.model import QUICK, Bench, Part, Sizes
+from bench.parts import leases, watches
 from bench.rows import STANDING
 from bench.run import started
-from bench.wire import Loop
 
 from kvorum.proto import rpc_pb2 as pb
 from tests.support import peers

@@ -7,9 +7,9 @@ from typing import Final, TypeAlias
 
 import hpack
 import pytest
-from bench.h2load import LoadError
-from bench.streams import Streams
-from bench.wire import DATA, END_STREAM, HEADERS, Loop, frame
+from bench.load.h2load import LoadError
+from bench.load.streams import Streams
+from bench.load.wire import DATA, END_STREAM, HEADERS, Loop, frame
 
 pytestmark = pytest.mark.long
 

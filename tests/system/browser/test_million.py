@@ -3,7 +3,7 @@
 from typing import Final
 
 import pytest
-from bench import generator, messages
+from bench.load import generator, messages
 from playwright.sync_api import Page
 
 from kvorum.client import Client, span

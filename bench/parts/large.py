@@ -14,10 +14,11 @@ from tests.support.client import Client
 from tests.support.peers import ETCDCTL_3_7, ETCDUTL_3_7
 from tests.support.process import Member
 
-from bench import checked, generator, messages
-from bench.go_load import output_of
-from bench.h2load import RUN_SECONDS, Load, LoadError
+from bench.load import generator, messages
+from bench.load.h2load import RUN_SECONDS, Load, LoadError
 from bench.model import COST, RATE, Bench, Row, Sample, one_of
+from bench.parts import checked
+from bench.parts.go_load import output_of
 
 FLAGS: Final = ("--quota-backend-bytes=8500000000",)
 VALUE: Final = (messages.VALUE * 8)[:2000]
@@ -91,7 +92,7 @@ def _restart(bench: Bench) -> Sample:
 
 def new_member(bench: Bench) -> Sample:
     """Add a learner beside two puts a second. After a snapshot, etcd's learner waits for another entry."""
-    member, served = bench.cluster.announce(bench.server.program, learner=True), threading.Event()
+    member, served = bench.parts.cluster.announce(bench.server.program, learner=True), threading.Event()
 
     def write() -> None:
         while not served.wait(0.5):

@@ -19,8 +19,8 @@ from typing import Any, Final, final
 import grpc
 from google.protobuf.message import Message
 
-from bench import generator, h2load, messages
-from bench.h2load import Load, LoadError, percentiles
+from bench.load import generator, h2load, messages
+from bench.load.h2load import Load, LoadError, percentiles
 from bench.model import COST, Bench, Row, Sample
 from kvorum.proto import rpc_pb2 as pb
 

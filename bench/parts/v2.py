@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from bench.h2load import LoadError
+from bench.load.h2load import LoadError
 from bench.model import COST, RATE, Bench, Row, Sample
 
 FLAGS: Final = ("--enable-v2",)

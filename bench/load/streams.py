@@ -10,8 +10,8 @@ import time
 from struct import Struct
 from typing import Final, final
 
-from bench.h2load import LoadError
-from bench.wire import DATA, END_STREAM, FRAME_BYTES, HEADERS, Wire, frame
+from bench.load.h2load import LoadError
+from bench.load.wire import DATA, END_STREAM, FRAME_BYTES, HEADERS, Wire, frame
 
 _LENGTH: Final = Struct(">I").unpack_from
 _FRAME_HEADER: Final = 9

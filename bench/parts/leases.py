@@ -5,12 +5,13 @@ from collections.abc import Sequence
 from itertools import repeat
 from typing import Final
 
-from bench import generator, messages, watches
-from bench.generator import Connection
-from bench.h2load import LoadError, percentiles
+from bench.load import generator, messages
+from bench.load.generator import Connection
+from bench.load.h2load import LoadError, percentiles
+from bench.load.streams import Streams
+from bench.load.wire import Loop
 from bench.model import Bench, Sample
-from bench.streams import Streams
-from bench.wire import Loop
+from bench.parts import watches
 from kvorum.proto import rpc_pb2 as pb
 
 PREFIX: Final = b"bench/leased/"

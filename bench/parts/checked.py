@@ -7,8 +7,8 @@ from google.protobuf import json_format
 from google.protobuf.message import Message
 from tests.support.client import Client
 
-from bench import h2load, messages
-from bench.h2load import Load, LoadError, Report
+from bench.load import h2load, messages
+from bench.load.h2load import Load, LoadError, Report
 from bench.model import Bench, Sample
 from kvorum.proto import rpc_pb2 as pb
 

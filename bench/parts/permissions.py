@@ -16,8 +16,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from tests.state.auth.users import AuthClient
 from tests.support.client import refused_with
 
-from bench import go_load
 from bench.model import COST, Bench, Row, Sample, one_of
+from bench.parts import go_load
 from kvorum import errors
 from kvorum.proto.auth_pb2 import Permission
 

@@ -11,12 +11,13 @@ from contextlib import contextmanager
 from itertools import pairwise
 from typing import Final
 
-from bench import checked, messages
-from bench.generator import Connection
-from bench.h2load import LoadError, percentiles
+from bench.load import messages
+from bench.load.generator import Connection
+from bench.load.h2load import LoadError, percentiles
+from bench.load.streams import Streams
+from bench.load.wire import Loop
 from bench.model import Bench, Sample
-from bench.streams import Streams
-from bench.wire import Loop
+from bench.parts import checked
 from kvorum.proto import rpc_pb2 as pb
 
 PREFIX: Final = b"bench/watched/"

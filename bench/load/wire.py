@@ -15,7 +15,7 @@ from typing import Final, Self, final
 
 import hpack
 
-from bench.h2load import LoadError
+from bench.load.h2load import LoadError
 
 DATA: Final = 0
 HEADERS: Final = 1

@@ -12,8 +12,8 @@ import time
 from collections.abc import Iterator
 from typing import Final, final
 
-from bench.h2load import LoadError
-from bench.wire import DATA, END_STREAM, FRAME_BYTES, HEADERS, STALL_SECONDS, Wire, frame
+from bench.load.h2load import LoadError
+from bench.load.wire import DATA, END_STREAM, FRAME_BYTES, HEADERS, STALL_SECONDS, Wire, frame
 
 
 @final

@@ -1,0 +1,1 @@
+"""What the rows of ``bench/rows.py`` measure."""
