@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 import psutil
 from playwright.sync_api import Page, sync_playwright
 from tests.support import process
-from tests.support.console import console_of
+from tests.support.clients.console import console_of
 from tests.support.process import Member
 from tests.system.browser import sample
 from tests.system.browser.pages import PLACES, go_to

@@ -9,7 +9,7 @@ from kvorum import errors
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import Client, op_put, op_range, refused_with
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member, MemberError, Program
 
 BOTH = pytest.mark.parametrize(

@@ -10,10 +10,10 @@ from kvorum.archive.errors import ArchiveError
 from kvorum.archive.stores import open_store
 from tests.archive.support import archiving, metric, restore_member, restored_hash, wait_archived
 from tests.support import process
+from tests.support.clients.load import Load
+from tests.support.clients.v2_keys import v2_get, v2_set
 from tests.support.cluster import Cluster, forming
-from tests.support.load import Load
 from tests.support.minio import BUCKET, Minio
-from tests.support.v2_keys import v2_get, v2_set
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long

@@ -16,9 +16,9 @@ from kvorum.proto.wire import varint
 from tests.archive.support import archiving, wait_hashed
 from tests.support import process
 from tests.support.client import Client, refused_with
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
+from tests.support.clients.v2_keys import v2_set
 from tests.support.process import Member
-from tests.support.v2_keys import v2_set
 
 pytestmark = pytest.mark.long
 

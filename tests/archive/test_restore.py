@@ -17,9 +17,9 @@ from kvorum.client import Client as UserClient
 from tests.archive.support import archiving, contents, restore_member, restored_hash, wait_archived
 from tests.support import peers, process
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
+from tests.support.clients.v2_keys import v2_get, v2_set
 from tests.support.process import Member
-from tests.support.v2_keys import v2_get, v2_set
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long

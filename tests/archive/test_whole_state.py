@@ -21,9 +21,9 @@ from kvorum.storage.v2.store import V2Store
 from tests.archive.support import archiving, metric, restore_member, wait_archived
 from tests.support import process
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
+from tests.support.clients.v2_keys import v2_get, v2_set
 from tests.support.process import Member
-from tests.support.v2_keys import v2_get, v2_set
 from tests.support.waiting import wait_until
 from tests.tools.utl.test_backup import not_started
 

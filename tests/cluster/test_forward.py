@@ -26,8 +26,8 @@ from kvorum.server.leases.keeper import LeaseClock, Leases
 from kvorum.server.propose import Done
 from kvorum.state.lease.lessor import Lessor
 from tests.cluster.kit import LOCAL, HandClock, Machine, member, settle
+from tests.support.clients.peer_port import Answer, UnexpectedRequests
 from tests.support.lanes import most_steps
-from tests.support.peer_port import Answer, UnexpectedRequests
 from tests.support.tables import MemoryTable, MemoryTables
 
 TIMEOUT_SECONDS: Final = 7.0

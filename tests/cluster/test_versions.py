@@ -29,7 +29,7 @@ from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import DEBUG, Logger
 from tests.cluster.kit import LOCAL, HandClock, member, settle
 from tests.net.http1.serving import Lines
-from tests.support.peer_port import Answer, UnexpectedRequests
+from tests.support.clients.peer_port import Answer, UnexpectedRequests
 from tests.support.tables import MemoryTables
 
 SILENT: Final = Logger((), level=DEBUG)

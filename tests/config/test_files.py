@@ -18,7 +18,7 @@ from tests.config.test_config import Lines
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
 
 with (Path(__file__).parents[2] / "tests" / "facts" / "config_keys.csv").open() as facts:

@@ -7,7 +7,7 @@ import pytest
 
 from kvorum.client import EVERYTHING, Client, LeaseNotFoundError
 from tests.support import process
-from tests.support.console import Console
+from tests.support.clients.console import Console
 from tests.support.process import Member
 
 

@@ -15,7 +15,7 @@ from kvorum.console import limits, table
 from tests.client.root import enable_root
 from tests.support import process
 from tests.support.certificates import Authority
-from tests.support.console import Console, RefusedCallError
+from tests.support.clients.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 

@@ -12,8 +12,8 @@ from kvorum.proto.inspect_pb2 import DurationCounts, Sample
 from kvorum.telemetry.metrics import histogram
 from tests.conftest import StartMember
 from tests.support import process
+from tests.support.clients.console import Console, RefusedCallError
 from tests.support.cluster import forming
-from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 

@@ -11,7 +11,7 @@ import pytest
 
 from kvorum.console.command import FLAGS
 from tests.support import process
-from tests.support.console import Console, RefusedCallError
+from tests.support.clients.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.system.docs.pages import matches, page, page_commands
 

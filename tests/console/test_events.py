@@ -8,7 +8,7 @@ import pytest
 from kvorum.client import EVERYTHING, Client, prefix
 from kvorum.console import limits
 from tests.console.stores import add_revisions, put_keys
-from tests.support.console import Console
+from tests.support.clients.console import Console
 from tests.support.process import Member
 
 pytestmark = pytest.mark.long

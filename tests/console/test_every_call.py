@@ -17,7 +17,7 @@ from kvorum.console.server import ConsoleServer
 from tests.client.root import enable_root
 from tests.console.operating import CHEAP_PASSWORDS, grant
 from tests.support import process
-from tests.support.console import Console, ServedConsole, console_of
+from tests.support.clients.console import Console, ServedConsole, console_of
 from tests.support.process import Member
 
 pytestmark = pytest.mark.long

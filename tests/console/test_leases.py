@@ -12,7 +12,7 @@ from kvorum.console import limits
 from kvorum.console.polling import PacedReads
 from tests.console.operating import grant, until
 from tests.support import process
-from tests.support.console import Console, RefusedCallError
+from tests.support.clients.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 

@@ -8,8 +8,8 @@ from kvorum.client import Client
 from kvorum.diagnosis.slow import STEPS, SlowRequest, grouped
 from kvorum.tools.ctl.main import main
 from tests.support import process
+from tests.support.clients.console import Console, console_of
 from tests.support.cluster import forming
-from tests.support.console import Console, console_of
 
 
 @pytest.mark.long

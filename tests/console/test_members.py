@@ -11,8 +11,8 @@ from kvorum.client import Client
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.certificates import Authority
+from tests.support.clients.console import Console, RefusedCallError
 from tests.support.cluster import LOOSE, forming
-from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 

@@ -17,8 +17,8 @@ from kvorum.console.pages.raft import EventOrder, MemberClock
 from kvorum.server.observe.raft_trace import MAX_STREAMS
 from tests.client.root import enable_root
 from tests.support import process
+from tests.support.clients.console import Console, has_ended
 from tests.support.cluster import forming
-from tests.support.console import Console, has_ended
 from tests.support.process import Member
 from tests.support.waiting import WAIT_SECONDS, wait_until
 

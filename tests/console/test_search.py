@@ -9,7 +9,7 @@ from kvorum.client import Client, from_key, prefix, span
 from kvorum.console import limits
 from tests.client.root import enable_root
 from tests.console.stores import put_keys
-from tests.support.console import Console
+from tests.support.clients.console import Console
 from tests.support.process import Member
 
 pytestmark = pytest.mark.long

@@ -23,8 +23,8 @@ from kvorum.runtime.memory import SHARES
 from tests.client.root import enable_root
 from tests.support import process
 from tests.support.certificates import Authority
+from tests.support.clients.console import RefusedCallError, ServedConsole, console_of, has_ended
 from tests.support.cluster import forming
-from tests.support.console import RefusedCallError, ServedConsole, console_of, has_ended
 from tests.support.inside import running_inside
 from tests.support.process import Member
 from tests.support.waiting import wait_until

@@ -1,7 +1,7 @@
 """The calls about space."""
 
 from kvorum.client import Client, Put
-from tests.support.console import Console
+from tests.support.clients.console import Console
 
 
 def test_the_rows_of_the_tree_have_the_sizes_of_a_survey(console: Console, client: Client) -> None:

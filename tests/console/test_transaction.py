@@ -12,7 +12,7 @@ import pytest
 from kvorum.client import EVERYTHING, Client
 from kvorum.console import limits
 from tests.support import process
-from tests.support.console import Console, RefusedCallError
+from tests.support.clients.console import Console, RefusedCallError
 
 pytestmark = pytest.mark.long
 

@@ -12,8 +12,8 @@ from kvorum.client import Client, CompactedError
 from tests.conftest import StartMember
 from tests.console.operating import raise_alarm
 from tests.support import process
+from tests.support.clients.console import Console, RefusedCallError
 from tests.support.cluster import LOOSE, forming
-from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member, Program
 from tests.support.waiting import wait_until
 

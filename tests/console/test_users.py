@@ -17,7 +17,7 @@ from kvorum.proto.go_strings import with_bytes
 from tests.console.operating import CHEAP_PASSWORDS, enable_reader
 from tests.support import process
 from tests.support.certificates import Authority
-from tests.support.console import Console, RefusedCallError
+from tests.support.clients.console import Console, RefusedCallError
 from tests.support.process import Member
 
 pytestmark = pytest.mark.long

@@ -12,9 +12,9 @@ from kvorum.console import limits
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.certificates import Authority
-from tests.support.console import Console, RefusedCallError
+from tests.support.clients.console import Console, RefusedCallError
+from tests.support.clients.v2_keys import enable_v2_users, v2_get, v2_set
 from tests.support.process import Member
-from tests.support.v2_keys import enable_v2_users, v2_get, v2_set
 
 pytestmark = pytest.mark.long
 

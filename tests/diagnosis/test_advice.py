@@ -24,8 +24,8 @@ from tests.diagnosis.advice import (
 )
 from tests.support import process
 from tests.support.certificates import DAY, Authority
+from tests.support.clients.console import Console, ServedConsole
 from tests.support.cluster import LOOSE, forming
-from tests.support.console import Console, ServedConsole
 from tests.support.ports import free_port
 from tests.support.process import Member
 from tests.system.cluster.test_corruption import SOON, replace, with_a_value

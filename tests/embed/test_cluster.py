@@ -11,8 +11,8 @@ import pytest
 
 from kvorum.client import Client, EtcdError, Tls
 from kvorum.embed import Cluster, StartError
+from tests.support.clients.streams import metric
 from tests.support.ports import free_port
-from tests.support.streams import metric
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -236,7 +236,7 @@ def test_the_wait_for_a_leader_ends_although_the_clock_is_frozen(monkeypatch: py
 AT_EXIT = """
 import atexit
 from kvorum.embed import Cluster, StartError
-from tests.support.streams import metric
+from tests.support.clients.streams import metric
 from tests.support.waiting import wait_until
 
 atexit.register(Cluster(2).start().close)

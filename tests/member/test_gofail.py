@@ -17,10 +17,10 @@ from kvorum.member import gofail
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import failpoint
 from tests.support.client import Client
+from tests.support.clients.streams import KeepAliveCall
 from tests.support.inside import running_inside
 from tests.support.ports import free_port
 from tests.support.process import Member, kvorum
-from tests.support.streams import KeepAliveCall
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long

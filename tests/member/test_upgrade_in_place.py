@@ -12,7 +12,7 @@ import pytest
 
 from kvorum.client import Client
 from kvorum.runtime.system import kept_files
-from tests.support.console import console_of
+from tests.support.clients.console import console_of
 from tests.support.process import Member, Program
 
 

@@ -18,8 +18,8 @@ from kvorum.proxy.tcp import Pair
 from tests.proxy.support import PROGRAMS, gateway
 from tests.support import peers
 from tests.support.client import Client
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.cluster import Cluster
-from tests.support.etcdctl import Etcdctl
 from tests.support.ports import free_port, is_probed
 from tests.support.process import Program, kvorum
 from tests.support.waiting import wait_until

@@ -25,11 +25,11 @@ from tests.conftest import StartMember
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.proxy.support import PROGRAMS, ask, grpc_proxy
 from tests.support.client import Client, op_put, op_range, refused_with
+from tests.support.clients.etcdctl import Etcdctl
+from tests.support.clients.streams import Bidi, WatchCall, metric
 from tests.support.cluster import Cluster
-from tests.support.etcdctl import Etcdctl
 from tests.support.ports import free_port
 from tests.support.process import Member, Program, kvorum
-from tests.support.streams import Bidi, WatchCall, metric
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long

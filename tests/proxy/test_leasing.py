@@ -17,8 +17,8 @@ from tests.conftest import StartMember
 from tests.proxy.support import PROGRAMS, grpc_proxy
 from tests.support import process
 from tests.support.client import Client, op_put, refused_with
+from tests.support.clients.streams import metric
 from tests.support.process import Member, Program, kvorum
-from tests.support.streams import metric
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long

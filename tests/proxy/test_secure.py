@@ -16,7 +16,7 @@ from kvorum.proto import rpc_pb2 as pb
 from tests.proxy.support import PROGRAMS, ask, gateway, grpc_proxy, http_proxy
 from tests.support import peers
 from tests.support.certificates import Authority
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.ports import free_port
 from tests.support.process import Member, Program, kvorum
 from tests.support.waiting import wait_until

@@ -10,9 +10,9 @@ from kvorum import errors
 from tests.proxy.support import grpc_proxy
 from tests.state.auth.users import Users
 from tests.support.client import Client, refused_with
+from tests.support.clients.streams import WatchCall
 from tests.support.inside import running_inside
 from tests.support.process import Member, kvorum
-from tests.support.streams import WatchCall
 
 pytestmark = pytest.mark.long
 

@@ -21,8 +21,8 @@ from kvorum.proto import rpc_pb2 as pb
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.net.http2.engine_kit import block
 from tests.support.client import Client, refused_with
+from tests.support.clients.streams import WatchCall
 from tests.support.inside import Inside, running_inside
-from tests.support.streams import WatchCall
 from tests.support.turns import watched_turns
 from tests.support.waiting import wait_until
 

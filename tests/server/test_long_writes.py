@@ -26,9 +26,9 @@ from kvorum.state.apply.applier import Result
 from kvorum.state.watch.stream import WatchStream
 from tests.net.grpc.grpc_kit import prefixed
 from tests.support.client import Client, op_delete, op_put, refused_with
+from tests.support.clients.streams import WatchCall
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.lanes import one_step_a_turn
-from tests.support.streams import WatchCall
 from tests.support.turns import watched_turns, with_large_values
 from tests.support.waiting import wait_until
 

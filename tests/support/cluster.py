@@ -17,7 +17,7 @@ import grpc
 from kvorum import errors
 from kvorum.proto import rpc_pb2 as pb
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member, Program
 from tests.support.waiting import WAIT_SECONDS, WaitError, wait_until
 

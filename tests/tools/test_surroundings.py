@@ -12,7 +12,7 @@ import pytest
 
 from tests.support import peers, process
 from tests.support.certificates import Authority
-from tests.support.console import Console
+from tests.support.clients.console import Console
 from tests.support.process import Member, clean_environment
 
 pytestmark = pytest.mark.long

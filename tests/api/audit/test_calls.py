@@ -19,10 +19,11 @@ from kvorum.proto import rpc_pb2 as pb
 from tests.state.auth.test_gate import LEASE, REQUESTS
 from tests.state.auth.users import Users
 from tests.support import client as raw
-from tests.support import process, websocket
+from tests.support import process
 from tests.support.certificates import Authority
+from tests.support.clients import websocket
+from tests.support.clients.console import RefusedCallError, console_of
 from tests.support.cluster import forming
-from tests.support.console import RefusedCallError, console_of
 from tests.support.waiting import wait_until
 
 SECRET = "classified"

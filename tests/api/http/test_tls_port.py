@@ -14,7 +14,7 @@ from tests.proxy.support import grpc_proxy, http_proxy
 from tests.support import peers
 from tests.support.certificates import Authority
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.ports import free_port
 from tests.support.process import Member, etcd37, kvorum
 from tests.support.waiting import wait_until

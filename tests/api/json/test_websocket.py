@@ -21,11 +21,11 @@ from kvorum.runtime import scheduler
 from tests.api.json.test_gateway import ask, b64, comparable
 from tests.support.certificates import Authority
 from tests.support.client import Client
+from tests.support.clients.websocket import connect
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.process import Member, kvorum
 from tests.support.turns import watched_turns
 from tests.support.waiting import wait_until
-from tests.support.websocket import connect
 
 pytestmark = pytest.mark.long
 

@@ -18,10 +18,10 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.store import V2Store
 from tests.state.auth.users import http_call
 from tests.storage.v2.test_cluster import Keys, keys_of, same_everywhere
+from tests.support.clients.workload import many
 from tests.support.cluster import LOOSE, Cluster, forming
 from tests.support.process import Member, etcd, etcd37, kvorum
 from tests.support.waiting import wait_until
-from tests.support.workload import many
 
 pytestmark = pytest.mark.long
 

@@ -12,7 +12,7 @@ from tests.cluster.discovery.conftest import Members, check_cluster
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
 
 pytestmark = pytest.mark.slow

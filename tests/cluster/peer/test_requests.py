@@ -20,7 +20,7 @@ from kvorum.cluster.request_ids import cluster_id, member_id
 from kvorum.raft.codec import encode_message
 from kvorum.raft.types import MSG_HEARTBEAT, MSG_SNAP, Message
 from tests.cluster.peer.fake_member import FakeMember
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.ports import free_port
 from tests.support.process import Member, etcd37
 

@@ -25,9 +25,9 @@ from kvorum.proto.v3lock_pb2 import LockRequest
 from tests.net.grpc.grpc_kit import prefixed
 from tests.net.http2.engine_kit import REQUEST, block
 from tests.support.client import Client
+from tests.support.clients.websocket import connect
 from tests.support.inside import Inside, running_inside
 from tests.support.waiting import wait_until
-from tests.support.websocket import connect
 
 KINDS = (
     HttpConnection, HttpRequest, GrpcProtocol, StreamCall, UnaryCall, DirectConnection, LoopbackConnection,

@@ -20,9 +20,9 @@ from kvorum.proto.wire import delimited
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.net.http1.serving import serving
 from tests.support.client import Client
+from tests.support.clients.websocket import connect
 from tests.support.inside import Inside, running_inside
 from tests.support.waiting import wait_until
-from tests.support.websocket import connect
 
 pytestmark = pytest.mark.long
 

@@ -17,7 +17,7 @@ from kvorum import ETCD_VERSION
 from tests.support import process
 from tests.support.certificates import Authority, Pair
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.ports import free_port
 from tests.support.process import Member, clean_environment
 

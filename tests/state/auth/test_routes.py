@@ -22,8 +22,8 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as election
 from tests.state.auth.test_gate import LEASE, REQUESTS
 from tests.state.auth.users import AuthClient, Users, http_ask
+from tests.support.clients.websocket import connect
 from tests.support.inside import Inside, running_inside
-from tests.support.websocket import connect
 
 STATES: Final = {"v3": (True, False), "v2": (False, True), "both": (True, True)}
 """Whether users of v3 and of v2 are enabled."""

@@ -20,7 +20,7 @@ from kvorum.storage.snapshot.export_bbolt import export
 from kvorum.tools.utl.backup import read_backup
 from tests.support import process
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
 
 KEYS = 57

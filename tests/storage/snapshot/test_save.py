@@ -18,7 +18,7 @@ from kvorum.storage.snapshot.bbolt_reader import BboltReader
 from tests.storage.snapshot.test_bbolt import status
 from tests.storage.snapshot.test_exchange import restore, use
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.inside import running_inside
 from tests.support.process import Member, etcd
 

@@ -12,10 +12,10 @@ from urllib.parse import urlencode
 import pytest
 
 from tests.storage.v2.test_dump import without_what_is_not_kept
+from tests.support.clients.workload import many
 from tests.support.cluster import LOOSE, Cluster, forming
 from tests.support.process import Member, Program, etcd, etcd34, etcd36, etcd37, kvorum, kvorum_as
 from tests.support.waiting import wait_until
-from tests.support.workload import many
 from tests.system.cluster.test_releases import wait_version
 
 pytestmark = pytest.mark.long

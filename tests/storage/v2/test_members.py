@@ -16,7 +16,7 @@ from kvorum.storage.snapshot.snap_file import read_snap_file
 from kvorum.storage.v2.dump import save_json
 from kvorum.storage.v2.store import V2Store
 from tests.storage.v2.clock import Clock
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member, Program, etcd34, kvorum
 from tests.support.tables import MemoryTables
 

@@ -33,7 +33,7 @@ from kvorum.storage.wal.recovery import read_log, recover, valid_snapshots, veri
 from kvorum.storage.wal.segments import list_segments
 from kvorum.storage.wal.wal import Wal
 from tests.support import peers
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member, clean_environment, distro_binary, etcd
 
 KEYS = 30

@@ -6,7 +6,7 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright import sync_api
 from playwright.sync_api import Locator, Page
 
-from tests.support.console import ServedConsole
+from tests.support.clients.console import ServedConsole
 
 
 class _Assertions:

@@ -11,8 +11,8 @@ from kvorum.client import Client
 from tests.client.root import enable_root
 from tests.console.operating import CHEAP_PASSWORDS, STEADY
 from tests.support import process
+from tests.support.clients.console import console_of
 from tests.support.cluster import LOOSE, forming
-from tests.support.console import console_of
 from tests.support.process import Member
 from tests.system.browser import sample
 from tests.system.browser.pages import PLACES, Place, go_to

@@ -9,8 +9,8 @@ from kvorum.client import Client
 from tests.client.root import enable_root
 from tests.conftest import StartMember
 from tests.support import process
+from tests.support.clients.console import Console, console_of
 from tests.support.cluster import forming
-from tests.support.console import Console, console_of
 from tests.system.browser.steps import check_layout, expect, log_in, open_page, press, use_dark_phone, visit
 
 

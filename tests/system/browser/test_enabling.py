@@ -6,7 +6,7 @@ from playwright.sync_api import Page
 
 from tests.support import process
 from tests.support.certificates import Authority
-from tests.support.console import Console
+from tests.support.clients.console import Console
 from tests.support.process import Member
 from tests.system.browser.steps import expect, open_page, press
 

@@ -11,8 +11,8 @@ from kvorum.client import Client, prefix
 from tests.console.operating import enable_reader
 from tests.console.stores import put_keys
 from tests.support import process
+from tests.support.clients.console import Console, console_of
 from tests.support.cluster import forming
-from tests.support.console import Console, console_of
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 from tests.system.browser.steps import check_layout, expect, log_in, open_page, press, use_dark_phone, value

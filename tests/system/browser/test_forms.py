@@ -9,7 +9,7 @@ import yaml
 from playwright.sync_api import Page
 
 from kvorum.client import Client
-from tests.support.console import Console
+from tests.support.clients.console import Console
 from tests.support.waiting import wait_until
 from tests.system.browser.steps import check_layout, editor, expect, press, save, use_dark_phone, value, visit
 from tests.system.browser.test_modules import random_json, results

@@ -10,8 +10,8 @@ from playwright.sync_api import Page
 from kvorum.client import Client, prefix
 from tests.client.root import enable_root
 from tests.support import process
+from tests.support.clients.console import Console, console_of
 from tests.support.cluster import forming
-from tests.support.console import Console, console_of
 from tests.support.process import Member
 from tests.system.browser.steps import (
     check_layout,

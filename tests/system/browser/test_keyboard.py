@@ -4,7 +4,7 @@ from playwright.sync_api import Page
 
 from kvorum.client import Client
 from tests.console.stores import put_keys
-from tests.support.console import Console, console_of
+from tests.support.clients.console import Console, console_of
 from tests.support.process import Member
 from tests.system.browser.steps import (
     editor,

@@ -7,12 +7,12 @@ from bench.load import generator, messages
 from playwright.sync_api import Page
 
 from kvorum.client import Client, span
-from tests.support.console import console_of
+from tests.support.clients.console import console_of
 from tests.support.process import Member
 from tests.system.browser import pages, sample
+from tests.system.browser.keys.test_past import go_to
 from tests.system.browser.steps import expect, open_page, press, row, rows, visit
 from tests.system.browser.test_find import keys
-from tests.system.browser.test_past import go_to
 
 KEYS: Final = 1_000_000
 SEARCH_MS: Final = 180_000

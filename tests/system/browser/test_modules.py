@@ -7,7 +7,7 @@ from typing import Any
 from playwright.sync_api import Page
 
 from kvorum.base.golang import human_bytes
-from tests.support.console import Console
+from tests.support.clients.console import Console
 from tests.system.browser.steps import visit
 
 

@@ -14,8 +14,8 @@ from kvorum.console import limits
 from tests.conftest import StartMember
 from tests.console.operating import CHEAP_PASSWORDS, enable_reader, grant, raise_alarm
 from tests.support import process
+from tests.support.clients.console import Console, console_of
 from tests.support.cluster import LOOSE, forming
-from tests.support.console import Console, console_of
 from tests.support.process import Member
 from tests.system.browser.steps import check_layout, check_layouts, expect, log_in, open_page, press, visit
 

@@ -7,7 +7,7 @@ from playwright.sync_api import Locator, Page, Route
 
 from kvorum.client import EVERYTHING, Client, prefix
 from tests.client.root import enable_root
-from tests.support.console import Console, RefusedCallError
+from tests.support.clients.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.system.browser.steps import (
     check_layout,

@@ -2,9 +2,9 @@
 
 from playwright.sync_api import Page
 
-from tests.support.console import Console, ServedConsole, console_of
+from tests.support.clients.console import Console, ServedConsole, console_of
+from tests.support.clients.v2_keys import enable_v2_users, v2_get, v2_set
 from tests.support.process import Member
-from tests.support.v2_keys import enable_v2_users, v2_get, v2_set
 from tests.system.browser.steps import (
     check_layout,
     editor,

@@ -13,13 +13,13 @@ from kvorum.client import Client, CompactedError, prefix
 from tests.state.auth.users import http_ask
 from tests.support.cluster import Cluster
 from tests.support.process import Member
+from tests.system.browser.keys.test_bulk import box
+from tests.system.browser.keys.test_past import go_to
 from tests.system.browser.steps import editor, expect, open_page, press, row, rows, save, value
-from tests.system.browser.test_bulk import box
 from tests.system.browser.test_charts import chart
 from tests.system.browser.test_find import keys
 from tests.system.browser.test_forms import POD, STORED_POD
 from tests.system.browser.test_operations import card, confirm
-from tests.system.browser.test_past import go_to
 from tests.system.browser.test_raft import SIMULATOR_MS, nodes
 from tests.system.browser.test_transaction import build_put
 

@@ -19,9 +19,9 @@ from kvorum.proto.rpc_pb2 import StatusRequest
 from tests.state.auth.users import AuthClient, Users, http_call
 from tests.support import process
 from tests.support.client import op_put, refused_with
+from tests.support.clients.streams import Bidi
 from tests.support.cluster import Cluster
 from tests.support.process import Member, Program
-from tests.support.streams import Bidi
 from tests.support.waiting import wait_until
 from tests.system.cluster.conftest import Form
 

@@ -6,10 +6,10 @@ from typing import Final
 
 import pytest
 
+from tests.support.clients.load import Load
+from tests.support.clients.workload import everything, large, many, same_everywhere
 from tests.support.cluster import Cluster
-from tests.support.load import Load
 from tests.support.process import Member
-from tests.support.workload import everything, large, many, same_everywhere
 from tests.system.cluster.conftest import Form, programs
 
 pytestmark = pytest.mark.long

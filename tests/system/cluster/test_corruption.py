@@ -13,10 +13,10 @@ from kvorum.storage.mvcc.store import Store
 from tests.api.http.test_endpoints import ask
 from tests.support import process
 from tests.support.client import refused_with
+from tests.support.clients.workload import everything, same_everywhere
 from tests.support.cluster import Cluster
 from tests.support.process import Member
 from tests.support.waiting import wait_until
-from tests.support.workload import everything, same_everywhere
 from tests.system.cluster.conftest import Form
 
 pytestmark = pytest.mark.long

@@ -13,9 +13,9 @@ import pytest
 from kvorum.proto import rpc_pb2 as pb
 from tests.support import process
 from tests.support.client import Client
+from tests.support.clients.load import Load
 from tests.support.cluster import Cluster
 from tests.support.failover import first_acknowledged
-from tests.support.load import Load
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 from tests.system.cluster.conftest import Form

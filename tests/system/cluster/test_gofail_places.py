@@ -10,12 +10,12 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import failpoint
 from tests.member.test_gofail import ask
 from tests.support.client import Client, op_put
+from tests.support.clients.streams import KeepAliveCall, WatchCall, metric
+from tests.support.clients.workload import everything, many
 from tests.support.cluster import LOOSE, Cluster, forming
 from tests.support.ports import free_port
 from tests.support.process import kvorum
-from tests.support.streams import KeepAliveCall, WatchCall, metric
 from tests.support.waiting import wait_until
-from tests.support.workload import everything, many
 from tests.system.cluster.test_catching_up import left_over
 
 pytestmark = pytest.mark.long

@@ -18,8 +18,8 @@ from kvorum.base import limits
 from kvorum.proto import rpc_pb2 as pb
 from tests.support import process
 from tests.support.client import Client, refused_with
+from tests.support.clients.load import Load
 from tests.support.cluster import Cluster
-from tests.support.load import Load
 from tests.support.ports import free_port
 from tests.support.process import Member
 from tests.support.waiting import wait_until

@@ -16,10 +16,10 @@ import pytest
 
 from tests.support import process
 from tests.support.client import Client
+from tests.support.clients.workload import everything, same_everywhere
 from tests.support.cluster import Cluster
 from tests.support.process import Member, Program
 from tests.support.waiting import wait_until
-from tests.support.workload import everything, same_everywhere
 from tests.system.cluster.conftest import Form, programs
 
 pytestmark = pytest.mark.long

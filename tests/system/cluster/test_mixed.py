@@ -16,9 +16,9 @@ from kvorum.proto.wire import delimited, varint
 from tests.state.auth.users import Users
 from tests.support import process
 from tests.support.client import op_delete, op_put, refused_with
+from tests.support.clients.workload import everything, many, same_everywhere
 from tests.support.cluster import Cluster
 from tests.support.process import Member, Program
-from tests.support.workload import everything, many, same_everywhere
 from tests.system.cluster.conftest import Form, programs
 from tests.system.cluster.test_releases import wait_version
 

@@ -25,11 +25,11 @@ from kvorum.tools.utl.convert import convert_directory
 from tests.state.auth.users import Users
 from tests.support import process
 from tests.support.client import CALL_SECONDS, Client, op_delete, op_put, op_range, refused_with
+from tests.support.clients.streams import metric
+from tests.support.clients.workload import everything, same_everywhere
 from tests.support.cluster import LOOSE, Cluster
 from tests.support.process import Member, Program
-from tests.support.streams import metric
 from tests.support.waiting import wait_until
-from tests.support.workload import everything, same_everywhere
 from tests.system.cluster.conftest import Form
 
 pytestmark = pytest.mark.long

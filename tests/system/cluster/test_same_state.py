@@ -15,10 +15,10 @@ from kvorum.storage.v2.tables import Records
 from tests.archive.support import archiving, restore_member, wait_archived
 from tests.storage.v2.test_cluster import Keys, keys_of, same_everywhere
 from tests.support import process
+from tests.support.clients.v2_keys import v2_get, v2_set
+from tests.support.clients.workload import everything, many
 from tests.support.logs import silent_log
-from tests.support.v2_keys import v2_get, v2_set
 from tests.support.waiting import wait_until
-from tests.support.workload import everything, many
 from tests.system.cluster.test_releases import replace, wait_version
 from tests.system.cluster.test_scrub import scrubbed
 from tests.system.operating.old_releases import LAST_RELEASE, release

@@ -24,10 +24,10 @@ from tests.diagnosis.conftest import doctor as doctor
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.client import refused_with
+from tests.support.clients.streams import WatchCall, metric
+from tests.support.clients.workload import everything
 from tests.support.cluster import forming
-from tests.support.streams import WatchCall, metric
 from tests.support.waiting import wait_until
-from tests.support.workload import everything
 from tests.system.cluster.test_corruption import alarms
 from tests.system.repair.support import FAST, REPAIR, read, started, wait_voters
 from tests.tools.ctl.conftest import kvorumctl as kvorumctl

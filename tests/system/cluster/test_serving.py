@@ -9,8 +9,8 @@ import pytest
 from bench.load import generator, messages
 
 from kvorum.proto import rpc_pb2 as pb
+from tests.support.clients.load import Load
 from tests.support.cluster import Cluster
-from tests.support.load import Load
 from tests.support.process import Member
 from tests.system.cluster.conftest import Form
 

@@ -10,10 +10,10 @@ import pytest
 
 from tests.support import process
 from tests.support.certificates import Authority
+from tests.support.clients.load import Load
+from tests.support.clients.workload import many
 from tests.support.cluster import Cluster
-from tests.support.load import Load
 from tests.support.ports import free_port
-from tests.support.workload import many
 
 pytestmark = pytest.mark.long
 

@@ -5,8 +5,8 @@ from typing import Final
 
 import pytest
 
+from tests.support.clients.workload import everything, many, same_everywhere
 from tests.support.process import kvorum
-from tests.support.workload import everything, many, same_everywhere
 from tests.system.cluster.conftest import Form
 from tests.system.cluster.test_catching_up import left_over
 

@@ -7,9 +7,9 @@ import pytest
 from kvorum import errors
 from kvorum.proto import rpc_pb2 as pb
 from tests.support.client import refused_with
+from tests.support.clients.load import Load, truth
+from tests.support.clients.streams import KeepAliveCall, WatchCall
 from tests.support.cluster import Cluster
-from tests.support.load import Load, truth
-from tests.support.streams import KeepAliveCall, WatchCall
 from tests.support.waiting import wait_until
 
 HAS_LEADER = [("hasleader", "true")]

@@ -13,8 +13,8 @@ import grpc
 from kvorum.proto import rpc_pb2 as pb
 from tests.support import process
 from tests.support.client import Client, op_put
+from tests.support.clients.v2_keys import v2_get, v2_set
 from tests.support.process import Member
-from tests.support.v2_keys import v2_get, v2_set
 from tests.tools.utl.repair.conftest import copy, database_of, purge_log
 
 FLAGS = (

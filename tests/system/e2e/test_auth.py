@@ -29,11 +29,11 @@ from tests.state.auth.test_tokens import pems
 from tests.state.auth.users import AuthClient, Users
 from tests.support import process
 from tests.support.client import Client, op_delete, op_put, op_range, refused_with
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
+from tests.support.clients.streams import WatchCall
 from tests.support.inside import Inside, running_inside
 from tests.support.peers import needs_interpreted_modules
 from tests.support.process import Member, clean_environment, distro_binary
-from tests.support.streams import WatchCall
 from tests.support.waiting import wait_until
 
 CHEAP: Final = "--bcrypt-cost=4"

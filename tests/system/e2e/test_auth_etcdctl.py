@@ -11,7 +11,7 @@ from typing import Final
 import pytest
 
 from tests.support import process
-from tests.support.etcdctl import Etcdctl, Output
+from tests.support.clients.etcdctl import Etcdctl, Output
 from tests.support.process import Member, serving
 
 pytestmark = pytest.mark.long

@@ -18,7 +18,7 @@ from kvorum.storage.damage import REMEDY
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.store import Store
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
 
 pytestmark = pytest.mark.long

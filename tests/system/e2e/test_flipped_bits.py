@@ -15,9 +15,9 @@ from kvorum.storage.mvcc.check import check_database
 from kvorum.storage.mvcc.store import Store
 from tests.support import process
 from tests.support.client import Client, op_put, op_range
+from tests.support.clients.streams import WatchCall
 from tests.support.cluster import LOOSE, forming
 from tests.support.database import flipped, overwrite, stored_records
-from tests.support.streams import WatchCall
 from tests.system.operating.support import ask, refusal, slow
 
 pytestmark = pytest.mark.long

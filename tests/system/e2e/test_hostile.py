@@ -27,8 +27,8 @@ from tests.conftest import StartMember
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.support import process
 from tests.support.client import Client, op_range
+from tests.support.clients.streams import Bidi
 from tests.support.process import Member
-from tests.support.streams import Bidi
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long

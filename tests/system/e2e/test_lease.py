@@ -13,10 +13,10 @@ from kvorum.proto.kv_pb2 import Event
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import Client, op_put, refused_with
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
+from tests.support.clients.streams import KeepAliveCall, WatchCall, metric
 from tests.support.inside import running_inside
 from tests.support.process import Member
-from tests.support.streams import KeepAliveCall, WatchCall, metric
 
 MINIMUM_TTL: Final = 2
 """With the default heartbeat and election timeout."""

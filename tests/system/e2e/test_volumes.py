@@ -11,7 +11,7 @@ import pytest
 from tests.proxy.support import ask
 from tests.support import peers, process
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 from tests.system.e2e.test_disk import MEBIBYTE, Acknowledged, fatal_line, refusal

@@ -19,9 +19,9 @@ from kvorum.proto.kv_pb2 import Event
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.support import process
 from tests.support.client import Client, op_put
+from tests.support.clients.streams import Bidi, WatchCall, metric
 from tests.support.inside import running_inside
 from tests.support.process import Member
-from tests.support.streams import Bidi, WatchCall, metric
 from tests.support.waiting import wait_until
 
 LEADER = (("hasleader", "true"),)

@@ -12,7 +12,7 @@ from typing import Final
 import pytest
 
 from tests.conftest import StartMember
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member, clean_environment, distro_binary, kvorum
 from tests.system.e2e.conftest import Both
 

@@ -17,8 +17,8 @@ from kvorum.proto.kv_pb2 import Event
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import Client, op_delete, op_put
+from tests.support.clients.streams import WatchCall
 from tests.support.process import Member
-from tests.support.streams import WatchCall
 
 pytestmark = pytest.mark.long
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import START_SECONDS, Member, MemberError, Program
 from tests.support.waiting import wait_until
 

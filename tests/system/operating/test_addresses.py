@@ -12,7 +12,7 @@ from kvorum.proto import rpc_pb2 as pb
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.ports import free_port
 from tests.support.process import Member, Program
 

@@ -15,7 +15,7 @@ import pytest
 from kvorum.tools.utl.main import main
 from tests.support import peers, process
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Program
 from tests.system.operating.old_releases import FORMAT_2, member_in, read, unpack, write
 from tests.system.operating.support import fingerprints, names, refusal, slow, starts

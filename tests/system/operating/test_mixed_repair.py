@@ -3,8 +3,8 @@
 import pytest
 
 from tests.support import process
+from tests.support.clients.load import Load
 from tests.support.cluster import forming
-from tests.support.load import Load
 from tests.system.operating.old_releases import LAST_RELEASE, release
 from tests.system.repair.support import REPAIR, flip, read, wait_replaced, wait_voters, wipe
 

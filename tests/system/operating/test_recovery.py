@@ -20,12 +20,12 @@ from kvorum.tools.utl.main import main
 from tests.conftest import StartMember
 from tests.support import peers, process
 from tests.support.client import Client
+from tests.support.clients.etcdctl import Etcdctl
+from tests.support.clients.workload import everything
 from tests.support.cluster import LOOSE, forming
-from tests.support.etcdctl import Etcdctl
 from tests.support.process import Member, Program, clean_environment
 from tests.support.replaying import read_start
 from tests.support.waiting import wait_until
-from tests.support.workload import everything
 from tests.system.cluster.test_releases import wait_version
 from tests.system.operating.support import ask, successor, v2_tree, wait_stored
 

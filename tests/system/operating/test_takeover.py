@@ -20,11 +20,11 @@ from kvorum.tools.utl.main import main
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import Client
+from tests.support.clients.etcdctl import Etcdctl
+from tests.support.clients.workload import everything, same_everywhere
 from tests.support.cluster import Cluster, forming
-from tests.support.etcdctl import Etcdctl
 from tests.support.process import Member, Program
 from tests.support.waiting import wait_until
-from tests.support.workload import everything, same_everywhere
 from tests.system.operating.support import ask, fingerprints, refusal, successor, v2_tree
 
 pytestmark = pytest.mark.slow

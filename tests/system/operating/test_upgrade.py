@@ -10,8 +10,8 @@ import pytest
 from kvorum.storage.mvcc.backend import FORMAT_KEY, FORMAT_VERSION
 from kvorum.tools.utl.main import main
 from tests.support import process
+from tests.support.clients.load import Load
 from tests.support.cluster import LOOSE, forming
-from tests.support.load import Load
 from tests.system.operating.old_releases import (
     FORMAT_1,
     FORMAT_2,

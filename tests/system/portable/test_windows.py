@@ -11,7 +11,7 @@ from typing import Final
 import pytest
 
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
-from tests.support.console import Console
+from tests.support.clients.console import Console
 from tests.support.process import Member
 
 _WINDOWS_PYTHON: Final = os.environ.get("WINDOWS_PYTHON")

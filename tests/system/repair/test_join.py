@@ -8,8 +8,8 @@ from kvorum.archive.precautions import histories_in
 from kvorum.archive.stores import open_store
 from kvorum.cluster.request_ids import is_self_chosen
 from tests.support import process
+from tests.support.clients.load import Load
 from tests.support.cluster import Cluster
-from tests.support.load import Load
 from tests.support.waiting import wait_until
 from tests.system.repair.support import (
     FAST,

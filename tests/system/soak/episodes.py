@@ -8,9 +8,9 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final, TypeAlias
 
+from tests.support.clients.load import Load
 from tests.support.cluster import Cluster, forming
 from tests.support.history import READ, WRITE, Operation
-from tests.support.load import Load
 from tests.support.process import Program
 from tests.system.soak.faults import Faults
 

@@ -10,8 +10,8 @@ from kvorum.proto import rpc_pb2 as pb
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.client import Client, refused_with
+from tests.support.clients.load import Load
 from tests.support.cluster import forming
-from tests.support.load import Load
 from tests.system.soak.accidents import Round
 from tests.system.soak.episodes import PROGRESS
 

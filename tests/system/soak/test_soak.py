@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import load
+from tests.support.clients import load
 from tests.system.cluster.conftest import programs
 from tests.system.repair.support import FAST
 from tests.system.soak.accidents import ACCIDENTS, EVENTS

@@ -11,8 +11,8 @@ from tests.diagnosis.advice import paste, wait_finding
 from tests.diagnosis.conftest import doctor as doctor
 from tests.support import process
 from tests.support.certificates import DAY, Authority
+from tests.support.clients.console import console_of
 from tests.support.cluster import Cluster, forming
-from tests.support.console import console_of
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 

@@ -7,7 +7,7 @@ import pytest
 
 from tests.support import process
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
 
 pytestmark = pytest.mark.long

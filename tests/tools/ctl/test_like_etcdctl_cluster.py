@@ -16,8 +16,8 @@ from kvorum.tools.utl.backup import read_backup
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import Client
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.cluster import LOOSE, Cluster, forming
-from tests.support.etcdctl import Etcdctl
 from tests.support.process import Member, clean_environment, distro_binary
 from tests.support.waiting import wait_until
 from tests.tools.ctl.conftest import Done, Run

@@ -16,8 +16,8 @@ from tests.console.operating import CHEAP_PASSWORDS, enable_reader
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.client import refused_with
+from tests.support.clients.console import Console, console_of
 from tests.support.cluster import forming
-from tests.support.console import Console, console_of
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 

@@ -20,7 +20,7 @@ from kvorum.storage.snapshot.bbolt_writer import BboltWriter
 from kvorum.tools.utl.backup import read_backup
 from tests.support import peers
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member, Program, clean_environment, distro_binary, etcd, etcd37, kvorum
 from tests.tools.utl.conftest import Done, Run, write_history
 

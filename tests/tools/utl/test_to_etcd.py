@@ -9,9 +9,9 @@ import pytest
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import Client
+from tests.support.clients.workload import everything, same_everywhere
 from tests.support.cluster import LOOSE, forming
 from tests.support.process import Program
-from tests.support.workload import everything, same_everywhere
 from tests.system.cluster.test_releases import wait_version
 from tests.system.operating.support import ask, fingerprints, successor, v2_tree
 from tests.tools.utl.conftest import Run, Stopped

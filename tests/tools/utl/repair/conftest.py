@@ -25,9 +25,9 @@ from kvorum.tools.utl.maintenance import defragment
 from tests.archive.support import archiving, wait_archived
 from tests.support import process
 from tests.support.client import Client, op_delete, op_put
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
+from tests.support.clients.v2_keys import enable_v2_users, v2_set
 from tests.support.process import Member
-from tests.support.v2_keys import enable_v2_users, v2_set
 
 PAGE = os.sysconf("SC_PAGESIZE")
 ARCHIVE_KEY = x25519.Identity.generate()

@@ -13,7 +13,7 @@ from kvorum.storage.wal.expected import LogEnd
 from tests.archive.support import archiving, wait_archived
 from tests.support import process
 from tests.support.client import Client
-from tests.support.etcdctl import Etcdctl
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
 from tests.tools.utl.repair.conftest import (
     LEASE,

@@ -21,9 +21,9 @@ from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import Client, op_put
+from tests.support.clients.workload import many
 from tests.support.inside import running_inside
 from tests.support.process import Member
-from tests.support.workload import many
 
 pytestmark = pytest.mark.long
 

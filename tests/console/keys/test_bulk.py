@@ -10,9 +10,9 @@ from kvorum.client import EVERYTHING, Client, Delete, Operation, Put, prefix
 from kvorum.console import limits
 from tests.client.root import enable_root
 from tests.conftest import StartMember
-from tests.console.test_keys import put_all
-from tests.support.console import Console, RefusedCallError
-from tests.support.etcdctl import Etcdctl
+from tests.console.keys.test_tree import put_all
+from tests.support.clients.console import Console, RefusedCallError
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
 
 pytestmark = pytest.mark.long

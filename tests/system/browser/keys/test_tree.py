@@ -8,7 +8,7 @@ from playwright.sync_api import Page
 from kvorum.client import Client, Delete, Put, prefix
 from kvorum.diagnosis.limits import CROWDED_KEYS
 from tests.console.stores import put_keys
-from tests.support.console import Console
+from tests.support.clients.console import Console
 from tests.support.process import Member
 from tests.system.browser.steps import expect, row, rows, value, visit
 

@@ -17,10 +17,10 @@ import grpc
 
 from kvorum.proto import rpc_pb2 as pb
 from tests.support.client import Client, op_put, op_range
+from tests.support.clients.streams import WatchCall
 from tests.support.cluster import Cluster
 from tests.support.history import READ, STALE_READ, WRITE, Change, Operation, violations
 from tests.support.process import Member
-from tests.support.streams import WatchCall
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 CALL_SECONDS: Final = 2.0

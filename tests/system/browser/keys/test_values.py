@@ -7,7 +7,7 @@ import pytest
 from playwright.sync_api import Page
 
 from kvorum.client import EVERYTHING, Client
-from tests.support.console import Console
+from tests.support.clients.console import Console
 from tests.support.process import Member
 from tests.system.browser.steps import editor, expect, press, row, rows, save, value, visit
 

@@ -15,9 +15,9 @@ from kvorum.console.limits import RESPONSE_BYTES
 from kvorum.console.pages.keys.tree import list_branch
 from kvorum.diagnosis import limits
 from kvorum.errors import UNKNOWN
-from tests.support.console import Console, RefusedCallError
+from tests.support.clients.console import Console, RefusedCallError
+from tests.support.clients.streams import metric
 from tests.support.process import Member
-from tests.support.streams import metric
 
 Row = tuple[bytes, int | None]
 _RANGE_CALLS = (

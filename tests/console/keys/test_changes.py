@@ -7,9 +7,9 @@ import pytest
 
 from kvorum.client import Client, Put, prefix
 from kvorum.console import limits
-from tests.support.console import Console
+from tests.support.clients.console import Console
+from tests.support.clients.streams import metric
 from tests.support.process import Member
-from tests.support.streams import metric
 from tests.support.waiting import wait_until
 
 

@@ -9,8 +9,8 @@ import pytest
 from kvorum.cluster.membership import MemberInfo
 from kvorum.server.maintenance.corruption import WHOLE_CLUSTER, find_corrupt, without_wrong_hashes
 from kvorum.server.maintenance.peer_hashes import NoHash, PeerHash, PeerHashes
+from tests.support.clients.peer_port import Answer, UnexpectedRequests
 from tests.support.logs import silent_log
-from tests.support.peer_port import Answer, UnexpectedRequests
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 from kvorum.client import Client
 from kvorum.console import limits
 from tests.support import process
-from tests.support.console import Console, RefusedCallError
+from tests.support.clients.console import Console, RefusedCallError
 from tests.support.process import Member
 
 pytestmark = pytest.mark.long

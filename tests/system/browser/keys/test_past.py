@@ -3,7 +3,7 @@
 from playwright.sync_api import Page
 
 from kvorum.client import Client, Delete, Put
-from tests.support.console import Console
+from tests.support.clients.console import Console
 from tests.support.waiting import wait_until
 from tests.system.browser.steps import check_layout, expect, press, row, rows, use_dark_phone, value, visit
 

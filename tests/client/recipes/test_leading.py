@@ -1,4 +1,4 @@
-"""``is_leader`` and ``run_as_leader`` with a healthy member. ``test_recipes_outage.py`` has the failures."""
+"""``is_leader`` and ``run_as_leader`` with a healthy member. ``test_outage.py`` has the failures."""
 
 import asyncio
 import queue

@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from kvorum.console.pages.keys.yaml_text import check
-from tests.support.console import Console
+from tests.support.clients.console import Console
 
 pytestmark = pytest.mark.long
 

@@ -14,7 +14,7 @@ from kvorum.errors import (
 )
 from kvorum.proto import rpc_pb2 as pb
 from tests.client.scripted import Served, serving
-from tests.client.test_broken_servers import silent
+from tests.client.transport.test_broken_servers import silent
 
 
 def test_a_call_is_repeated_while_tokens_expire_on_the_way(monkeypatch: pytest.MonkeyPatch) -> None:

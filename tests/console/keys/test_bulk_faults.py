@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from kvorum.client import EVERYTHING, Client, Put
+from tests.console.keys.test_bulk import Preview, rename, store
+from tests.console.keys.test_tree import put_all
 from tests.console.operating import grant
-from tests.console.test_bulk import Preview, rename, store
-from tests.console.test_keys import put_all
 from tests.support import process
+from tests.support.clients.console import Console, RefusedCallError
 from tests.support.cluster import forming
-from tests.support.console import Console, RefusedCallError
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long

@@ -6,12 +6,12 @@ from playwright.sync_api import Locator, Page, Route
 
 from kvorum.client import EVERYTHING, Client, Put, prefix
 from tests.client.root import enable_root
+from tests.console.keys.test_bulk import store
 from tests.console.stores import put_keys
-from tests.console.test_bulk import store
-from tests.support.console import Console
+from tests.support.clients.console import Console
 from tests.support.process import Member
+from tests.system.browser.keys.test_past import go_to
 from tests.system.browser.steps import check_layout, expect, log_in, press, row, rows, use_dark_phone, visit
-from tests.system.browser.test_past import go_to
 
 SCRIPT = "<img src=x onerror=alert(1)>"
 

@@ -14,10 +14,10 @@ from kvorum.client import Client, prefix
 from tests.client.root import enable_root
 from tests.console.stores import put_keys
 from tests.console.test_served import console_processes
-from tests.support.console import Console, ServedConsole, console_of
+from tests.support.clients.console import Console, ServedConsole, console_of
 from tests.support.process import Member
+from tests.system.browser.keys.test_bulk import groups, preview_rename
 from tests.system.browser.steps import expect, log_in, press, row, visit
-from tests.system.browser.test_bulk import groups, preview_rename
 from tests.system.browser.test_transaction import build_put
 
 
