@@ -171,7 +171,7 @@ dist/debian/.dev: requirements/dev.lock pyproject.toml | $(VENV)/.run
 	touch $@
 
 DEBIAN = $(call files, $(LOWEST) net/tls client config api/v2 base cluster/test_rules.py, \
-	$(addprefix client/test_, failover.py forks.py large_answers.py recipes_queue.py))
+	$(addprefix client/test_, failover.py forks.py large_answers.py) client/recipes/test_queue.py)
 test-debian: TESTS = $(DEBIAN)
 test-debian: dist/debian/.dev ## test-lowest, TLS, the client, flags and the v2 API on /usr/bin/python3, which is 3.11.2 on Debian 12
 	@dist/debian/bin/python -m pytest $(WORKERS) $(TESTS)

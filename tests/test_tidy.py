@@ -6,6 +6,7 @@ Each test lists all offences of its kind at once, as ``file:line: what (why)``.
 import ast
 import re
 import tomllib
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
@@ -153,6 +154,13 @@ def test_files_are_short() -> None:
         lambda name: rules.MAX_TEST_FILE_LINES if _is_test(name) else rules.MAX_FILE_LINES,
         rules.LONG_FILES,
     )
+
+
+def test_folders_are_small() -> None:
+    """``kvorum.proto`` is public, and has a generated module for each of etcd's files."""
+    counts = Counter(name_of(path.parent) for path in PYTHON if path.name != "__init__.py")
+    del counts["src/kvorum/proto"]
+    none_of(f"{name}: {count} modules" for name, count in counts.items() if count > rules.MAX_FOLDER_MODULES)
 
 
 def test_functions_are_short() -> None:

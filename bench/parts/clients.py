@@ -23,7 +23,7 @@ from kvorum.proto import rpc_pb2 as pb
 
 IN_FLIGHT: Final = 256
 _VALUE: Final = "v" * 100
-_GO_MODULE: Final = Path(__file__).parent.parent / "tests" / "system" / "ecosystem" / "go"
+_GO_MODULE: Final = Path(__file__).parents[2] / "tests" / "system" / "ecosystem" / "go"
 _GO_SECONDS: Final = 600.0
 _ETCD3_THREADS: Final = 64
 """It makes fewer calls with more threads."""
@@ -116,7 +116,7 @@ def _etcd3_many(name: str, bench: Bench) -> Sample:
     """Return the rate of calls of ``etcd3``, in an environment of its own."""
     python = install(OUT / "python-etcd3")
     calls = bench.sizes.many // 10 // _ETCD3_THREADS * _ETCD3_THREADS
-    program = str(Path(__file__).parent / "etcd3_speed.py")
+    program = str(Path(__file__).parents[1] / "etcd3_speed.py")
     command = [str(python), program, str(bench.member.client_port), name, str(_ETCD3_THREADS), str(calls)]
     done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=_ETCD3_SECONDS)
     return Sample(calls / float(done.stdout))

@@ -7,7 +7,7 @@ import pytest
 
 from kvorum.cluster.conf_changes import adding, promoting
 from kvorum.cluster.membership import Cluster
-from kvorum.member.start.catch_up_check import JoinCheck, JoinCheckError, expect_members
+from kvorum.member.start.catch_up_check import CatchUpCheck, CatchUpCheckError, expect_members
 from kvorum.raft.codec import encode_conf_change
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.rawnode import RawNode
@@ -47,9 +47,9 @@ def test_an_addition_counts_unless_it_is_refused(
         applied=applied,
         conf_state=ConfState((LOCAL,)),
     )
-    check = JoinCheck(config, cluster, raft)
+    check = CatchUpCheck(config, cluster, raft)
     assert check.has_all_members() == may_campaign
-    with pytest.raises(JoinCheckError):
+    with pytest.raises(CatchUpCheckError):
         check.finish()
     cluster.remove(OTHER)
     check.finish()
@@ -69,5 +69,5 @@ def test_the_expected_members_outlast_a_flipped_bit_and_a_change_of_release(tmp_
     flipped = (whole[:at] + bytes([byte ^ 1]) + whole[at + 1 :] for at, byte in enumerate(whole))
     for content in (old_form, *flipped):
         path.write_bytes(content)
-        with pytest.raises(JoinCheckError, match=f"the member {OTHER:x},"):
-            JoinCheck(config, cluster, raft).finish()
+        with pytest.raises(CatchUpCheckError, match=f"the member {OTHER:x},"):
+            CatchUpCheck(config, cluster, raft).finish()

@@ -44,7 +44,7 @@ def _tell(
         if name in steps:
             steps.clear()
             member = next(each for each in cluster.members if each.process is asyncio.get_running_loop())
-            member.rejoining.die(power=power)
+            member.self_repair.die(power=power)
             raise asyncio.CancelledError
 
     async def begin() -> None:
@@ -168,7 +168,7 @@ def test_a_repair_that_is_interrupted_counts_once(step: str) -> None:
         member = _followers(cluster)[0]
         _lose_log(cluster, member)
         await asyncio.sleep(4.0)
-        counts.append(len(member.rejoining.repair.set_aside.recent_repairs()))
+        counts.append(len(member.self_repair.shell.set_aside.recent_repairs()))
 
     _tell(story, step, wal_dir=True)
     assert counts == [1]

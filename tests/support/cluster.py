@@ -2,7 +2,7 @@
 
 All questions go over the wire, so they work with any member: the leader is known from ``Status``, the
 progress of each member from its applied index, and equality from ``HashKV``. Members that are dead or paused
-(``Member.pause``) are not asked. A member that hangs costs ``LOOK_SECONDS``, and does not fail the test.
+(``Member.pause``) are not asked. A member that hangs costs ``POLL_SECONDS``, and does not fail the test.
 """
 
 import sys
@@ -23,7 +23,7 @@ from tests.support.waiting import WAIT_SECONDS, WaitError, wait_until
 
 T = TypeVar("T")
 
-LOOK_SECONDS: Final = 1.0
+POLL_SECONDS: Final = 1.0
 LOOSE: Final = ("--strict-reconfig-check=false",)
 """Flags of a cluster whose membership changes soon: the health check requires connections of 5 s."""
 
@@ -197,7 +197,7 @@ class Cluster:
 
     def status(self, member: Member) -> pb.StatusResponse | None:
         """Return a member's status, or None if it does not answer soon."""
-        look = self._client(self._looks, member, LOOK_SECONDS, wait_for_ready=False)
+        look = self._client(self._looks, member, POLL_SECONDS, wait_for_ready=False)
         try:
             return look.status()
         except grpc.RpcError:

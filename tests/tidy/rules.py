@@ -113,6 +113,7 @@ NO_VERBS: Final = frozenset({
 """Words with which the docstring of a function must not begin."""
 
 MAX_FUNCTION_LINES: Final = 60
+MAX_FOLDER_MODULES: Final = 25
 MAX_FILE_LINES: Final = 800
 """A file is about one subject. Split it if it has two, not because of its length."""
 MAX_TEST_FUNCTION_LINES: Final = 80

@@ -1,4 +1,4 @@
-"""Hashes of a member's live store in the archive. A drill compares a restore with them (``restore/drill.py``).
+"""Hashes of a member's live store in the archive. A drill compares a restore with them.
 
 The hash comes from the store that serves clients, and not from an exported snapshot or from the changes. So
 it also shows a fault in the export, in the upload or in the replay, after which all checksums would be right.

@@ -21,10 +21,8 @@
                       the other calls
     subscription.py   watches with callbacks
     recipes/          locks, elections, queues and the like, made of these calls
-    session.py        authentication, and what all calls share
     forks.py          what a child process does with an inherited client
-    channel.py        the choice of a member, and retries
-    connection.py     one connection
+    transport/        authentication, the choice of a member, retries and connections
 """
 
 from importlib import import_module

@@ -86,7 +86,7 @@ WAIT_OVERRUN_SECONDS: Final = 3.0
 an election of the members."""
 QUIET_OUTAGE_SECONDS: Final = 3.0
 """How long a recipe waits for the cluster before it logs a warning."""
-LOOK_SECONDS: Final = 30.0
+POLL_SECONDS: Final = 30.0
 """How long a waiting recipe relies on its watch before it reads the keys again."""
 UNWATCHED_SECONDS: Final = 1.0
 """How long the owner of a lock does not watch its key. Most locks are released sooner, and save the watch."""

@@ -66,7 +66,7 @@ class ShownCluster:
         self.tls: Final = arguments.get("tls")
         self.logins: Final = Logins(arguments)
         self.surveys: Final[dict[object, KeptResponse]] = {}
-        """The last results of ``pages/space.py``, by their question and the ranges that their user may read."""
+        """The last results of ``pages/space.py``, by question and the ranges that their user may read."""
         self._verified: Sequence[str] = ()
         self._verified_until = 0.0
 

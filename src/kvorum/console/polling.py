@@ -12,12 +12,12 @@ _Subject = TypeVar("_Subject")
 _Result = TypeVar("_Result")
 
 
-async def changed_fields(look: Callable[[], Awaitable[Answer]]) -> AsyncGenerator[Answer, None]:
-    """Yield the first answer of ``look``, and then the fields of later answers that have changed."""
+async def changed_fields(poll: Callable[[], Awaitable[Answer]]) -> AsyncGenerator[Answer, None]:
+    """Yield the first answer of ``poll``, and then the fields of later answers that have changed."""
     sent: Answer = {}
     while True:
         next_at = time.monotonic() + limits.POLL_SECONDS
-        found = await look()
+        found = await poll()
         if changed := {name: new for name, new in found.items() if name not in sent or sent[name] != new}:
             yield changed
         sent = found

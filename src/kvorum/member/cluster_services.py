@@ -17,7 +17,6 @@ from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.cluster.peer.gate import PeerGate
 from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.interfaces import SnapshotToSend
-from kvorum.cluster.peer.peer_context import Tasks
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.cluster.remote_lease_renewal import LeaderLeases
 from kvorum.config.settings import Config
@@ -29,6 +28,7 @@ from kvorum.net.tls.dial import ClientTls
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import MSG_SNAP, Message
 from kvorum.runtime import failpoint
+from kvorum.runtime.tasks import Tasks
 from kvorum.runtime.timers import pause
 from kvorum.server.auto_maintenance.runner import AutomaticMaintenance, MaintenanceOptions
 from kvorum.server.driver import Driver

@@ -1,7 +1,7 @@
 """A member of a cluster: opens its files, joins the state machine to the services, and serves the ports.
 
-``Member`` has no signal handlers and no exit codes, so that a program can embed it; ``process/lifecycle.py`` adds them.
-The log messages are etcd's, because scripts wait for them. Source: etcd ``server/embed/etcd.go``,
+``Member`` has no signal handlers and no exit codes, so that a program can embed it; ``process/lifecycle.py``
+adds them. The log messages are etcd's, because scripts wait for them. Source: etcd ``server/embed/etcd.go``,
 ``server/etcdmain/etcd.go``.
 """
 
@@ -54,7 +54,7 @@ from kvorum.member.self_repair.shell import SelfRepair
 from kvorum.member.services import Services
 from kvorum.member.start.bootstrap import Bootstrap, MemberParts
 from kvorum.member.start.bound_ports import advertise_bound_ports
-from kvorum.member.start.catch_up_check import JoinCheck
+from kvorum.member.start.catch_up_check import CatchUpCheck
 from kvorum.member.start.files import MemberFiles
 from kvorum.member.start.listed_peers import ListedPeers
 from kvorum.member.start.opening import Opening
@@ -187,16 +187,16 @@ class Member:
         config = self.config
         self._open(parts, opening)
         opening.report.node = self.node
-        join_check = JoinCheck(config, parts.cluster, parts.raft)
-        parts.raft.campaign_only_if(join_check.has_all_members)
+        catch_up_check = CatchUpCheck(config, parts.cluster, parts.raft)
+        parts.raft.campaign_only_if(catch_up_check.has_all_members)
         if opening.had_data and config.features.is_enabled("InitialCorruptCheck"):
             await self._cluster_services.corruption.check_before_start()
         await self._defragment_if_asked()  # first, because a lone member expires leases once it has started
-        self._add_services(parts, join_check, opening, archiving)
+        self._add_services(parts, catch_up_check, opening, archiving)
         await self._services.start()
 
     def _add_services(
-        self, parts: MemberParts, join_check: JoinCheck, opening: Opening, archiving: Archiving | None
+        self, parts: MemberParts, catch_up_check: CatchUpCheck, opening: Opening, archiving: Archiving | None
     ) -> None:
         """Add the services that use the node. They stop from the last to the first, before the node."""
         add, node, ports, cluster = self._services.add, self.node, self._ports, self._cluster_services
@@ -205,7 +205,7 @@ class Member:
         listed = ListedPeers(self.config, node, opening.repair.exchange, self.log) if follows_peers else None
         if listed is not None:
             add("listed peers", start=listed.begin, stop=listed.stop)
-        add("cluster", start=partial(self._join_cluster, join_check, opening.repair))
+        add("cluster", start=partial(self._join_cluster, catch_up_check, opening.repair))
         if listed is not None:
             add("peer address", start=partial(listed.settle, self.failed))
         add("times of revisions", start=clock.start, stop=partial(self._unless_failed, clock.stop))
@@ -225,7 +225,7 @@ class Member:
         add("automatic maintenance", stop=cluster.maintenance.stop)
         add("health", stop=self._health.shutdown)
 
-    async def _join_cluster(self, join_check: JoinCheck, repair: SelfRepair) -> None:
+    async def _join_cluster(self, catch_up_check: CatchUpCheck, repair: SelfRepair) -> None:
         """Serve the other members, and wait until this one is part of the cluster."""
         self._cluster_services.begin(self._ports.peer_http)
         repair.begin(self._ports.peer_http, self.driver, self._cluster_services, self._scrubber.verify_files)
@@ -233,7 +233,7 @@ class Member:
         self._ports.serve_metrics()
         node = self.node
         await Publisher(self.config, node.proposer.propose, node.cluster, self.failed, self.log).publish()
-        join_check.finish()
+        catch_up_check.finish()
         await repair.wait_for_promotion()
 
     def _serve_clients(self) -> None:

@@ -1,15 +1,45 @@
-"""Lets coroutines run in the lanes of the scheduler."""
+"""Runs coroutines: as background tasks, and in the lanes of the scheduler."""
 
 import asyncio
 from collections.abc import Callable, Coroutine, Generator
 from contextvars import Context, copy_context
 from functools import partial
 from types import coroutine
-from typing import Any, TypeVar, cast, final
+from typing import Any, Final, TypeVar, cast, final
 
 from kvorum.runtime.scheduler import Lane, Scheduler, scheduler_of
+from kvorum.telemetry.logging import Logger
 
 T = TypeVar("T")
+
+
+@final
+class Tasks:
+    """Background tasks that stop together. The failure of a task is logged."""
+
+    def __init__(self, log: Logger) -> None:
+        self._log: Final = log
+        self._tasks: Final[dict[asyncio.Task[Any], None]] = {}
+
+    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Start a task, and keep a reference until it ends."""
+        task = asyncio.get_running_loop().create_task(work, name=getattr(work, "__qualname__", None))
+        self._tasks[task] = None
+        task.add_done_callback(self._done)
+        return task
+
+    async def stop(self) -> None:
+        """Cancel all tasks and wait until they have ended."""
+        tasks = tuple(self._tasks)
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks)
+
+    def _done(self, task: asyncio.Task[Any]) -> None:
+        self._tasks.pop(task)
+        if not task.cancelled() and task.exception() is not None:
+            self._log.error("background task failed", task=task.get_name(), error=task.exception())
 
 
 def lanes() -> Scheduler:

@@ -90,7 +90,7 @@ class SimulatedCluster:
         self._tasks: Final[list[asyncio.Task[object]]] = []
         self.on_crash: Callable[[SimulatedMember], None] = lambda member: None
         self.at_step: Callable[[str], None] = lambda name: None
-        """Called at each step of a repair or a founding. It may end the process (``faults/self_repair.py``)."""
+        """Called at each step of a repair or a founding. May end the process (``faults/self_repair.py``)."""
         self.observer: Callable[[SimulatedMember, Message | None], None] = lambda member, message: None
         """Sees each step and each message of a member before the checkers do (``recording.py``)."""
 

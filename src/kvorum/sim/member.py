@@ -1,8 +1,8 @@
 """A simulated member: the parts of ``member/member.py`` without sockets, started by the real bootstrap.
 
-The parts and their assembly are the product's. What they run on is simulated (``parts.py``, ``platform/machine.py``,
-``platform/network.py``). Every start goes through ``member/start/bootstrap.py``, with the files that the last run left on
-the disk.
+The parts and their assembly are the product's. What they run on is simulated (``parts.py``,
+``platform/machine.py``, ``platform/network.py``). Every start goes through ``member/start/bootstrap.py``,
+with the files that the last run left on the disk.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ from kvorum.sim.platform import programs
 from kvorum.sim.platform.machine import SEGMENT_BYTES, RecordingWal, SimulatedMachine, SimulatedWriter
 from kvorum.sim.platform.process import Process
 from kvorum.sim.platform.volume import Volume
-from kvorum.sim.self_repair import Rejoining
+from kvorum.sim.self_repair import SimulatedRepair
 from kvorum.sim.services import ObservedIds, SimulatedApi
 from kvorum.sim.trace import Trace, ViolationError
 from kvorum.state.watch.stream import WatchStream
@@ -112,7 +112,7 @@ class SimulatedMember:
         self.address = 0
         """What the network calls the machine: the member's first ID."""
         self.volume: Final = Volume(machine, config)
-        self.rejoining: Rejoining | None = None
+        self.self_repair: SimulatedRepair | None = None
         """Self-repair, from the start of a process to its end."""
         self.before_start: Final[list[Callable[[], None]]] = []
         """What happens to the member's files before its next start."""
@@ -141,7 +141,7 @@ class SimulatedMember:
     @property
     def process(self) -> Process | None:
         """The member's process. With self-repair, it exists before ``running``."""
-        run = self.running or self.rejoining
+        run = self.running or self.self_repair
         return None if run is None else run.process
 
     def commit_in_files(self) -> int:
@@ -175,8 +175,8 @@ class SimulatedMember:
         )
         if cluster.profile.self_repair:
             with process.inside():
-                self.rejoining = Rejoining(cluster, self, process, bootstrap_machine)
-                process.create_task(self.rejoining.enter(partial(self._opened, process)))
+                self.self_repair = SimulatedRepair(cluster, self, process, bootstrap_machine)
+                process.create_task(self.self_repair.enter(partial(self._opened, process)))
             return
         config = cluster.configure(self.name, [self.name], "existing", alone=True) if alone else self.config
         bootstrap = Bootstrap(config, silent_log(), clock=process.time, machine=bootstrap_machine)
@@ -221,13 +221,13 @@ class SimulatedMember:
         process.create_task(self._publish(self.running))  # first: a real member proposes before it applies
         if cluster.archive is not None:
             cluster.archive.attach(self, self.running)
-        if self.rejoining is not None:
+        if self.self_repair is not None:
             cluster.repair_checker.started(self)
-            self.rejoining.attach(self.running)
+            self.self_repair.attach(self.running)
         self.running.driver.start()
         self.running.peers.begin()
-        if self.rejoining is not None:
-            self.rejoining.begin(self.running)
+        if self.self_repair is not None:
+            self.self_repair.begin(self.running)
         if isinstance(self.running.peers, StreamPeers):
             promotions = cluster.oracle.promotions
             self.running.peers.maintenance.learners.on_request = lambda member_id: promotions.update(
@@ -250,8 +250,8 @@ class SimulatedMember:
         )
         try:
             await publisher.publish()
-            if self.rejoining is not None:
-                self.rejoining.published()
+            if self.self_repair is not None:
+                self.self_repair.published()
         except ERR_STOPPED:
             return
         except Exception as error:
@@ -347,7 +347,7 @@ class SimulatedMember:
             return databases[-1]
 
         if cluster.profile.streams:
-            http = None if self.rejoining is None else self.rejoining.http
+            http = None if self.self_repair is None else self.self_repair.http
             return StreamPeers(
                 self.config, parts, open_another, silent_log(), self.machine.wall_seconds, cluster.tls, http
             )
@@ -389,19 +389,19 @@ class SimulatedMember:
     def accept(self) -> asyncio.Protocol | None:
         """Return the protocol for a new connection, or None if the member does not listen."""
         running = self.running
-        if running is None and self.rejoining is not None:
-            with self.rejoining.process.inside():
-                return self.rejoining.http.protocol()
+        if running is None and self.self_repair is not None:
+            with self.self_repair.process.inside():
+                return self.self_repair.http.protocol()
         if running is None or not isinstance(running.peers, StreamPeers):
             return None
         with running.process.inside():
             return running.peers.http.protocol()
 
     def _removed(self) -> None:
-        if self.rejoining is None:
+        if self.self_repair is None:
             self.stay_out()
         else:
-            self.rejoining.repair.removed()
+            self.self_repair.shell.removed()
 
     def stay_out(self) -> None:
         """Stop the member, because its node learned that it was removed."""
@@ -418,7 +418,7 @@ class SimulatedMember:
         """
         if isinstance(error, ViolationError):
             raise error
-        is_damage = self.rejoining is not None and isinstance(error, DamageError)
+        is_damage = self.self_repair is not None and isinstance(error, DamageError)
         if not isinstance(error, DISK_ERRORS) and not is_injected(error) and not is_damage:
             raise ViolationError("program", f"{self.name} has an internal error: {error!r}") from error
         running = self.running
@@ -427,14 +427,14 @@ class SimulatedMember:
         self._trace.fault(f"{self.name} failed: {type(error).__name__}")
         self.memory.repair()
         running.parts.store.backend.forbid_commits()
-        if self.rejoining is not None:
-            self.rejoining.repair.failed(error)
+        if self.self_repair is not None:
+            self.self_repair.shell.failed(error)
         running.failed.set_result(error)
         dice = self.machine.dice
         if self.machine.loses_power:
             running.process.end()
             self._cluster.loop.call_soon(self._exit, running, True)
-        elif self.rejoining is not None and self.rejoining.repair.rejoins:
+        elif self.self_repair is not None and self.self_repair.shell.rejoins:
             self._trace.note(f"{self.name} restarts: {error}".replace(self._cluster.directory, ""))
             self._cluster.loop.call_soon(self._stop_to_rejoin, running)
         elif dice.random() < EMBEDDED_SHARE:
@@ -466,8 +466,8 @@ class SimulatedMember:
 
     def describe(self) -> str:
         """Describe the member's state, for the failure message."""
-        if self.running is None and self.rejoining is not None:
-            return f"waits: {self.rejoining.repair.status().waits_for}"
+        if self.running is None and self.self_repair is not None:
+            return f"waits: {self.self_repair.shell.status().waits_for}"
         if self.running is None:
             return "removed" if self.removed else "down"
         status, unfinished = self.running.parts.raft.status(), self.running.unfinished_work()
@@ -493,8 +493,8 @@ class SimulatedMember:
         """Stop in the order of ``stop`` in ``member/member.py``."""
         if self._cluster.archive is not None:
             await self._cluster.archive.stop(self)
-        if self.rejoining is not None:
-            await self.rejoining.stop()
+        if self.self_repair is not None:
+            await self.self_repair.stop()
         self.end_maintenance()
         running.services.stop()
         await asyncio.sleep(CLOSE_SECONDS)
@@ -519,7 +519,7 @@ class SimulatedMember:
         self._trace.fault(f"{self.name} has stopped")
         running.process.end()
         self._release_resources(running, power=False)
-        self.running = self.rejoining = None
+        self.running = self.self_repair = None
         self.stopping = False
         self._notify_clients()
         self.machine.process_died()
@@ -528,11 +528,11 @@ class SimulatedMember:
     def crash(self, *, power: bool) -> None:
         """Crash: cut the machine's power, or kill only the process."""
         running, self.running = self.running, None
-        rejoining, self.rejoining = self.rejoining, None
+        self_repair, self.self_repair = self.self_repair, None
         self.stopping = False
-        if running is None and rejoining is not None:
-            rejoining.process.end()
-            rejoining.abandon()
+        if running is None and self_repair is not None:
+            self_repair.process.end()
+            self_repair.abandon()
             self._cluster.wires.process_ended(self, power=power)
         if running is not None:
             running.process.end()

@@ -1,12 +1,12 @@
 """How a member reaches the other members. Each run of the simulator uses one of two ways.
 
 ``StreamPeers`` is the product's own transport (``member/cluster_services.py`` and all of ``cluster/peer/``):
-HTTP streams, POSTs and uploads over the connections of ``platform/wires.py``. Messages are delayed or lost only as TCP
-connections delay or lose them.
+HTTP streams, POSTs and uploads over the connections of ``platform/wires.py``. Messages are delayed or lost
+only as TCP connections delay or lose them.
 
-``MessagePeers`` passes single messages to ``platform/network.py``, which also duplicates and reorders them: Raft must
-tolerate more than TCP does. A snapshot travels the same way, together with its database, and may arrive
-twice.
+``MessagePeers`` passes single messages to ``platform/network.py``, which also duplicates and reorders them:
+Raft must tolerate more than TCP does. A snapshot travels the same way, together with its database, and may
+arrive twice.
 
 Both create and install snapshots with the real code (``server/snapshots/transfer.py``,
 ``member/cluster_services.py``).

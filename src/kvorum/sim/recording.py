@@ -1,7 +1,7 @@
 """Records a run for the console: ``python -m kvorum.sim --seed N --record``.
 
-Each line of the output is a JSON list of events (``console/pages/raft_events.py``). The recorder draws no random
-number and sets no timer, so the run is the same as without it.
+Each line of the output is a JSON list of events (``console/pages/raft_events.py``). The recorder draws no
+random number and sets no timer, so the run is the same as without it.
 """
 
 import json
@@ -66,7 +66,7 @@ class RunRecorder:
         self._keys: Final[dict[int, object]] = {}
         cluster.observer = self._observe
         cluster.trace.on_fault = lambda text: self._add(fault=text)
-        cluster.loop.before_time_passes = self._look_at_machines
+        cluster.loop.before_time_passes = self._record_machines
 
     def finish(self, verdict: Verdict) -> None:
         """Write the last events. The violation gets the names of members in place of their IDs."""
@@ -88,15 +88,15 @@ class RunRecorder:
         if self._cluster.is_over:
             return
         with _outside_the_members_memory():
-            self._look_at_raft(member)
-            self._look_at_condition(member)
+            self._record_raft(member)
+            self._record_condition(member)
             if message is not None:
                 last, sender = self._events[-1], id_text(member.id)
                 if "sent" not in last or (last["at"], last["member"]) != (self._now(), sender):
                     self._add(member=sender, sent=[])
                 self._events[-1]["sent"].append(message_fields(message_view(message)))
 
-    def _look_at_raft(self, member: SimulatedMember) -> None:
+    def _record_raft(self, member: SimulatedMember) -> None:
         members = self._cluster.members
         if self._listed != len(members):
             self._listed = len(members)
@@ -116,7 +116,7 @@ class RunRecorder:
             index -= 1
         return index
 
-    def _look_at_condition(self, member: SimulatedMember) -> None:
+    def _record_condition(self, member: SimulatedMember) -> None:
         if member.running is None:
             condition = "down"
         elif member.running.process.paused:
@@ -127,10 +127,10 @@ class RunRecorder:
             self._conditions[member.id] = condition
             self._add(member=id_text(member.id), condition=condition)
 
-    def _look_at_machines(self) -> None:
+    def _record_machines(self) -> None:
         cluster = self._cluster
         for member in cluster.members:
-            self._look_at_condition(member)
+            self._record_condition(member)
         if cluster.network.cuts != self._cuts:
             self._cuts = set(cluster.network.cuts)
             self._add(cuts=[list(map(id_text, link)) for link in sorted(self._cuts)])

@@ -1,7 +1,7 @@
 """The real self-repair (``member/self_repair/``) and the real scrubber in one run of a simulated member.
 
-This module does what ``member/start/opening.py`` and ``member/member.py`` do in a real one. A member with the flags
-has a process before it has a node, because it may wait for a long time before it opens its files.
+This module does what ``member/start/opening.py`` and ``member/member.py`` do in a real one. A member with the
+flags has a process before it has a node, because it may wait for a long time before it opens its files.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from kvorum.member.scrub.scrubber import Scrubber
 from kvorum.member.self_repair import admission, set_aside, shell
 from kvorum.member.self_repair.shell import RepairHost, SelfRepair
 from kvorum.member.start.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
-from kvorum.member.start.catch_up_check import JoinCheck
+from kvorum.member.start.catch_up_check import CatchUpCheck
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.tls.dial import ClientTls
@@ -66,7 +66,7 @@ class _TraceOutput:
 
 
 @final
-class Rejoining:
+class SimulatedRepair:
     """Self-repair in one process. Create it inside that process."""
 
     def __init__(
@@ -88,13 +88,13 @@ class Rejoining:
             open_files=partial(self._open_files, machine),
         )
         self._log: Final = Logger((_TraceOutput(cluster, member),))
-        self.repair: Final = SelfRepair(member.config, host, self._log)
+        self.shell: Final = SelfRepair(member.config, host, self._log)
         self._unused: MemberParts | None = None
         """The files while they are open, but have no node."""
         self._is_forced = False
         self._bootstrap: Bootstrap
         self._scrubber: Scrubber | None = None
-        self._join_check: JoinCheck
+        self._catch_up_check: CatchUpCheck
 
     async def _archive_obstacle(self) -> str:
         await asyncio.sleep(self._member.work_seconds())
@@ -104,7 +104,7 @@ class Rejoining:
         """Wait until the member may use its files, and pass them on. The process ends if that fails."""
         member, cluster = self._member, self._cluster
         try:
-            parts = await self.repair.enter(self.http)
+            parts = await self.shell.enter(self.http)
             opened(parts, self._bootstrap.open_store, self._is_forced)
         except (*DISK_ERRORS, DamageError, BootstrapError) as error:
             text = f"{member.name} cannot start: {error}".replace(cluster.directory, "")
@@ -119,7 +119,7 @@ class Rejoining:
         self._cluster.loop.call_soon(self._crash, power)
 
     def _crash(self, power: bool) -> None:
-        if self._member.rejoining is self:
+        if self._member.self_repair is self:
             self._cluster.crashed(self._member, power=power)
 
     async def _open_files(
@@ -158,8 +158,8 @@ class Rejoining:
         peers, parts, machine = running.peers, running.parts, self._member.machine
         assert isinstance(peers, StreamPeers), "self-repair needs connections"
         self._unused = None
-        self._join_check = JoinCheck(self._config, parts.cluster, parts.raft)
-        parts.raft.campaign_only_if(self._join_check.has_all_members)
+        self._catch_up_check = CatchUpCheck(self._config, parts.cluster, parts.raft)
+        parts.raft.campaign_only_if(self._catch_up_check.has_all_members)
         self._scrubber = Scrubber(
             self._config,
             running.node,
@@ -177,15 +177,15 @@ class Rejoining:
         """Begin beside a node that has started."""
         assert isinstance(running.peers, StreamPeers), "self-repair needs connections"
         assert self._scrubber is not None, "attached before"
-        self.repair.begin(self.http, running.driver, running.peers.services, self._scrubber.verify_files)
-        assert self.repair.admission is not None, "the member has the flags"
+        self.shell.begin(self.http, running.driver, running.peers.services, self._scrubber.verify_files)
+        assert self.shell.admission is not None, "the member has the flags"
         promotions = self._cluster.oracle.promotions
-        self.repair.admission.on_promotion = lambda member_id: promotions.update([member_id])
+        self.shell.admission.on_promotion = lambda member_id: promotions.update([member_id])
 
     def published(self) -> None:
-        """Finish the start of a member that has caught up. Raises JoinCheckError."""
+        """Finish the start of a member that has caught up. Raises CatchUpCheckError."""
         assert self._scrubber is not None, "attached before"
-        self._join_check.finish()
+        self._catch_up_check.finish()
         self._scrubber.start()
 
     async def scrub(self) -> None:
@@ -196,6 +196,6 @@ class Rejoining:
 
     async def stop(self) -> None:
         """Begin no further action."""
-        self.repair.stop()
+        self.shell.stop()
         if self._scrubber is not None:
             await self._scrubber.stop()

@@ -93,7 +93,7 @@ def test_invalid_answers_to_a_request_for_a_stream(run: Run, answer: bytes, told
             # the transport connects again
             await a.until(lambda: sum("msgapp" in line for line in lines) > 1)
             assert not a.received
-            assert not a.logged("peer task failed")
+            assert not a.logged("background task failed")
 
     run(talk())
 

@@ -53,7 +53,7 @@ def test_answers_that_are_none(run: Run, body: bytes) -> None:
         async with peer_that(saying(probing_answer(body))) as (url, _), FakeMember(A) as a:
             a.transport.add_peer(B, [url])
             await a.until(lambda: bool(a.logged("prober")))
-            assert not a.logged("peer task failed")
+            assert not a.logged("background task failed")
 
     run(talk())
 

@@ -29,11 +29,11 @@ import asyncio, sys
 from kvorum.config.sources import load
 from kvorum.telemetry.log_outputs import FdOutput
 from kvorum.telemetry.logging import Logger
-from kvorum.member import ephemeral, process
+from kvorum.member.process import ephemeral, lifecycle
 
 log = Logger([FdOutput(2)])
 config = load(ephemeral.complete_flags(sys.argv[1:]), {}, log)
-process.run(config, log, lambda _: asyncio.get_running_loop().call_soon(bytes, 1 << 60))
+lifecycle.run(config, log, lambda _: asyncio.get_running_loop().call_soon(bytes, 1 << 60))
 """
 
 

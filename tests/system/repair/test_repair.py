@@ -117,7 +117,7 @@ def old_copy(cluster, member, tmp_path):
     shutil.copytree(tmp_path / member.name, member.data_dir)
 
 
-def test_the_leader_is_the_witness_of_a_rolled_back_volume(form, tmp_path):
+def test_the_leader_notices_a_rolled_back_volume(form, tmp_path):
     cluster, before = started(form)
     member = cluster.followers()[0]
     old_copy(cluster, member, tmp_path)

@@ -218,7 +218,7 @@ class Place:
             await self._warn_if_foreign(wait, older[0])
             # For a lock, only the next older key matters. So a release wakes one client, and not all.
             keys = older[0].key if self._turns == 1 else prefix(self._line)
-            # A look at the line in each period of the lease shows whether the own key still exists.
+            # A read of the line in each period of the lease shows whether the own key still exists.
             await wait.change(keys, older.revision, self._lease.remaining, wanted=is_deletion)
 
     async def _warn_if_foreign(self, wait: Wait, older: KeyValue) -> None:

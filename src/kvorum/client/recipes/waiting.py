@@ -153,7 +153,7 @@ class Wait:
             False if the time is over, the watch was interrupted, or the cluster is unavailable. The caller
             then reads the keys again. That read also reveals an outage, which a running watch does not.
         """
-        seconds = min(seconds, limits.LOOK_SECONDS, self.until - now())
+        seconds = min(seconds, limits.POLL_SECONDS, self.until - now())
         try:
             with suppress(TimeoutError, CompactedError, FutureRevisionError):
                 watch = self._client.watch(keys, start_revision=revision + 1)

@@ -1,4 +1,4 @@
-"""The start of a watch at members that may hang or be slow. ``client/transport/slow_read.py`` does the same for reads."""
+"""The start of a watch at members that may hang or be slow, like ``transport/slow_read.py`` for reads."""
 
 import asyncio
 from contextlib import suppress

@@ -20,7 +20,6 @@ from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.interfaces import LocalMember
 from kvorum.cluster.peer.metrics import PeerMetrics
 from kvorum.cluster.peer.peer import LOCAL_TYPES, MESSAGE_PATH, MSGAPP_PATH, Peer, refusal
-from kvorum.cluster.peer.peer_context import Tasks
 from kvorum.cluster.peer.pipeline import RAFT_PATH
 from kvorum.cluster.peer.probing import PROBING_PATH, health
 from kvorum.cluster.peer.snapshots import DIRECT_PATH, SNAPSHOT_PATH, human_bytes
@@ -29,6 +28,7 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.raft.codec import CodecError, decode_addresses, decode_message
 from kvorum.raft.types import MESSAGE_NAMES, MSG_SNAP, Message
+from kvorum.runtime.tasks import Tasks
 from kvorum.storage.snapshot.record_stream import DIRECT_FORM
 from kvorum.telemetry.logging import Logger, hex_id
 

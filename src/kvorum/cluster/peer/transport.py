@@ -21,7 +21,7 @@ from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.interfaces import LocalMember, SnapshotToSend
 from kvorum.cluster.peer.metrics import PeerMetrics
 from kvorum.cluster.peer.peer import Peer, Remote
-from kvorum.cluster.peer.peer_context import Link, Tasks
+from kvorum.cluster.peer.peer_context import Link
 from kvorum.cluster.peer.status import PeerActivity, UrlPicker
 from kvorum.net.host_names import Connect, connect
 from kvorum.net.http1.client import HttpClient
@@ -29,6 +29,7 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest
 from kvorum.net.tls.dial import ClientTls
 from kvorum.raft.types import MSG_SNAP, NONE, Message
+from kvorum.runtime.tasks import Tasks
 from kvorum.telemetry.logging import Logger, hex_id
 
 PEER_REMOTES: Final = 64

@@ -38,7 +38,7 @@ def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
     all_ids = PacedReads(_sorted_ids)
     summaries = PacedReads(partial(_read_summary, call.client, limits.ROWS if chosen else 1))
 
-    async def look() -> Answer:
+    async def poll() -> Answer:
         ids = chosen or await all_ids.get(call.client)
         start = wanted_start if wanted_start < len(ids) else 0
         shown = ids[start : start + limits.LEASES]
@@ -50,7 +50,7 @@ def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
             "times": times,
         }
 
-    return changed_fields(look)
+    return changed_fields(poll)
 
 
 async def preview(call: PageCall) -> Answer:

@@ -107,7 +107,7 @@ def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
         raise ConsoleError("invalid", f"the name has more than {limits.LISTED_BYTES} bytes")
     reads = PacedReads(partial(_read_queue, call.client, limits.PLACES if name else limits.FIRST_PLACES))
 
-    async def look() -> Answer:
+    async def poll() -> Answer:
         names = [name] if name else await search.step()
         queues = await read_each(reads.get, names[: limits.QUEUES])
         leases = {int(place["lease"], 16) for queue in queues for place in queue["places"] if place["lease"]}
@@ -118,7 +118,7 @@ def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
             "times": await read_times(call.client, list(leases)),
         }
 
-    return changed_fields(look)
+    return changed_fields(poll)
 
 
 async def _read_queue(client: AsyncClient, most_places: int, name: bytes) -> tuple[Answer, float]:

@@ -1,4 +1,4 @@
-"""Upkeep: change the members, move the leader, compact, defragment, disarm, take a snapshot."""
+"""Maintenance: change the members, move the leader, compact, defragment, disarm, take a snapshot."""
 
 import hashlib
 from collections.abc import AsyncGenerator, Sequence

@@ -28,7 +28,7 @@ def list_members(call: PageCall) -> AsyncGenerator[Answer, None]:
     """
     only_endpoint = call.cluster.endpoints[0].endpoint if len(call.cluster.endpoints) == 1 else None
 
-    async def look() -> Answer:
+    async def poll() -> Answer:
         located = await locate(call)
         reach = await reach_of(call.client, located, call.cluster.tls)
         alarms = alarms_of(one.status for one in located if one.status)
@@ -42,7 +42,7 @@ def list_members(call: PageCall) -> AsyncGenerator[Answer, None]:
             "alarms": [{"id": f"{member_id:x}", "kind": kind} for member_id, kind in alarms],
         }
 
-    return changed_fields(look)
+    return changed_fields(poll)
 
 
 def _described(found: LocatedMember, reach: Reach) -> Answer:

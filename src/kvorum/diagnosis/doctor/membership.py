@@ -268,9 +268,9 @@ class Membership:
 
     def _absence(self, one: MemberFacts) -> Trouble:
         member, name, is_connected = one.member, name_of(one), self._is_connected(one)
-        witnesses = [other for other in self.voters if other.member.id in self._facts.reach.connections]
+        peers = [other for other in self.voters if other.member.id in self._facts.reach.connections]
         if is_connected:
-            evidence = f"It runs, because it is connected to {names_of(witnesses)}. From here: {one.problem}"
+            evidence = f"It runs, because it is connected to {names_of(peers)}. From here: {one.problem}"
             advice = (
                 "That is normal through a tunnel. To check it too, add an address of it to --endpoints."
                 " If clients cannot reach it either, check its --advertise-client-urls and the firewall."
@@ -283,11 +283,11 @@ class Membership:
         advice = "Check on its machine whether it runs. Start it, or repair the network to it."
         commands: list[str] = []
         connections = self._facts.reach.connections
-        if apart := [other for other in witnesses if member.id not in connections[other.member.id]]:
+        if apart := [other for other in peers if member.id not in connections[other.member.id]]:
             evidence = f"It is not connected to {names_of(apart)}. From here: {one.problem}"
-        if apart and apart == witnesses and self._admits and not self._is_corrupt:
+        if apart and apart == peers and self._admits and not self._is_corrupt:
             advice += f" If its data is lost, {_EMPTY_START}{self._removal_by_leader(one)}"
-        elif apart and apart == witnesses:
+        elif apart and apart == peers:
             if self._is_corrupt:
                 steps, commands = f"Remove it first. {_AGAIN}", [self._removal(one)]
             else:

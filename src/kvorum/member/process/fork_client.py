@@ -29,7 +29,7 @@ if serve({fd}, {data!r}):
 FAILPOINTS_FROM_INPUT: Final = "KVORUM_FAILPOINTS_FROM_INPUT"
 """A variable that makes an ephemeral member read failpoints from its input."""
 FOLLOWS_PEERS: Final = "KVORUM_FOLLOWS_PEERS"
-"""A variable that makes an ephemeral member publish its new peer address (``member/start/listed_peers.py``)."""
+"""A variable that makes an ephemeral member publish its new peer address (``start/listed_peers.py``)."""
 _OWN_PREFIXES: Final = ("ETCD", "KVORUM", "GOFAIL")
 _MEMORY: Final = "/dev/shm"  # noqa: S108 - only as the parent of private directories
 

@@ -20,7 +20,7 @@ from kvorum.member.migrate.member_folders import TakeoverError
 from kvorum.member.process.crashes import end_at_crash_of_database
 from kvorum.member.security import SecurityError
 from kvorum.member.start.bootstrap import BootstrapError
-from kvorum.member.start.catch_up_check import JoinCheckError
+from kvorum.member.start.catch_up_check import CatchUpCheckError
 from kvorum.net.sockets import ListenError
 from kvorum.runtime.garbage import collect_all, keep_collections_short
 from kvorum.runtime.out_of_memory import has_ended_callback
@@ -48,7 +48,7 @@ _SIGNAL_TURNS: Final = 3
 
 _UNDERSTOOD: Final = (
     DamageError,
-    BackendError, BootstrapError, ConfigError, ImportError, InterruptedInstallError, JoinCheckError,
+    BackendError, BootstrapError, ConfigError, ImportError, InterruptedInstallError, CatchUpCheckError,
     OSError, SecurityError, TakeoverError, TokenOptionsError, WalError,
 )  # fmt: skip
 """Errors at the start whose text tells the operator what to do."""

@@ -20,7 +20,6 @@ from typing import Final, NamedTuple, final
 
 from kvorum.archive.state_hash import USERS
 from kvorum.base import limits
-from kvorum.cluster.peer.peer_context import Tasks
 from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
 from kvorum.member.scrub import record
@@ -30,6 +29,7 @@ from kvorum.member.scrub.files import FileCheck
 from kvorum.member.scrub.pace import Pace
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.net.http1.server import HttpServer
+from kvorum.runtime.tasks import Tasks
 from kvorum.runtime.timers import pause
 from kvorum.server.maintenance.peer_hashes import PeerRequests
 from kvorum.server.node import Node

@@ -14,7 +14,6 @@ from typing import Final, final
 
 from kvorum import errors
 from kvorum.cluster.conf_changes import Change
-from kvorum.cluster.peer.peer_context import Tasks
 from kvorum.cluster.reconfigure import parse_peer_urls
 from kvorum.errors import EtcdError
 from kvorum.member.self_repair.admission_planner import (
@@ -28,6 +27,7 @@ from kvorum.member.self_repair.status import Admitted, JoinRequest, PeerStatus
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime import failpoint
+from kvorum.runtime.tasks import Tasks
 from kvorum.server.auto_maintenance.removal import RemoveUnreachable
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger, hex_id
@@ -175,7 +175,7 @@ class Admission:
             peers=peers,
             removed=cluster.removed,
             heard=set(filter(self._absences.hears, cluster.members)),
-            absences={one: self._absences.looks_without(one) for one in cluster.members},
+            absences={one: self._absences.checks_without(one) for one in cluster.members},
             election_seconds=self._node.options.election_seconds,
             max_learners=cluster.max_learners,
             reserved_for=self._reserved[0] if now < self._reserved[1] else "",

@@ -172,7 +172,7 @@ class Monitor:
         is_due |= self._lags_snapshot()
         has_log, is_replaced = True, False
 
-        def look() -> None:
+        def check() -> None:
             nonlocal has_log, is_replaced
             has_log = records.has_log
             is_replaced = has_log and self.is_replaced()
@@ -184,7 +184,7 @@ class Monitor:
                 self._saved, self._saved_at = (history, peers), now
 
         try:
-            await beside_loop(look)
+            await beside_loop(check)
         except OSError as error:
             advice = "Check the disk. Until then, an old copy of another member may go unnoticed."
             node.problems.report(_SAVING, "The member cannot save what it knows of its peers", error, advice)

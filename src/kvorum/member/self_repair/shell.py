@@ -10,7 +10,6 @@ from kvorum.base import limits
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.forward import PeerHttpClient
-from kvorum.cluster.peer.peer_context import Tasks
 from kvorum.config.settings import Config, ConfigError
 from kvorum.errors import EtcdError
 from kvorum.member.cluster_services import ClusterServices
@@ -46,6 +45,7 @@ from kvorum.member.start.bootstrap import JoinedCluster, MemberParts
 from kvorum.member.start.joining import JoinError, initial_members
 from kvorum.net.http1.server import HttpServer
 from kvorum.runtime import failpoint
+from kvorum.runtime.tasks import Tasks
 from kvorum.server.driver import Driver
 from kvorum.storage.damage import DamageError
 from kvorum.telemetry.logging import Logger, hex_id

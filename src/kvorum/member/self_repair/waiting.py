@@ -52,7 +52,7 @@ class Waiting:
         self._fallbacks: Final = {server: server.router.fallback for server in ports.probed}
         for server in ports.probed:
             server.router.fallback = self._answer
-        self._timer = asyncio.get_running_loop().call_later(_CHECK_SECONDS, self._look, 1)
+        self._timer = asyncio.get_running_loop().call_later(_CHECK_SECONDS, self._check, 1)
 
     def end(self) -> None:
         """Leave the ports to the node, because the member serves clients now or stops."""
@@ -61,8 +61,8 @@ class Waiting:
             server.router.fallback = fallback
         self._tell("")
 
-    def _look(self, count: int) -> None:
-        self._timer = asyncio.get_running_loop().call_later(_CHECK_SECONDS, self._look, count + 1)
+    def _check(self, count: int) -> None:
+        self._timer = asyncio.get_running_loop().call_later(_CHECK_SECONDS, self._check, count + 1)
         if count == _QUIET_CHECKS:
             self._ports.serve_only_probes()
         if count >= _QUIET_CHECKS:

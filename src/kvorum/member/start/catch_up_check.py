@@ -32,7 +32,7 @@ from kvorum.telemetry.logging import hex_id
 _MEMBER_ID: Final = re.compile(rb"^([0-9a-f]{1,16})\n", re.MULTILINE)
 
 
-class JoinCheckError(Exception):
+class CatchUpCheckError(Exception):
     """This member has other members than its cluster. The text says what to do."""
 
 
@@ -52,7 +52,7 @@ def is_joining(config: Config) -> bool:
 
 
 @final
-class JoinCheck:
+class CatchUpCheck:
     """Compares the recorded members with the applied ones. Raises OSError if the file cannot be read."""
 
     def __init__(self, config: Config, cluster: Cluster, raft: RawNode) -> None:
@@ -82,9 +82,9 @@ class JoinCheck:
         return missing <= self._cluster.known_after(waiting)
 
     def finish(self) -> None:
-        """End the check. The member must have caught up with its cluster. Raises JoinCheckError."""
+        """End the check. The member must have caught up with its cluster. Raises CatchUpCheckError."""
         if missing := self._missing():
-            raise JoinCheckError(
+            raise CatchUpCheckError(
                 f"the cluster has accepted the member {hex_id(min(missing))}, but this member has refused its"
                 " addition in the log, probably because the cluster had another --max-learners then: remove"
                 " this member, and add it again with an empty data directory after the leader has compacted"

@@ -8,12 +8,12 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final, final
 
-from kvorum.cluster.peer.peer_context import Tasks
 from kvorum.config.settings import Config, ConfigError
 from kvorum.errors import EtcdError
 from kvorum.member.self_repair.exchange import StatusExchange
 from kvorum.member.self_repair.status import BLANK, RUNNING
 from kvorum.raft.quorum import majority
+from kvorum.runtime.tasks import Tasks
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger
 

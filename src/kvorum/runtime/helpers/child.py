@@ -28,7 +28,7 @@ def end_with_member(clean_up: Callable[[], None] = lambda: None) -> None:
 
 
 def end_as_damaged(error: Exception) -> NoReturn:
-    """Tell the member that its database has crashed this process (``lmdb_crash.py``)."""
+    """Tell the member that its database has crashed this process (``mvcc/lmdb/crash.py``)."""
     os.write(2, f"{error}\n".encode(errors="backslashreplace"))
     os._exit(DATABASE_DAMAGED)
 

@@ -43,7 +43,7 @@ class FileSource(Generic[T]):
         self._failed: Final = failed
         self._seen = _stamps(self._files)
         self._looked_at = float("-inf")
-        self._looking: asyncio.Future[None] | None = None
+        self._checking: asyncio.Future[None] | None = None
         self.failure = ""
         """Why the present files cannot be loaded, or "" if they can."""
         self.latest: T = load()
@@ -59,14 +59,14 @@ class FileSource(Generic[T]):
         """Return the newest value. It is at most a second old if the file system answers in time."""
         if self.is_due:
             # After a fork, a check of the parent's event loop would never end.
-            if self._looking is None or self._looking.get_loop() is not asyncio.get_running_loop():
-                self._looking = asyncio.get_running_loop().create_task(self._look())
-            done, _ = await asyncio.wait((self._looking,), timeout=TLS_FILES_WAIT_SECONDS)
+            if self._checking is None or self._checking.get_loop() is not asyncio.get_running_loop():
+                self._checking = asyncio.get_running_loop().create_task(self._check())
+            done, _ = await asyncio.wait((self._checking,), timeout=TLS_FILES_WAIT_SECONDS)
             if not done:
                 self._looked_at = asyncio.get_running_loop().time()  # spare other connections the wait
         return self.latest
 
-    async def _look(self) -> None:
+    async def _check(self) -> None:
         loop = asyncio.get_running_loop()
         try:
             changed = await in_own_thread(self._changed, "kvorum-tls")
@@ -79,7 +79,7 @@ class FileSource(Generic[T]):
                 self._failed(error)
         finally:
             self._looked_at = loop.time()
-            self._looking = None
+            self._checking = None
 
     def _changed(self) -> tuple[object, T] | None:
         stamps = _stamps(self._files)

@@ -52,19 +52,19 @@ class RemoveUnreachable(MaintenanceTask):
         is_connected = member_id == self._id or self._connections.active_since(member_id) is not None
         return is_connected or (progress is not None and progress.recent_active)
 
-    def looks_without(self, member_id: int) -> int:
+    def checks_without(self, member_id: int) -> int:
         """Return for how many election timeouts in a row this leader has not heard from a member."""
         return self._checks.get(member_id, 0) if self._term == self._raft.term else 0
 
     async def _check(self) -> None:
         others = self._node.cluster.others() if self._position.is_leader else []
-        self._checks = {one.id: self.looks_without(one.id) + 1 for one in others if not self.hears(one.id)}
+        self._checks = {one.id: self.checks_without(one.id) + 1 for one in others if not self.hears(one.id)}
         self._term = self._raft.term
         for member in self._due():
             if not self._may_go(member):
                 self._held_back(f"the cluster keeps three voters, although {member.name} is unreachable")
                 continue
-            seconds = self.looks_without(member.id) * self._node.options.election_seconds
+            seconds = self.checks_without(member.id) * self._node.options.election_seconds
             removal = conf_changes.removing(member.id, may_return=True)
             await self._node.reconfigure.change_as_leader(removal, partial(self._check_removal, member))
             reason = f"it was unreachable for {seconds:g}s"
@@ -72,7 +72,7 @@ class RemoveUnreachable(MaintenanceTask):
             return
 
     def _due(self) -> list[MemberInfo]:
-        return [one for one in self._node.cluster.others() if self.looks_without(one.id) > self._due_checks]
+        return [one for one in self._node.cluster.others() if self.checks_without(one.id) > self._due_checks]
 
     def _may_go(self, member: MemberInfo) -> bool:
         voters = [voter.id for voter in self._node.cluster.voters()]

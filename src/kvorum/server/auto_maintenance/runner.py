@@ -5,11 +5,11 @@ from dataclasses import dataclass
 from typing import Final, final
 
 from kvorum.cluster.forward import PeerHttpClient
-from kvorum.cluster.peer.peer_context import Tasks
 from kvorum.cluster.reconfig_check import Connections
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
 from kvorum.raft.rawnode import RawNode
+from kvorum.runtime.tasks import Tasks
 from kvorum.server.auto_maintenance.leadership import TakeLeadership
 from kvorum.server.auto_maintenance.learners import PromoteLearners
 from kvorum.server.auto_maintenance.notes import PATH, Note, PeerNotes

@@ -55,7 +55,7 @@ PATH: Final = "/members/kvorum/v2/compare"
 _CLUSTER: Final = "X-Etcd-Cluster-ID"
 _LOOK, _HASH, _HOLD, _REPAIR = "look", "hash", "hold", "repair"
 """What one member asks of another."""
-_LOOK_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 1.0
 """How long a member that hangs delays the first v2 write, unless the election timeout is longer."""
 _HOLD_SECONDS: Final = 3.0
 """How long a member refuses v2 writes for another one, which repeats its request meanwhile."""
@@ -252,7 +252,7 @@ class TreeAgreement:
         return own, {**trees, node.cluster.local_id: own}
 
     async def _summary(self, log_index: int, action: str) -> TreeSummary:
-        """Describe the own tree once it has an entry. A look hashes it only if that takes one step."""
+        """Describe the own tree once it has an entry. A check hashes it only if that takes one step."""
         node, store = self._node, self._v2.store
         while node.position.applied_index < log_index or node.store.must_wait():
             await pause(node.timers, limits.HASH_POLL_SECONDS)
@@ -372,7 +372,7 @@ class TreeAgreement:
             self._client.request,
             headers=((_CLUSTER, hex_id(self._node.cluster.id)),),
             body=json.dumps({"to": member.id, "action": action, "log_index": log_index}).encode(),
-            timeout_seconds=max(seconds, _LOOK_SECONDS),
+            timeout_seconds=max(seconds, _POLL_SECONDS),
         )
         for url in member.peer_urls:
             with suppress(OSError, ValueError):

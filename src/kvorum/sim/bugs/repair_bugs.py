@@ -29,7 +29,7 @@ def _storm(*repair_faults: str, **changes: Any) -> dict[str, Any]:
 
 REPAIR_BUGS: Final = {
     "trust-a-copy": Bug(
-        "a member continues under its ID with a copy of its files, if no witness objects",
+        "a member continues under its ID with a copy of its files, if no peer objects",
         ((RepairRecords, "identity", patches.trust_copies),),
         ("lost-promise",), 20, _storm("old_copy", harms_majority=True, faults=("blackout", "isolate")),
     ),

@@ -87,7 +87,7 @@ def return_after_any_removal(_original: Function) -> Any:
 
 
 def promise_unsynced_entries(original: Function) -> Function:
-    """Tell the witnesses of entries that are not synced yet."""
+    """Tell the peers of entries that are not synced yet."""
 
     def describe(monitor: Monitor, at_start: PeerStatus) -> PeerStatus:
         result: PeerStatus = original(monitor, at_start)

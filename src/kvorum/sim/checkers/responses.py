@@ -19,7 +19,8 @@ sequence, in order, to ``model.Model``. A history is correct if
 A history that passes is linearizable: the sequence, with the reads at their places, is the witness.
 ``linearizability.py`` searches for its own witness without using the log.
 
-The same model defines what watchers must receive (``sim/clients/watches.py``) and what leases do (``sim/clients/leases.py``).
+The same model defines what watchers must receive (``sim/clients/watches.py``) and what leases do
+(``sim/clients/leases.py``).
 """
 
 import math

@@ -105,13 +105,13 @@ class RepairChecker:
         if member.volume.repairs > limits.MAX_RECENT_REPAIRS:
             raise ViolationError("repair-limit", f"{member.name} is repaired {member.volume.repairs} times")
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Check the members that wait. A restart alone gives up no ID."""
         excused = self.harmed | self.removed | self.forced_out
         for member in self._cluster.members:
-            if member.rejoining is None or member.id in excused:
+            if member.self_repair is None or member.id in excused:
                 continue
-            if member.rejoining.repair.state in _DOUBTING and member.id in self._cluster.raft_checker.held:
+            if member.self_repair.shell.state in _DOUBTING and member.id in self._cluster.raft_checker.held:
                 raise ViolationError(
                     "keeps-id", f"{member.name} gives up its ID, although its disk is intact"
                 )

@@ -26,7 +26,7 @@ CHECKER: Final = "lease"
 RENEWAL_SECONDS: Final = (0.3, 0.3, 15.0)
 """How long holders wait for a renewal before they ask another member."""
 
-LOOK_SECONDS: Final = 0.25
+POLL_SECONDS: Final = 0.25
 LATEST_SECONDS: Final = 4.0
 """How long a lease may outlive its TTL: its revocation must be proposed, written and applied."""
 
@@ -183,7 +183,7 @@ class Inspector:
         cluster = self._cluster
         term, since = 0, 0.0
         while not cluster.is_over:
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
             leader = cluster.leader()
             if leader is None or not leader.require().node.lessor.primary:
                 continue
@@ -205,6 +205,6 @@ class Inspector:
                         self._add(lease)
 
     def _add(self, lease: int) -> None:
-        overdue = self._overdue[lease] = self._overdue.get(lease, 0.0) + LOOK_SECONDS
+        overdue = self._overdue[lease] = self._overdue.get(lease, 0.0) + POLL_SECONDS
         if overdue > LATEST_SECONDS:
             raise ViolationError(CHECKER, f"lease {lease} has been overdue for {overdue:.1f} s")

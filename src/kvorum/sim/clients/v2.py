@@ -1,7 +1,7 @@
 """Clients of the v2 API.
 
-Each key is a register. ``sim/checkers/linearizability.py`` searches for an order of operations that explains all
-responses.
+Each key is a register. ``sim/checkers/linearizability.py`` searches for an order of operations that explains
+all responses.
 """
 
 import asyncio

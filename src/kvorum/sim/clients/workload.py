@@ -1,7 +1,7 @@
 """The requests of clients of the key-value API.
 
 Two sets of keys serve two checkers. Keys that begin with "k" are single registers: clients put, get, delete,
-and compare and swap them, and ``sim/checkers/linearizability.py`` checks them. Keys that begin with "t" are written by
+and compare and swap them, and they must be linearizable. Keys that begin with "t" are written by
 random transactions, which only the model understands.
 """
 

@@ -39,7 +39,7 @@ could lead.
 """
 REST_SECONDS: Final = 4.0
 """Pause between two removals, so that the members know how many voters are left."""
-LOOK_SECONDS: Final = 0.2
+POLL_SECONDS: Final = 0.2
 
 
 @final
@@ -181,7 +181,7 @@ class MembershipFaults:
                 del self._waiting[member_id]
                 cluster.join(member, info)
         if self._waiting and not cluster.is_over:
-            cluster.loop.call_later(LOOK_SECONDS, self._start_added_members)
+            cluster.loop.call_later(POLL_SECONDS, self._start_added_members)
 
 
 def _ignore(_error: EtcdError | None) -> None:

@@ -18,9 +18,8 @@ _PRODUCT: Final = os.path.dirname(kvorum.__file__) + os.sep
 _NOT_THE_MEMBER: Final = tuple(
     _PRODUCT + name
     for name in (
-        "storage/wal/memdisk", "sim/history_checker",
-        "sim/leasing", "sim/network", "sim/raft_invariants", "sim/v2",
-        "sim/watching",
+        "storage/wal/memdisk", "sim/platform/network", "sim/checkers/responses",
+        "sim/checkers/raft_invariants", "sim/clients/leases", "sim/clients/v2", "sim/clients/watches",
     )
 )  # fmt: skip
 """The simulated disk and network, and the checkers. They also call the product."""

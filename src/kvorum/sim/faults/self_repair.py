@@ -3,9 +3,9 @@
 They begin once the founded cluster has its full strength, and overlap with those of ``nemesis.py``. Unless
 the profile has ``harms_majority``, a disk fails only while the other healthy voters are a majority.
 
-A rollback that leaves no trace in the files can only be noticed by a witness, a member that has seen the
-later state. So ``volume_snapshot`` and ``lost_log_write`` provide one (see ``_with_witness``). All other
-faults happen under any partition.
+A rollback that leaves no trace in the files can only be noticed by a peer that has seen the
+later state. So ``volume_snapshot`` and ``lost_log_write`` provide one (see ``_with_informed_peer``). All
+other faults happen under any partition.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from kvorum.member.self_repair.states import REPAIR_LIMIT
 from kvorum.sim.faults.nemesis import Nemesis
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.platform.volume import VolumeCopy
-from kvorum.sim.self_repair import Rejoining
+from kvorum.sim.self_repair import SimulatedRepair
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.layout import IDENTITY_FILE
 
@@ -33,7 +33,7 @@ RECOVERY_SECONDS: Final = 60.0
 timeout of a request, and for each other."""
 OPERATOR_SECONDS: Final = 6.0
 """How long a cluster without a healthy majority waits for its operator."""
-WITNESS_CHECKS: Final = 2.5
+EXCHANGE_CHECKS: Final = 2.5
 """Election timeouts after which every member has seen a state, through the exchange of statuses."""
 _CHECK_SECONDS: Final = 0.1
 
@@ -78,7 +78,7 @@ class RepairFaults:
         """Follow the members until the end of the run."""
         while True:
             await asyncio.sleep(_CHECK_SECONDS)
-            self._checker.look()
+            self._checker.check()
             if not (self._is_founded.is_set() or self._weakness()):
                 self._is_founded.set()
             for member in self._cluster.up:
@@ -111,7 +111,7 @@ class RepairFaults:
         elif name == "failing_disk":  # always the same one, as soon as it is repaired
             self._fail_again(self._members[0])
         elif name in ("volume_snapshot", "lost_log_write"):
-            await self._with_witness(member, is_snapshot=name == "volume_snapshot")
+            await self._with_informed_peer(member, is_snapshot=name == "volume_snapshot")
         elif self._may_harm(member):
             self._faults[name](member)
 
@@ -121,13 +121,13 @@ class RepairFaults:
         member = next(one for one in self._cluster.members if one.process is loop)
         if self._is_over or self._dice.random() >= self._cluster.profile.step_crashes:
             return
-        assert member.rejoining is not None, "the member has a process"
+        assert member.self_repair is not None, "the member has a process"
         if self._dice.random() < 0.5:
             calls = member.machine.disk.fail_at = self._dice.randrange(self._dice.choice((8, 40)))
             self._note(f"{member.name} loses its power {calls} calls after {name}")
             return
         self._note(f"{member.name} ends at {name}")
-        member.rejoining.die(power=self._dice.random() < 0.5)
+        member.self_repair.die(power=self._dice.random() < 0.5)
         raise asyncio.CancelledError
 
     # --- who is healthy -------------------------------------------------------------------------------------
@@ -239,7 +239,7 @@ class RepairFaults:
             restore = partial(member.volume.restore, copy, leaves_trace=True)
             self._when_stopped(member, "gets an old copy of its files", restore)
 
-    async def _with_witness(self, member: SimulatedMember, *, is_snapshot: bool) -> None:
+    async def _with_informed_peer(self, member: SimulatedMember, *, is_snapshot: bool) -> None:
         """Roll a member back without a trace, under one of the three conditions that make this safe.
 
         - A follower reaches the leader, which knows of each acknowledgement at once.
@@ -256,37 +256,35 @@ class RepairFaults:
             copy, last, term = member.volume.copy(), member.require().parts.raft.last_index, raft.term
             await asyncio.sleep(dice.choice((0.02, 0.2, 1.0)))
             others = [one for one in self._members if one is not member]
-            witnesses = others if member is leader else [leader]
+            peers = others if member is leader else [leader]
             is_old = is_snapshot and dice.random() < 0.3 and member.running is not None
             if is_old := is_old and member.require().parts.raft.commit > last:
-                witnesses = [dice.choice(others)]
-                await asyncio.sleep(WITNESS_CHECKS * election_seconds)
+                peers = [dice.choice(others)]
+                await asyncio.sleep(EXCHANGE_CHECKS * election_seconds)
             is_same = all(one.running is run for one, run in zip(self._members, runs, strict=True))
             if not (is_same and raft.is_leader and raft.term == term) or self._is_over or self._weakness():
                 return
-            if not self._may_harm(member) or any(map(self._checker.is_harmed, witnesses)):
+            if not self._may_harm(member) or any(map(self._checker.is_harmed, peers)):
                 return
             if member is not leader:  # what the leader has not received yet was promised to no member
                 cluster.raft_checker.excuse(member.id, raft.status().progress[member.id].match)
             elif not is_old:
                 cluster.raft_checker.former_leaders.add(member.id)
-            self._roll_back(member, copy if is_snapshot else None, witnesses)
-            await asyncio.sleep(election_seconds * (1 if len(witnesses) == 1 else 4))
+            self._roll_back(member, copy if is_snapshot else None, peers)
+            await asyncio.sleep(election_seconds * (1 if len(peers) == 1 else 4))
 
     def _roll_back(
-        self, member: SimulatedMember, copy: VolumeCopy | None, witnesses: list[SimulatedMember]
+        self, member: SimulatedMember, copy: VolumeCopy | None, peers: list[SimulatedMember]
     ) -> None:
         self._checker.harmed.add(member.id)
         self._cluster.crashed(member, power=False)
-        names = " ".join(one.name for one in witnesses)
+        names = " ".join(one.name for one in peers)
         self._note(f"{member.name} is rolled back without a trace, and can reach {names}")
         if copy is None:
             member.volume.lose_write_of_log(self._dice)
         else:
             member.volume.restore(copy, leaves_trace=False)
-        apart = [
-            one for one in self._members if one not in (member, *witnesses) and self._dice.random() < 0.5
-        ]
+        apart = [one for one in self._members if one not in (member, *peers) and self._dice.random() < 0.5]
         self._nemesis.separate(member, apart)
         member.start()
 
@@ -330,7 +328,7 @@ class RepairFaults:
     def _replace_disks(self) -> None:
         """Empty the directory of each member that an operator has removed, or that has raised the alert."""
         for member in self._members:
-            repair = None if member.rejoining is None else member.rejoining.repair
+            repair = None if member.self_repair is None else member.self_repair.shell
             problems = member.running.node.problems if member.running else repair and repair.problems
             has_alert = bool(problems and any(one.kind == REPAIR_LIMIT for one in problems.current()))
             if (has_alert or member.name in self._checker.barred) and not member.before_start:
@@ -356,7 +354,7 @@ class RepairFaults:
         """Also wait for a scrub of each member whose damage has not been noticed. It may be harmless."""
         cluster = self._cluster
         until = cluster.loop.now + RECOVERY_SECONDS
-        scrubs: dict[Rejoining, asyncio.Task[None]] = {}
+        scrubs: dict[SimulatedRepair, asyncio.Task[None]] = {}
         while True:
             await asyncio.sleep(5 * _CHECK_SECONDS)
             self._replace_disks()
@@ -366,7 +364,7 @@ class RepairFaults:
                     raise ViolationError("full-strength", f"{weakness}: {states}")
                 continue
             latent = [
-                one.rejoining for one in self._members if one.rejoining and self._checker.is_harmed(one)
+                one.self_repair for one in self._members if one.self_repair and self._checker.is_harmed(one)
             ]
             scrubs |= {one: one.process.create_task(one.scrub()) for one in latent if one not in scrubs}
             if all(scrubs[one].done() for one in latent):
@@ -377,7 +375,7 @@ class RepairFaults:
     async def _force(self) -> bool:
         """Force the survivor that the members name, unless that would lose a committed entry."""
         cluster, checker = self._cluster, self._checker
-        repairs = [one.rejoining.repair for one in self._members if one.rejoining]
+        repairs = [one.self_repair.shell for one in self._members if one.self_repair]
         advised = {wait.why.survivor for repair in repairs for wait in repair.waits}
         survivor = next((one for one in self._members if advised == {one.name}), None)
         if survivor is None or len(repairs) < len(self._members):

@@ -17,13 +17,13 @@ _ABOUT_ITSELF: Final = (RemedyKind.RESTART, RemedyKind.EMPTY, RemedyKind.STOP_CL
 
 
 def _advice_of(host: SimulatedMember) -> Explanation | None:
-    waits = [] if host.rejoining is None else host.rejoining.repair.waits
+    waits = [] if host.self_repair is None else host.self_repair.shell.waits
     return next((one.why for one in waits if one.why.remedies), None)
 
 
 def _has_printed(host: SimulatedMember, advice: Explanation) -> bool:
-    assert host.rejoining is not None, "it has advice"
-    problems = host.rejoining.repair.problems if host.running is None else host.running.node.problems
+    assert host.self_repair is not None, "it has advice"
+    problems = host.self_repair.shell.problems if host.running is None else host.running.node.problems
     return any(one.advice == advice.advice for one in problems.current())
 
 

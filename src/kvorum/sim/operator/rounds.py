@@ -23,7 +23,7 @@ ABSENCE_SECONDS: Final = (1.0, 4.0, 8.0, 18.0)
 
 
 def _has_recovered(host: SimulatedMember) -> bool:
-    is_running = host.rejoining is not None and host.rejoining.repair.state is RepairState.RUNNING
+    is_running = host.self_repair is not None and host.self_repair.shell.state is RepairState.RUNNING
     return is_running and not host.volume.is_mounted_over
 
 

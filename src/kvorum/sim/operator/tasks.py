@@ -21,7 +21,7 @@ from kvorum.sim.operator.writes import NOTICE_SECONDS, WriteChecker
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.mvcc.store import Store
 
-WITNESS_SECONDS: Final = 3.0
+EXCHANGE_SECONDS: Final = 3.0
 """After so long, all members have seen each other's state."""
 _COMMAND_SECONDS: Final = 3.0
 
@@ -123,22 +123,22 @@ class OperatorTasks:
 
     async def roll_back(self) -> None:
         """Return any number of volumes to a snapshot, which leaves no trace. The others keep running."""
-        await self._roll_back(self._hosts.some(), has_witnesses=True)
+        await self._roll_back(self._hosts.some(), peers_know=True)
 
     async def roll_back_unseen(self) -> None:
         """Return a majority to a snapshot while the others are down. That may lose writes."""
-        await self._roll_back(self._majority(), has_witnesses=False)
+        await self._roll_back(self._majority(), peers_know=False)
 
-    async def _roll_back(self, members: list[SimulatedMember], *, has_witnesses: bool) -> None:
+    async def _roll_back(self, members: list[SimulatedMember], *, peers_know: bool) -> None:
         hosts = self._hosts
         copies = {host: host.volume.copy() for host in members}
         if self._maybe() and (leader := self._cluster.leader()):  # so that a term is used twice
             self._cluster.crashed(leader, power=False)
-            await asyncio.sleep(WITNESS_SECONDS)
+            await asyncio.sleep(EXCHANGE_SECONDS)
         await self._writes.put(members[0])
-        await asyncio.sleep(WITNESS_SECONDS)
-        hosts.stop(*(members if has_witnesses else hosts.members))
-        hosts.round.is_forked = not has_witnesses
+        await asyncio.sleep(EXCHANGE_SECONDS)
+        hosts.stop(*(members if peers_know else hosts.members))
+        hosts.round.is_forked = not peers_know
         for host in members:
             hosts.round.lost.add(host.name)
             with hosts.changing(host, "is rolled back without a trace"):
@@ -221,8 +221,8 @@ class OperatorTasks:
             store.close()
         hosts.start(host)
         await asyncio.sleep(2.0)
-        if host.running is not None and host.rejoining is not None:
-            host.running.process.create_task(host.rejoining.scrub())
+        if host.running is not None and host.self_repair is not None:
+            host.running.process.create_task(host.self_repair.scrub())
         for _ in range(1000):
             await asyncio.sleep(0.01)
             if host.volume.exists(path) and b'"parts": ["' in host.volume.content(path):

@@ -92,14 +92,14 @@ class SimulatedMachine:
         """Call ``synced`` when a sync that starts now is done. Stalls of the disk delay it."""
         loop = self.loop
 
-        def look() -> None:
+        def check() -> None:
             if self.stalled_until > loop.now:
-                loop.call_later(min(self.stalled_until - loop.now, STALL_CHECK_SECONDS), process.run, look)
+                loop.call_later(min(self.stalled_until - loop.now, STALL_CHECK_SECONDS), process.run, check)
             else:
                 synced()
 
         took = self.sync_seconds * (0.5 + 0.5 * self.dice.expovariate(1.0)) + 0.0001
-        loop.call_later(took, process.run, look)
+        loop.call_later(took, process.run, check)
 
     def work_seconds(self) -> float:
         """Return how long a thread or another process needs for a job."""

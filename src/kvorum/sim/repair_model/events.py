@@ -11,7 +11,7 @@ from kvorum.member.self_repair.status import FileState
 from kvorum.sim.repair_model import consensus, logs, members
 from kvorum.sim.repair_model.consensus import settled
 from kvorum.sim.repair_model.logs import FOUNDERS, NAMES, SPARE
-from kvorum.sim.repair_model.world import Chore, ModelDisk, ModelHost, ModelWorld, Move
+from kvorum.sim.repair_model.world import ManualStep, ModelDisk, ModelHost, ModelWorld, Move
 
 _Effect: TypeAlias = Callable[[ModelWorld, ModelHost], ModelWorld]
 
@@ -31,7 +31,7 @@ def past() -> tuple[ModelWorld, ModelWorld, ModelWorld]:
 
 def possible(world: ModelWorld, *, with_groups: bool) -> Iterator[Move]:
     """Yield the events. Each text begins with the kind of event and a colon."""
-    unmounted = {one.place for one in world.chores if one.kind == "mount"}
+    unmounted = {one.place for one in world.to_do if one.kind == "mount"}
     hosts = [one for one in world.hosts if one.name and not one.is_clone]
     with_data = [one for one in hosts if one.disk.commit and one.place not in unmounted]
     for size in (1, 2, 3) if with_groups else (1,):
@@ -100,7 +100,7 @@ def _on_member(world: ModelWorld, host: ModelHost) -> Iterator[tuple[str, _Effec
     if (
         host.leader
         and len(host.disk.log.voters) > 1
-        and not any(one.place == host.place for one in world.chores)
+        and not any(one.place == host.place for one in world.to_do)
     ):
         yield "remove: {}, to add it again", partial(_remove, "add a voter")
         yield "remove: {}, to add it as a learner", partial(_remove, "add a learner")
@@ -116,7 +116,7 @@ def _copy(disk: ModelDisk) -> ModelDisk:
 
 
 def _unmount(world: ModelWorld, host: ModelHost) -> ModelWorld:
-    return wipe(world._replace(chores=world.chores | {Chore(host.place, "mount", host.disk)}), host)
+    return wipe(world._replace(to_do=world.to_do | {ManualStep(host.place, "mount", host.disk)}), host)
 
 
 def _roll_back(moment: int, files: FileState, world: ModelWorld, host: ModelHost) -> ModelWorld:
@@ -154,7 +154,7 @@ def _mistype(world: ModelWorld, host: ModelHost) -> ModelWorld:
 
 
 def _replace(world: ModelWorld, host: ModelHost) -> ModelWorld:
-    world = world._replace(chores=frozenset(one for one in world.chores if one.place != host.place))
+    world = world._replace(to_do=frozenset(one for one in world.to_do if one.place != host.place))
     return members.boot(world.stopped(ModelHost(host.place)), ModelHost(SPARE, NAMES[SPARE], only_joins=True))
 
 
@@ -170,11 +170,11 @@ def _drill(world: ModelWorld, host: ModelHost) -> ModelWorld:
 
 def _remove(then: Literal["add a voter", "add a learner"], world: ModelWorld, host: ModelHost) -> ModelWorld:
     leader = next(one for one in (host, *consensus.connected(world, host), *world.hosts) if one.leads)
-    world = world._replace(chores=world.chores | {Chore(host.place, then)})
+    world = world._replace(to_do=world.to_do | {ManualStep(host.place, then)})
     return consensus.reconfigure(world, leader, conf_changes.removing(host.disk.member_id))
 
 
 def _restore(world: ModelWorld, log: logs.ModelLog) -> ModelWorld:
     return world._replace(
-        chores=frozenset(Chore(at, "restore", members.first_disk(log, at)) for at in FOUNDERS)
+        to_do=frozenset(ManualStep(at, "restore", members.first_disk(log, at)) for at in FOUNDERS)
     )

@@ -38,7 +38,7 @@ def _lacking(world: ModelWorld, log: ModelLog, disks: Sequence[ModelDisk]) -> Wr
 
 def continuation(world: ModelWorld, host: ModelHost, role: str) -> None:
     """Judge the member from whose log a history continues."""
-    disks = [one.disk for one in world.hosts if not one.is_clone] + [one.disk for one in world.chores]
+    disks = [one.disk for one in world.hosts if not one.is_clone] + [one.disk for one in world.to_do]
     disks = [one for one in disks if not _is_removed_by_hand(world, one)]
     _forbid(_lacking(world, host.disk.log, disks), f"writes: {role} lacks an acknowledged write")
 
@@ -69,7 +69,7 @@ def noting_clone(world: ModelWorld) -> ModelWorld:
 
     hosts = tuple(one._replace(disk=aged(one.disk)) for one in world.hosts)
     return world._replace(
-        hosts=hosts, chores=frozenset(one._replace(disk=aged(one.disk)) for one in world.chores)
+        hosts=hosts, to_do=frozenset(one._replace(disk=aged(one.disk)) for one in world.to_do)
     )
 
 

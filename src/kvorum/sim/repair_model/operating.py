@@ -12,10 +12,10 @@ from kvorum.member.self_repair.states import Directory, Wait
 from kvorum.member.self_repair.status import FileState
 from kvorum.sim.repair_model import consensus, events, judge, members, observing
 from kvorum.sim.repair_model.logs import NAMES, SPARE, URLS
-from kvorum.sim.repair_model.world import Chore, ModelHost, ModelWorld, Move
+from kvorum.sim.repair_model.world import ManualStep, ModelHost, ModelWorld, Move
 
 
-def chores(world: ModelWorld, *, is_in_order: bool) -> Iterator[Move]:
+def manual_steps(world: ModelWorld, *, is_in_order: bool) -> Iterator[Move]:
     """Yield the steps that end an outage or continue some work. They are the remedies START and FINISH."""
     for host in world.hosts:
         where = f"host {host.place + 1}"
@@ -25,30 +25,30 @@ def chores(world: ModelWorld, *, is_in_order: bool) -> Iterator[Move]:
             yield f"{where} is connected again", partial(world.put, host._replace(is_cut_off=False))
         if host.name not in ("", NAMES[host.place]) and not host.is_clone:
             yield f"{where} gets its own name", partial(members.boot, world, _with_own_flags(host))
-    for chore in sorted(world.chores, key=lambda one: one[:2]):
-        rest, host = world._replace(chores=world.chores - {chore}), world.hosts[chore.place]
-        text = f"the operator continues on host {host.place + 1}: {chore.kind}"
-        if chore.kind == "mount":
-            yield text, partial(_mount, rest, host, chore)
-        elif chore.kind == "restore":
+    for step in sorted(world.to_do, key=lambda one: one[:2]):
+        rest, host = world._replace(to_do=world.to_do - {step}), world.hosts[step.place]
+        text = f"the operator continues on host {host.place + 1}: {step.kind}"
+        if step.kind == "mount":
+            yield text, partial(_mount, rest, host, step)
+        elif step.kind == "restore":
             first = [(host.place, "mount"), *((at, "restore") for at in range(host.place) if is_in_order)]
-            if not any(one[:2] in first for one in rest.chores):
-                yield text, partial(members.boot, rest, _with_own_flags(host)._replace(disk=chore.disk))
+            if not any(one[:2] in first for one in rest.to_do):
+                yield text, partial(members.boot, rest, _with_own_flags(host)._replace(disk=step.disk))
         else:
             for leader in world.hosts:
                 if leader.leads and leader is not host and _accepts_addition(world, leader, host):
-                    yield text, partial(_add, rest, host, leader, chore)
+                    yield text, partial(_add, rest, host, leader, step)
 
 
 def _with_own_flags(host: ModelHost) -> ModelHost:
     return host._replace(name=NAMES[host.place], only_joins=host.place == SPARE)
 
 
-def _mount(world: ModelWorld, host: ModelHost, chore: Chore) -> ModelWorld:
+def _mount(world: ModelWorld, host: ModelHost, step: ManualStep) -> ModelWorld:
     if host.state is not None and host.is_up:
         seen = replace(observing.observe(host, tuple(world.reached_by(host))), directory=Directory.CHANGED)
         judge.mounting(planner.decide(host.state, seen))
-    return members.boot(world, host._replace(disk=chore.disk))
+    return members.boot(world, host._replace(disk=step.disk))
 
 
 def _accepts_addition(world: ModelWorld, leader: ModelHost, host: ModelHost) -> bool:
@@ -58,9 +58,9 @@ def _accepts_addition(world: ModelWorld, leader: ModelHost, host: ModelHost) -> 
     return is_free and not leader.is_clone and log.voters <= {one.disk.member_id for one in group}
 
 
-def _add(world: ModelWorld, host: ModelHost, leader: ModelHost, chore: Chore) -> ModelWorld:
+def _add(world: ModelWorld, host: ModelHost, leader: ModelHost, step: ManualStep) -> ModelWorld:
     member_id = members.new_id(leader, host.place, is_self_chosen=False)
-    member = MemberInfo(member_id, (URLS[host.place],), is_learner=chore.kind == "add a learner")
+    member = MemberInfo(member_id, (URLS[host.place],), is_learner=step.kind == "add a learner")
     world = consensus.reconfigure(world, leader, conf_changes.adding(member))
     return events.wipe(world, host._replace(name=NAMES[host.place], only_joins=True))
 
@@ -77,7 +77,7 @@ def advice_in(world: ModelWorld) -> list[tuple[ModelHost, Explanation]]:
 
 
 def remedies(world: ModelWorld) -> Iterator[Move]:
-    """Yield the first remedy that applies of each member's advice, in a state without ``chores``."""
+    """Yield the first remedy that applies of each member's advice, in a state without ``to_do``."""
     moves = {}
     for host, why in advice_in(world):
         options = (dict(_ways_to_follow(world, host, remedy)) for remedy in why.remedies)

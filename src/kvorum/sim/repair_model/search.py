@@ -106,7 +106,7 @@ class ModelSearch:
         self._open.add(number)
         if not automatic:
             judge.rest(world, operating.advice_in(world))
-        manual = self._take(number, operating.chores(world, is_in_order=self._bound.is_reduced))
+        manual = self._take(number, operating.manual_steps(world, is_in_order=self._bound.is_reduced))
         if not (automatic or manual):
             manual = self._take(number, operating.remedies(world))
             judge.strength(world, has_remedy=bool(manual))

@@ -104,7 +104,7 @@ class ModelHost(NamedTuple):
         return f"host {self.place + 1} ({self.name}): {', '.join(facts)}"
 
 
-class Chore(NamedTuple):
+class ManualStep(NamedTuple):
     """The rest of an event, which the operator does at any later time, or never."""
 
     place: int
@@ -116,14 +116,14 @@ class ModelWorld(NamedTuple):
     """One state."""
 
     hosts: tuple[ModelHost, ...]
-    chores: frozenset[Chore] = frozenset()
+    to_do: frozenset[ManualStep] = frozenset()
     acknowledged: Writes = frozenset()
 
     def put(self, host: ModelHost) -> "ModelWorld":
         """Return the state with one host changed."""
         hosts = list(self.hosts)
         hosts[host.place] = host
-        return ModelWorld(tuple(hosts), self.chores, self.acknowledged)
+        return ModelWorld(tuple(hosts), self.to_do, self.acknowledged)
 
     def reached_by(self, host: ModelHost) -> list[ModelHost]:
         """Return the other processes that a host can reach."""
@@ -133,7 +133,7 @@ class ModelWorld(NamedTuple):
 
     def disks(self) -> list[ModelDisk]:
         """Return all directories, also those that are not mounted."""
-        return [one.disk for one in self.hosts] + [one.disk for one in self.chores]
+        return [one.disk for one in self.hosts] + [one.disk for one in self.to_do]
 
     def stopped(self, host: ModelHost, state: RepairState | None = None) -> "ModelWorld":
         """Return the state with a host whose process has ended, and is unknown to all gates."""
@@ -142,7 +142,7 @@ class ModelWorld(NamedTuple):
             one._replace(admitted=one.admitted ^ bit) if one.admitted & bit else one for one in self.hosts
         ]
         hosts[host.place] = host._replace(state=state, leader=0, floor=None, admitted=0)
-        return ModelWorld(tuple(hosts), self.chores, self.acknowledged)
+        return ModelWorld(tuple(hosts), self.to_do, self.acknowledged)
 
 
 Move: TypeAlias = tuple[str, Callable[[], ModelWorld]]

@@ -9,10 +9,7 @@
 - ``view``, ``scan``: reads at the current or an older revision
 - ``compaction``, ``hash``: long work, done in slices
 - ``install``: replaces the whole store by another member's snapshot
-- ``lmdb_library``: the supported releases of LMDB, and the causes of its errors
-- ``lmdb_pages``, ``lmdb_walk``: check a file's structure without LMDB; ``lmdb_salvage``: read a damaged file
-- ``lmdb_crash``: explains a crash of LMDB on a file that was damaged while it was open
-- ``lmdb_files``: a database read by another process, and databases written in bulk
+- ``lmdb/``: the library's errors and crashes, and reads of its files from outside the store
 - ``check``: verifies the same invariants in a database file at rest
 
 May import: ``errors``, ``limits``, ``failpoint``, ``keyset``, ``large_dict``. Only ``apply`` writes to it.

@@ -9,8 +9,6 @@
 | ``record_stream.py`` | the direct form of a snapshot, between two members of Kvorum |
 | ``export_records.py``, ``import_records.py`` | write and read that form, as processes |
 | ``import_members.py`` | the member list of an etcd snapshot |
-| ``storage/check/scrub_files.py``, ``storage/check/scrub_log.py`` | check all files of a running member, as a process |
-| ``runtime/helpers/process.py`` | runs such a process beside the member |
 | ``migration.py`` | converts a database of an older format to the current one |
 | ``room.py`` | checks that a copy of the database fits on the disk |
 | ``pending_install.py`` | the files of a received database, and recovery after a crash |

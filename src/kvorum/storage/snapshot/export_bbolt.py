@@ -4,7 +4,7 @@ Run it as ``python -m kvorum.storage.snapshot.export_bbolt``.
 
 Copying a million keys must not delay the member, and a thread beside the event loop would compete for the
 interpreter lock. LMDB lets another process read the last committed state for as long as that takes. The
-arguments identify the database (``mvcc.lmdb_files.FileIdentity``). The result says which state was exported:
+arguments identify the database (``mvcc.lmdb.files.FileIdentity``). The result says which state was exported:
 consistent index, term and configuration are read in the same transaction as everything else.
 
 An export is complete, or it fails. The reader verifies each record, and the count and digest of each table.

@@ -1,4 +1,4 @@
-// The dialogs for an operator (upkeep.py). Each gets the cluster as the page shows it. If the page will not show
+// The dialogs for an operator (maintenance.py). Each gets the cluster as the page shows it. If the page will not show
 // the result, the function returns a text about it.
 
 import { confirmWrite } from "../lib/confirm.js";

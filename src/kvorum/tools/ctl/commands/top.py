@@ -42,17 +42,17 @@ def run_top(session: Session, words: Words, params: Params) -> None:
     refreshes = form != "json" and not params["once"] and bool(session.streams.columns())
     client = session.client.for_recipes()
 
-    def look() -> Reports:
+    def poll() -> Reports:
         return session.client.run(ask_members(client, session.client.locate()))
 
-    reports = look()
+    reports = poll()
     if not reports.answers:
         raise CtlError(EXIT_ERROR, "; ".join(_problems(reports)) or "the cluster lists no member")
     if form == "json":
         rows = grouped(reports, by, params["sort"])[: params["limit"] or None]
         session.printer.line(_json(reports, rows))
     elif refreshes:
-        _refresh(session, reports, look, by, params)
+        _refresh(session, reports, poll, by, params)
     else:
         for line in _lines(reports, by, params["sort"], params["limit"] or _ROWS):
             session.printer.line(line)
@@ -74,7 +74,7 @@ def _checked_columns(words: Words, params: Params) -> list[str]:
 
 
 def _refresh(
-    session: Session, reports: Reports, look: Callable[[], Reports], by: list[str], params: Params
+    session: Session, reports: Reports, poll: Callable[[], Reports], by: list[str], params: Params
 ) -> None:
     """Draw screens. After a failure, the last numbers stay."""
     failure: list[str] = []
@@ -88,7 +88,7 @@ def _refresh(
         session.streams.flush()
         time.sleep(params["interval"].seconds)
         try:
-            reports, failure = look(), []
+            reports, failure = poll(), []
         except CtlError as error:
             failure = [f"These numbers are old: {_text(str(error))}"]
 
