@@ -123,7 +123,7 @@ def _call_until(ended: threading.Event, member: Member) -> list[tuple[float, str
 
 def _grow_to_three(bench: Bench) -> float:
     """Add two members. Returns the seconds of the first, which joins as in the row ``new-member``."""
-    cluster = bench.parts.cluster
+    cluster = bench.cluster
     bench.member.start(wait=False).wait_ready(stores.WAIT_SECONDS)
     seconds, second = large.new_member(bench).value, cluster.members[-1]
     cluster.promote(cluster.id_of(second))
@@ -135,8 +135,8 @@ def _grow_to_three(bench: Bench) -> float:
 
 def _wipe(bench: Bench) -> tuple[float, list[tuple[float, str]]]:
     """Wipe a follower. Returns the seconds until it votes again, and the calls to the others meanwhile."""
-    *others, wiped = bench.parts.cluster.members
-    bench.parts.cluster.lead(others[0])
+    *others, wiped = bench.cluster.members
+    bench.cluster.lead(others[0])
     ended = threading.Event()
     with ThreadPoolExecutor() as threads:
         clients = [threads.submit(_call_until, ended, member) for member in others]

@@ -95,7 +95,7 @@ def run(
                     for row in part.rows:
                         step = f"the row {row.name}"
                         sample = row.measure(bench)
-                        if not all(member.running for member in bench.parts.cluster.members):
+                        if not all(member.running for member in bench.cluster.members):
                             raise LoadError("a member has exited")
                         yield row, server, sample
             except _FAILURES as error:

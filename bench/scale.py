@@ -101,7 +101,7 @@ def _join(bench: Bench) -> Cost:
     member = stores.add_blank(bench)
     cost = _measure(bench, lambda: stores.join(bench, member), without=bench.member)
     large.check_keys(bench, member)
-    bench.parts.cluster.remove(member)
+    bench.cluster.remove(member)
     member.kill()
     shutil.rmtree(member.data_dir)
     return cost

@@ -102,8 +102,8 @@ def written(server: Server, folder: Path, keys: int, value: bytes, flags: Sequen
 
 def add_blank(bench: Bench) -> Member:
     """Return a further member with ``--auto-join``, which has no data and is not started."""
-    members = bench.parts.cluster.members
-    members.append(bench.parts.cluster.make(bench.server.program, [AUTO_JOIN]))
+    members = bench.cluster.members
+    members.append(bench.cluster.make(bench.server.program, [AUTO_JOIN]))
     members[-1].initial_cluster = ",".join(f"{member.name}={member.peer_url}" for member in members)
     return members[-1]
 

@@ -26,17 +26,17 @@ from bench.servers import CpuTime
 
 def put_through_first(bench: Bench) -> Sample:
     """Measure puts while the first member leads."""
-    return go_load.put_through(bench.parts.cluster.members[0], bench)
+    return go_load.put_through(bench.cluster.members[0], bench)
 
 
 def put_through_last(bench: Bench) -> Sample:
     """Measure puts while the last member leads."""
-    return go_load.put_through(bench.parts.cluster.members[-1], bench)
+    return go_load.put_through(bench.cluster.members[-1], bench)
 
 
 def failover(bench: Bench) -> Sample:
     """Kill one leader after another. Returns the median time until a put is acknowledged again, in ms."""
-    cluster = bench.parts.cluster
+    cluster = bench.cluster
     took = []
     for _ in range(bench.sizes.failovers):
         leader = cluster.wait_leader()
@@ -78,10 +78,10 @@ def _load(bench: Bench, divisor: int) -> Load:
 
 
 def _member_shares(bench: Bench) -> dict[str, Sample]:
-    leader, follower, load = bench.member, bench.parts.cluster.followers()[0], _load(bench, 3)
+    leader, follower, load = bench.member, bench.cluster.followers()[0], _load(bench, 3)
     used = CpuTime(leader.pid, follower.pid)
     checked.write(bench, load, messages.PUT_PATH, messages.put(0))
-    bench.parts.cluster.wait_level()
+    bench.cluster.wait_level()
     shares = {
         "leader-put": used.per_request(load.requests, leader.pid),
         "follower-put": used.per_request(load.requests, follower.pid),

@@ -69,7 +69,7 @@ def _cost(connections: int, clients: int, load: str, divisor: int) -> Callable[[
     """Measure the CPU time of all members for a request. The clients use all members."""
 
     def measure(bench: Bench) -> Sample:
-        members, total = bench.parts.cluster.members, bench.sizes.many // divisor
+        members, total = bench.cluster.members, bench.sizes.many // divisor
         used = CpuTime(*(member.pid for member in members))
         sample = _send(bench, _command(bench, members, connections, clients, load), total)
         return replace(sample, value=used.per_request(total))
@@ -96,27 +96,27 @@ def _rate(bench: Bench, members: Sequence[Member], clients: int, load: str) -> S
 
 def put_one(bench: Bench) -> Sample:
     """Measure the rate of puts from one client, which uses all members."""
-    return _rate(bench, bench.parts.cluster.members, 1, _PUT)
+    return _rate(bench, bench.cluster.members, 1, _PUT)
 
 
 def put_through(leader: Member, bench: Bench) -> Sample:
     """Make a member the leader, and measure the rate of puts that 16 clients send to it."""
-    bench.parts.cluster.lead(leader)
+    bench.cluster.lead(leader)
     sample = _rate(bench, [leader], 16, _PUT)
-    if bench.parts.cluster.wait_leader() is not leader:
+    if bench.cluster.wait_leader() is not leader:
         raise LoadError("another member became the leader during the puts")
     return sample
 
 
 def get_beside_writers(bench: Bench) -> Sample:
     """Measure the rate of gets from three clients, while 16 others put 500 keys a second."""
-    command = _command(bench, bench.parts.cluster.members, 16, 16, f"{_PUT} --rate=500 --total=900000")
+    command = _command(bench, bench.cluster.members, 16, 16, f"{_PUT} --rate=500 --total=900000")
     started, quiet = bench.revision() + 100, subprocess.DEVNULL
     with subprocess.Popen(command, env=clean_environment(), stdout=quiet, stderr=quiet) as writers:
         try:
             while bench.revision() < started and writers.poll() is None:
                 time.sleep(_POLL_SECONDS)
-            sample = _rate(bench, bench.parts.cluster.members, 3, _GET)
+            sample = _rate(bench, bench.cluster.members, 3, _GET)
             if writers.poll() is not None:
                 raise LoadError("the writers ended before the gets")
             return sample

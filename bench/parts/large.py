@@ -92,7 +92,7 @@ def _restart(bench: Bench) -> Sample:
 
 def new_member(bench: Bench) -> Sample:
     """Add a learner beside two puts a second. After a snapshot, etcd's learner waits for another entry."""
-    member, served = bench.parts.cluster.announce(bench.server.program, learner=True), threading.Event()
+    member, served = bench.cluster.announce(bench.server.program, learner=True), threading.Event()
 
     def write() -> None:
         while not served.wait(0.5):
