@@ -11,12 +11,12 @@ def test_the_log_gets_each_new_cause_and_the_end_but_no_repetition():
     now, output = [0.0], Lines()
     problems = Problems(Logger([output]), lambda: now[0])
     for now[0], cause in ((0, "full"), (1, "gone"), (60, "full"), (61, "gone"), (99, "gone")):
-        problems.report("job", "The job fails", cause, "Fix it.")
+        problems.report("scrub", cause)
         assert [(one.cause, one.since) for one in problems.current()] == [(cause, 0)]
-    assert problems.gauges() == {("job",): 1}
-    problems.clear("job")
-    problems.clear("job")
-    assert (problems.current(), problems.gauges()) == ([], {("job",): 0})
+    assert problems.gauges() == {("scrub",): 1}
+    problems.clear("scrub")
+    problems.clear("scrub")
+    assert (problems.current(), problems.gauges()) == ([], {("scrub",): 0})
     assert [json.loads(line).get("error") for line in output.lines] == ["full", "gone", None]
 
 
@@ -25,5 +25,5 @@ def test_the_first_causes_may_reach_the_log_without_delay():
     problems = Problems(Logger([output]), lambda: 0.0)
     problems.causes_at_once = 3
     for cause in ("electing", "token", "electing", "token", "full", "late"):
-        problems.report("join", "The member waits", cause, "Wait.")
+        problems.report("join", cause)
     assert [json.loads(line)["error"] for line in output.lines] == ["electing", "token", "full"]

@@ -12,6 +12,7 @@ from kvorum.archive import names
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.stores import ArchiveStore, FolderStore
 from kvorum.archive.surroundings import beside_loop, replace_text
+from kvorum.telemetry.problem_kinds import KINDS
 from kvorum.telemetry.problems import Problems
 
 _SHORTEST_SECONDS: Final = 0.25
@@ -55,28 +56,18 @@ class Precautions:
                 else:
                     self._show_empty_start(problems, found, cluster_id)
             with suppress(OSError):
-                self._show_disk(problems, await beside_loop(self._shared_folder))
+                problems.update("archive-disk", await beside_loop(self._shared_disk))
             await asyncio.sleep(pause)
             pause = min(2 * pause, _LONGEST_SECONDS)
 
-    def _shared_folder(self) -> Path | None:
-        """Return the member's folder that is on the archive's file system."""
-        if not isinstance(self._store, FolderStore):
-            return None
-        device = os.stat(self._store.root).st_dev
-        return next((folder for folder in self._data_folders if os.stat(folder).st_dev == device), None)
-
-    def _show_disk(self, problems: Problems, folder: Path | None) -> None:
-        if folder is None:
-            problems.clear("archive-disk")
-            return
-        problems.report(
-            "archive-disk",
-            "The archive is on the member's own disk",
-            f"{self._store.url} is on the same file system as {folder}",
-            "The loss of that disk would take the archive too. Mount another disk there, or use object "
-            "storage in --archive-url.",
-        )
+    def _shared_disk(self) -> str:
+        """Say which of the member's folders is on the archive's file system, or return an empty text."""
+        if isinstance(self._store, FolderStore):
+            device = os.stat(self._store.root).st_dev
+            for folder in self._data_folders:
+                if os.stat(folder).st_dev == device:
+                    return f"{self._store.url} is on the same file system as {folder}"
+        return ""
 
     def _earlier_histories(self, own: str | None) -> list[str]:
         """Return the other histories that were there at an empty start, and still have a snapshot."""
@@ -97,14 +88,10 @@ class Precautions:
         return found
 
     def _show_empty_start(self, problems: Problems, histories: list[str], cluster_id: int) -> None:
+        kind = "archive-empty-start"
         if not histories:
-            problems.clear("archive-empty-start")
+            problems.clear(kind)
             return
-        problems.report(
-            "archive-empty-start",
-            "The cluster has started empty, beside an archive with earlier data",
-            f"{self._store.url} has the timeline {max(histories)}; {self._marker} records that",
-            "If the cluster has lost its disks, stop it and use kvorumutl archive restore. If the empty start"
-            f" was intended, delete the file {self._marker.name} in each member's data directory.",
-            is_urgent=any(names.cluster_of(name) == cluster_id for name in histories),
-        )
+        cause = f"{self._store.url} has the timeline {max(histories)}; {self._marker} records that"
+        is_own = any(names.cluster_of(name) == cluster_id for name in histories)
+        problems.report(kind, cause, KINDS[kind]._replace(is_urgent=is_own))

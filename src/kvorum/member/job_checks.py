@@ -37,63 +37,6 @@ _V2_IS_OPEN: Final = (
     "the v2 API accepts requests without credentials, also after 'auth enable', because --enable-v2 or"
     " ETCD_ENABLE_V2 is set; remove that setting, or enable the authentication of the v2 API"
 )
-_TEXTS: Final = {
-    "audit-log": (
-        "The audit log loses lines",
-        "Free or repair the disk of --audit-log. Writing resumes with the next line.",
-        True,
-    ),
-    "log-output": (
-        "The log loses lines",
-        "Free or repair the disk of --log-outputs, or restart the program that reads the log.",
-        False,
-    ),
-    "log-rotation": (
-        "Old log files cannot be compressed or deleted",
-        "Check the disk and the permissions of their directory. The next rotation retries.",
-        False,
-    ),
-    "tls-files": (
-        "The changed TLS files cannot be loaded",
-        "Correct the files. The old certificate stays in use, but the member would not start again.",
-        True,
-    ),
-    "revocation-list": (
-        "The certificate revocation list cannot be loaded",
-        "Correct the file. Until then, the port refuses connections.",
-        True,
-    ),
-    "jwt-keys": (
-        "The changed keys of --auth-token cannot be loaded",
-        "Correct the files. The old keys stay in use, but the member would not start again.",
-        True,
-    ),
-    "disk-space": (
-        "The member's disk is nearly full",
-        "Free space on it or enlarge it, because the member stops when a write fails. The quota does not"
-        " prevent that: the database file can be larger than the quota.",
-        True,
-    ),
-    "response-space": (
-        "Calls with large responses fail for lack of temporary space",
-        "Free space on the member's disk, paginate large ranges, or stop the clients that do not read their"
-        " responses.",
-        False,
-    ),
-    "clock-drift": (
-        "The clocks of the members differ",
-        "Synchronize the clocks, for example with NTP. Until then, point-in-time recovery and reads at a time"
-        " may choose the wrong revision.",
-        False,
-    ),
-    "v2-tree": (
-        "The member has missed v2 writes, so it refuses requests for v2 keys",
-        "Start the members that are down. etcd 3.5 and older cannot send their v2 tree, so if no member of"
-        " Kvorum has it, the refusals last until they are replaced.",
-        False,
-    ),
-}
-"""The summary, the advice and the urgency of each kind of problem."""
 
 
 @final
@@ -141,17 +84,13 @@ class JobChecks:
             task.cancel()
 
     async def _run(self) -> None:
-        problems = self._node.problems
         for period in count(1):
             await asyncio.sleep(_PERIOD_SECONDS)
             if period % _RETRY_PERIODS == 0:
                 await self._retry()
             for kind, causes in self._causes().items():
-                summary, advice, is_urgent = _TEXTS[kind]
-                if cause := "; ".join(dict.fromkeys(filter(None, causes))):
-                    problems.report(kind, summary, cause, advice, is_urgent=is_urgent)
-                elif causes:
-                    problems.clear(kind)
+                if causes:
+                    self._node.problems.update(kind, "; ".join(dict.fromkeys(filter(None, causes))))
             self._warn_of_open_v2()
 
     async def _watch_disks(self, folders: Sequence[Path]) -> None:

@@ -25,7 +25,6 @@ from kvorum.telemetry.problems import Problems
 METRICS_BUFFERED_BYTES: Final = 16 * 1024 * 1024
 """The buffers of all connections to the metrics port, where no request has a body."""
 
-_FULL: Final = "connections"
 _CHECK_SECONDS: Final = 1.0
 _ENOUGH_ROOM: Final = 0.9
 """The problem of a full member ends below this part of the limit, so that it does not end at each close."""
@@ -130,21 +129,15 @@ class Ports:
         def check_room() -> None:
             if limit.used < _ENOUGH_ROOM * limit.for_clients:
                 self._room_check = None
-                problems.clear(_FULL)
+                problems.clear("connections")
             else:
                 self._room_check = loop.call_later(_CHECK_SECONDS, check_room)
 
         def report() -> None:
             if self._room_check is None:
                 self._room_check = loop.call_later(_CHECK_SECONDS, check_room)
-                problems.report(
-                    _FULL,
-                    "The member has reached its connection limit, and refuses new clients",
-                    f"too many open files: the limit allows {limit.for_clients} connections",
-                    "Find the client that leaks connections, or raise the hard limit of open files"
-                    " (LimitNOFILE, ulimit -Hn) and restart the member.",
-                    is_urgent=True,
-                )
+                cause = f"too many open files: the limit allows {limit.for_clients} connections"
+                problems.report("connections", cause)
 
         limit.on_full = report
 

@@ -4,8 +4,6 @@ from typing import Final, final
 
 from kvorum.telemetry.problems import Problems
 
-_KIND: Final = "damage"
-
 
 @final
 class Damage:
@@ -17,7 +15,7 @@ class Damage:
         self.cause = ""
         """The first finding that still holds, or an empty text."""
         self.found_total = 0
-        problems.clear(_KIND)  # so that the metric has the kind from the start
+        problems.clear("damage")  # so that the metric has the kind from the start
 
     @property
     def causes(self) -> list[str]:
@@ -42,14 +40,4 @@ class Damage:
 
     def _report(self) -> None:
         self.cause = next(iter(self._by_source.values()), "")
-        if not self.cause:
-            self._problems.clear(_KIND)
-            return
-        self._problems.report(
-            _KIND,
-            "The member's files are damaged",
-            self.cause,
-            "Check the disk. With --auto-repair, the member gets its data from the others by itself."
-            " Otherwise replace the member, or run kvorumutl repair if it has no peers.",
-            is_urgent=True,
-        )
+        self._problems.update("damage", self.cause)

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple, final
 
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problem_kinds import KINDS, Kind
 
 _LOG_SECONDS: Final = 10.0
 """The least time between two lines about one problem, because a cause may differ at each attempt."""
@@ -19,9 +20,7 @@ class Problem(NamedTuple):
     """A failure that has not ended. Only root sees ``cause``, which may name files and addresses."""
 
     kind: str
-    """A fixed name such as ``archive-snapshot``. It is the label of the metric, and doctor's check."""
     summary: str
-    """What does not work, as a sentence without a period."""
     cause: str
     advice: str
     is_urgent: bool
@@ -43,17 +42,13 @@ class Problems:
         """The last cause and advice of each current problem that the log has, and when it was written."""
 
     def report(
-        self,
-        kind: str,
-        summary: str,
-        cause: object,
-        advice: str,
-        *,
-        is_urgent: bool = False,
-        line: str = "",
-        **fields: object,
+        self, kind: str, cause: object, variant: Kind | None = None, *, line: str = "", **fields: object
     ) -> None:
-        """Record a problem, or its new cause. The log gets ``line``, or else the summary, with ``fields``."""
+        """Record a problem, or its new cause. The log gets ``line``, or else the summary, with ``fields``.
+
+        ``variant`` replaces the kind's entry in ``KINDS``, if that depends on the member's state.
+        """
+        summary, advice, is_urgent = variant or KINDS[kind]
         now, known, text = self.now(), self._by_kind.get(kind), str(cause)
         self._by_kind[kind] = Problem(kind, summary, text, advice, is_urgent, known.since if known else now)
         logged, causes = self._logged.get(kind), self._causes.setdefault(kind, set())
@@ -70,6 +65,13 @@ class Problems:
         self._causes.pop(kind, None)
         if self._logged.pop(kind, None):
             self._log.info(line, {**fields, "problem": kind})
+
+    def update(self, kind: str, cause: str) -> None:
+        """Report a problem, or clear it if the cause is empty."""
+        if cause:
+            self.report(kind, cause)
+        else:
+            self.clear(kind)
 
     def current(self) -> list[Problem]:
         """Return the problems that have not ended."""

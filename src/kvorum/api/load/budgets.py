@@ -28,8 +28,6 @@ from kvorum.runtime.system.changing_files import TLS_FILES_CHECK_SECONDS, FileSo
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problems import Problems
 
-_PROBLEM: Final = "rate-limits"
-
 
 @final
 class Budget:
@@ -145,15 +143,10 @@ async def follow_file(
             handled = seen
             if isinstance(seen, str):
                 log.warn("cannot load the rate limits; the old ones stay in force", error=seen)
-                advice = (
-                    "Correct the file. The old limits stay in force, but the member would not start again."
-                )
-                problems.report(
-                    _PROBLEM, "The file of --rate-limits is invalid", seen, advice, is_urgent=True
-                )
+                problems.report("rate-limits", seen)
             else:
                 apply(seen)
-                problems.clear(_PROBLEM)
+                problems.clear("rate-limits")
                 log.info("loaded the rate limits", path=path, rules=len(seen))
 
 

@@ -51,36 +51,7 @@ _OVERDUE_RESERVE_SECONDS: Final = 3600.0
 """Keeps a short interval from making each scrub overdue that takes a while."""
 _FILES: Final = "files"
 _COMPARISON: Final = "comparison"
-_TEXTS: Final = {
-    "scrub": (
-        "The last scrub was incomplete",
-        "Check that all members run and keep up. Until a scrub succeeds, damage may stay unnoticed."
-        " To retry now, run kvorumctl scrub.",
-        False,
-    ),
-    "scrub-overdue": (
-        "The scrub is overdue",
-        "Run kvorumctl scrub, which says why if it cannot finish. A restart interrupts a scrub.",
-        False,
-    ),
-    "scrub-file": (
-        "The scrubber cannot save its schedule and findings",
-        "Free or repair the disk. Until then, a restart makes the member forget them.",
-        False,
-    ),
-    "scrub-verdict": (
-        "The member refuses its clients, because it cannot read whether its data was found wrong",
-        "Check that the other members run: it serves again once a majority has the same data. Also check the"
-        " disk. If no majority can return and you trust this member's data, delete the file and restart it.",
-        True,
-    ),
-    "members-differ": (
-        "The members have different data",
-        "Run kvorumctl scrub --cluster, in which a member that differs from a majority finds itself damaged."
-        " If none does, decide which member is right, and replace the others.",
-        True,
-    ),
-}
+_PROBLEMS: Final = ("scrub", "scrub-overdue", "scrub-file", "scrub-verdict", "members-differ")
 
 
 class ScrubResult(NamedTuple):
@@ -149,8 +120,8 @@ class Scrubber:
         self._digests.when_suspected = self._suspected
         self.when_outvoted: Callable[[], None] = lambda: None
         """Called when the member begins to refuse clients, to end their open calls."""
-        for kind in _TEXTS:  # so that the metric has each kind from the start
-            self._report(kind, "")
+        for kind in _PROBLEMS:  # so that the metric has each kind from the start
+            self._node.problems.clear(kind)
         self._load()
 
     def install(self, http: HttpServer) -> None:
@@ -217,7 +188,8 @@ class Scrubber:
                 self._begin()
             age = now - self._unchecked_since
             is_overdue = age > _OVERDUE_INTERVALS * interval + _OVERDUE_RESERVE_SECONDS
-            self._report("scrub-overdue", is_overdue and f"no complete scrub for {age // 3600:.0f} hours")
+            cause = f"no complete scrub for {age // 3600:.0f} hours"
+            self._node.problems.update("scrub-overdue", cause if is_overdue else "")
             if not self._is_saved:
                 await self._save()
 
@@ -260,10 +232,10 @@ class Scrubber:
                 await asyncio.to_thread(record.save, self._disk, self._path, content)
             except (OSError, RuntimeError) as error:  # the second if no thread can start
                 self._is_saved = False
-                self._report("scrub-file", str(error))
+                self._node.problems.update("scrub-file", str(error))
             else:
                 self._is_saved = True
-                self._report("scrub-file", "")
+                self._node.problems.clear("scrub-file")
 
     # --- one scrub ----------------------------------------------------------------------------------------
 
@@ -279,11 +251,11 @@ class Scrubber:
             records, log_files, failure = (0, 0, "") if is_retry else await self._check_files()
             agreement = await self._compare()
             failures = [text for text in (failure, agreement.failure) if text]
-            self._report("scrub", "; ".join(failures))
+            self._node.problems.update("scrub", "; ".join(failures))
             seconds = self._now() - began
             if not failures:
                 self._unchecked_since, self._has_succeeded = self._now(), True
-                self._report("scrub-overdue", "")
+                self._node.problems.clear("scrub-overdue")
             if not is_retry:
                 self._seconds = seconds
             self._plan(-math.inf if is_retry else began, needs_retry=bool(failures or agreement.difference))
@@ -326,7 +298,7 @@ class Scrubber:
         elif agreement.is_confirmed:
             self._set_verdict()
         if agreement.difference or not agreement.failure:
-            self._report("members-differ", agreement.difference)
+            self._node.problems.update("members-differ", agreement.difference)
         return agreement
 
     def _suspected(self) -> None:
@@ -357,7 +329,7 @@ class Scrubber:
             agreement = await self._compare()
             if self._doubt:
                 obstacle = agreement.failure or agreement.difference or node.damage.cause
-                self._report("scrub-verdict", f"{self._doubt}; {obstacle}")
+                self._node.problems.update("scrub-verdict", f"{self._doubt}; {obstacle}")
                 await pause(node.timers, seconds)
                 seconds = min(2 * seconds, _DOUBT_SECONDS)
         await self._save()
@@ -369,7 +341,7 @@ class Scrubber:
         node.position.has_wrong_data = bool(parts or doubt)
         node.position.has_wrong_users = USERS in parts or bool(doubt)
         self._snapshots.refusal = WRONG_DATA if parts or doubt else ""
-        self._report("scrub-verdict", doubt)
+        self._node.problems.update("scrub-verdict", doubt)
         if parts:
             cause = f"the database {node.store.backend.path} is wrong: {how}; the member refuses its clients"
             node.damage.found(cause, source=_COMPARISON)
@@ -390,13 +362,6 @@ class Scrubber:
             if node.position.is_leader:
                 await self._hand_over()
             await pause(node.timers, node.options.election_seconds)
-
-    def _report(self, kind: str, cause: str | bool) -> None:
-        summary, advice, is_urgent = _TEXTS[kind]
-        if cause:
-            self._node.problems.report(kind, summary, cause, advice, is_urgent=is_urgent)
-        else:
-            self._node.problems.clear(kind)
 
 
 def _text_of(error: Exception) -> str:

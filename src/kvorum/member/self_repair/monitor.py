@@ -23,7 +23,6 @@ BesideLoop = Callable[[Callable[[], None]], Awaitable[None]]
 
 _SAVE_CHECKS: Final = 10
 """Election timeouts between two versions of the files ``history`` and ``peers``, if only positions change."""
-_SAVING: Final = "peers-file"
 
 
 @final
@@ -186,10 +185,9 @@ class Monitor:
         try:
             await beside_loop(check)
         except OSError as error:
-            advice = "Check the disk. Until then, an old copy of another member may go unnoticed."
-            node.problems.report(_SAVING, "The member cannot save what it knows of its peers", error, advice)
+            node.problems.report("peers-file", error)
         else:
-            node.problems.clear(_SAVING)
+            node.problems.clear("peers-file")
         if not has_log and cluster.others() and not node.damage.cause:
             node.damage.found(f"the log in {self._config.wal_path} was deleted while the member ran")
         return Directory.CHANGED if is_replaced else Directory.SAME

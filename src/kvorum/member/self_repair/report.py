@@ -13,7 +13,8 @@ from typing import Final, final
 from google.protobuf.json_format import MessageToDict
 
 from kvorum.config.settings import Config
-from kvorum.member.self_repair.shell import SUMMARIES, SelfRepair
+from kvorum.member.self_repair.shell import SelfRepair
+from kvorum.member.self_repair.states import PROBLEMS
 from kvorum.net.http1.types import HttpRequest, HttpResponse, json_response
 from kvorum.proto import checkup_pb2 as pb
 from kvorum.server.node import Node
@@ -71,7 +72,7 @@ class RepairReporter:
         """Bind the metrics of self-repair."""
         config = self._config
         if config.manages_membership:  # so that the series exist before they are needed
-            for kind in SUMMARIES.keys() - {one.kind for one in self.problems.current()}:
+            for kind in set(PROBLEMS) - {one.kind for one in self.problems.current()}:
                 self.problems.clear(kind)
         metrics.bind("kvorum_admissions_total", self._admissions)
         metrics.bind("kvorum_auto_repair_enabled", lambda: int(config.auto_repair))

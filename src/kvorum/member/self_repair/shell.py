@@ -49,6 +49,7 @@ from kvorum.runtime.tasks import Tasks
 from kvorum.server.driver import Driver
 from kvorum.storage.damage import DamageError
 from kvorum.telemetry.logging import Logger, hex_id
+from kvorum.telemetry.problem_kinds import JOIN_AS_LEARNER, JOIN_WITHOUT_LEADER, KINDS
 from kvorum.telemetry.problems import Problems
 
 # These times are in election timeouts.
@@ -59,13 +60,6 @@ _SETTLING: Final = 3.0
 """For so long, a directory that has changed must stay as it is before the member reads it."""
 _PROMOTION_WAIT: Final = 5.0
 """For so long, a new member waits for its promotion before it serves clients as a learner."""
-
-SUMMARIES: Final = {
-    states.JOIN: "The member waits to join its cluster",
-    states.REPAIR: "The damaged member waits for its repair",
-    states.REPAIR_LIMIT: "The member's disk fails again and again",
-    states.HISTORY: "Another member has a different history",
-}
 
 
 class RetiredError(DamageError):
@@ -465,24 +459,22 @@ class SelfRepair:
         self._waiting_since = (self._waiting_since or self._time()) if waits else None
         age = self._age(self._waiting_since or 0.0)
         problems = self.problems if monitor is None else monitor.node.problems
-        for kind, summary in SUMMARIES.items():
-            wait = next((one for one in waits if one.kind == kind), None)
-            if wait is None:
-                line = (
-                    "the member no longer waits for its cluster" if monitor is None else "a problem has ended"
-                )
-                problems.clear(kind, line=line)
+        ended = "the member no longer waits for its cluster" if monitor is None else "a problem has ended"
+        for kind in states.PROBLEMS:
+            why, entry = next((one.why for one in waits if one.kind == kind), None), KINDS[kind]
+            if why is None:
+                problems.clear(kind, line=ended)
             elif kind == states.REPAIR_LIMIT:
-                problems.report(kind, summary, wait.why.cause, wait.why.advice, is_urgent=True)
+                problems.report(kind, why.cause, entry._replace(advice=why.advice))
             elif monitor is None and self._age(self._read.at) >= planner.LISTENING_AGE:
                 fault = self._read.condition.fault
-                cause = f"{wait.why.cause}. It cannot continue: {fault}" if fault else wait.why.cause
-                problems.report(kind, summary, cause, wait.why.advice, is_urgent=True)
+                cause = f"{why.cause}. It cannot continue: {fault}" if fault else why.cause
+                problems.report(kind, cause, entry._replace(advice=why.advice))
             elif monitor is not None and age >= limits.MAINTENANCE_STEADY_CHECKS:
-                goal = "to become a voter" if monitor.node.position.leader else "for a quorum"
-                text = f"The member waits {goal}" if kind == states.JOIN else summary
+                if kind == states.JOIN:
+                    entry = JOIN_AS_LEARNER if monitor.node.position.leader else JOIN_WITHOUT_LEADER
                 problems.report(
-                    kind, text, wait.why.cause, wait.why.advice, is_urgent=bool(wait.why.remedies)
+                    kind, why.cause, entry._replace(advice=why.advice, is_urgent=bool(why.remedies))
                 )
 
     async def _read_files(self, action: states.ReadFiles) -> None:

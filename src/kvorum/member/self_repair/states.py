@@ -14,6 +14,7 @@ JOIN: Final = "join"
 REPAIR: Final = "repair"
 REPAIR_LIMIT: Final = "repair-limit"
 HISTORY: Final = "history"
+PROBLEMS: Final = (JOIN, REPAIR, REPAIR_LIMIT, HISTORY)
 """The kinds of problem."""
 
 

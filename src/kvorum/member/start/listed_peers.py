@@ -16,21 +16,10 @@ from kvorum.raft.quorum import majority
 from kvorum.runtime.tasks import Tasks
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problem_kinds import PEERS_WHILE_SERVING
 
-_QUORUM: Final = "quorum"
-_PEERS: Final = "peers"
-"""The kinds of problem."""
 _STEADY_CHECKS: Final = 3
 """Election timeouts for which a difference or the lack of a leader must last before it is reported."""
-_MOVE_ADVICE: Final = (
-    "Start the other members. If most addresses have changed, return to the old ones and change one at a"
-    " time, or stop all, start the one that stopped last once with force_new_cluster=True, and start the"
-    " others when it is ready."
-)
-_JOIN_ADVICE: Final = (
-    "Start the others with empty directories, or remove those that are permanently gone from peers. If they "
-    "already are a cluster, empty this member's directory instead."
-)
 
 
 @final
@@ -79,13 +68,11 @@ class ListedPeers:
         await self._publish_address()
         node, size = self._node, len(self._listed) + 1
         while not self._is_forced and size - len(self._outsiders()) < majority(size):
-            cause = strangers or self._unjoined()
-            summary = "The member waits until a majority of its peers is in its cluster"
-            node.problems.report(_PEERS, summary, cause, _JOIN_ADVICE, is_urgent=True)
+            node.problems.report("peers", strangers or self._unjoined())
             if (await asyncio.wait([failed], timeout=node.options.election_seconds))[0]:
                 raise failed.result()
             strangers = await self._publish_address() or await self._strangers()
-        node.problems.clear(_PEERS)
+        node.problems.clear("peers")
         self._is_settled = True
 
     async def stop(self) -> None:
@@ -98,20 +85,18 @@ class ListedPeers:
             await asyncio.sleep(node.options.election_seconds)
             leaderless = 0 if node.position.leader else leaderless + 1
             if leaderless >= _STEADY_CHECKS:
-                cause = await self._missing_members()
-                node.problems.report(_QUORUM, "The member waits for a quorum", cause, _MOVE_ADVICE)
+                node.problems.report("quorum", await self._missing_members())
             elif not leaderless:
-                node.problems.clear(_QUORUM, line="the member has a quorum")
+                node.problems.clear("quorum", line="the member has a quorum")
             if leaderless or not self._is_settled:
                 continue
             cause = await self._publish_address() or await self._strangers() or self._unlisted()
             cause = cause or self._unjoined()
             differing = differing + 1 if cause else 0
             if differing >= _STEADY_CHECKS:
-                advice = "Give all members the same peers, and start each of them."
-                node.problems.report(_PEERS, "The cluster differs from the member's peers", cause, advice)
+                node.problems.report("peers", cause, PEERS_WHILE_SERVING)
             elif not cause:
-                node.problems.clear(_PEERS)
+                node.problems.clear("peers")
 
     async def _publish_address(self) -> str:
         """Make the cluster store this member's peer URLs. Return why it has others, or an empty text."""

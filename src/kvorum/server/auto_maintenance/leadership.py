@@ -27,10 +27,6 @@ class TakeLeadership(MaintenanceTask):
     """Takes the leadership if no healthy voter has a better claim to it."""
 
     action = "take_leadership"
-    failure = (
-        "The member with the higher --leader-priority cannot take the leadership",
-        "It retries by itself. Check its disk, and its network to the other members.",
-    )
 
     def __init__(self, node: Node, peers: PeerNotes, log: Logger, raft: RawNode, priority: int) -> None:
         super().__init__(node, peers, log)

@@ -23,10 +23,6 @@ class PromoteLearners(MaintenanceTask):
     """
 
     action = "promote_learner"
-    failure = (
-        "The automatic promotion of a learner fails",
-        "The leader retries by itself. Check the voters.",
-    )
 
     def __init__(self, node: Node, peers: PeerNotes, log: Logger, raft: RawNode) -> None:
         super().__init__(node, peers, log)

@@ -25,10 +25,6 @@ class RemoveUnreachable(MaintenanceTask):
     """
 
     action = "remove_member"
-    failure = (
-        "The automatic removal of an unreachable member fails",
-        "The leader retries by itself. Check the other voters.",
-    )
 
     def __init__(
         self,

@@ -29,10 +29,6 @@ class Defragment(MaintenanceTask):
     """
 
     action = "defragment"
-    failure = (
-        "Automatic defragmentation fails",
-        "It needs free disk space for a copy of the data. The member retries by itself.",
-    )
     _rests_until = -math.inf
     _unfreed_bytes = 0
     """The free bytes after a defragmentation that did not shrink the file. They count as no gain."""
@@ -77,7 +73,7 @@ class Defragment(MaintenanceTask):
                 return True
         except OSError as error:
             self._held_back("the disk has no space for a copy of the database", error=error)
-            self._report(str(error))
+            self._node.problems.report(self._kind, str(error))
             return False
 
 
@@ -86,7 +82,6 @@ class DisarmNoSpace(MaintenanceTask):
     """Disarms this member's NOSPACE alarm. Only a member itself knows its size and its quota."""
 
     action = "disarm_nospace"
-    failure = ("The member cannot disarm its NOSPACE alarm", "It retries by itself, or run 'alarm disarm'.")
     _disarmed_at = -math.inf
     _factor = 1
     """Grows while the alarm returns at once: one request may be larger than the rest of the quota."""

@@ -16,9 +16,7 @@ class MaintenanceTask(ABC):
     """One kind of automatic maintenance."""
 
     action: ClassVar[str]
-    """The name in metrics and log lines."""
-    failure: ClassVar[tuple[str, str]]
-    """The summary and the advice of the problem while the action fails."""
+    """The name in metrics and log lines. With hyphens, it is the kind of problem while the action fails."""
 
     def __init__(self, node: Node, peers: PeerNotes, log: Logger) -> None:
         self._node: Final = node
@@ -89,11 +87,7 @@ class MaintenanceTask(ABC):
         self.failed_total += 1
         self._steady_checks = 0
         self._log.warn("routine care: an action failed", action=self.action, error=error)
-        self._report(error)
-
-    def _report(self, cause: str) -> None:
-        summary, advice = self.failure
-        self._node.problems.report(self._kind, summary, cause, advice)
+        self._node.problems.report(self._kind, error)
 
     def _held_back(self, reason: str, **fields: object) -> None:
         """Log once why a due action does not happen."""

@@ -25,7 +25,6 @@ from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problems import Problems
 
-_PROBLEM: Final = "auto-compaction"
 _CHECKS_IN_INTERVAL: Final = 10
 """How often revisions are recorded between two periodic compactions."""
 
@@ -133,7 +132,7 @@ class AutoCompaction:
         now = self._timers.time()
         revision = self._rule.choose(self._revision(), now)
         if not self._position.is_leader:
-            self._problems.clear(_PROBLEM)  # the new leader compacts
+            self._problems.clear("auto-compaction")  # the new leader compacts
         if not revision or revision == self._last or self._is_compacting or not self._position.is_leader:
             return
         fields = {"revision": revision, **self._rule.fields}
@@ -149,11 +148,10 @@ class AutoCompaction:
         if result.error is None or isinstance(result.error, errors.ERR_COMPACTED):
             self._last = revision
             self._rule.compacted(now)
-            self._problems.clear(_PROBLEM)
+            self._problems.clear("auto-compaction")
             took = {"took": Duration.from_seconds(now - began)}
             self._log.info(f"completed auto {self._rule.name} compaction", {**fields, **took})
         elif not self._stopped:
             more = {"retry-interval": Duration.from_seconds(self._rule.seconds), "error": result.error}
             self._log.warn(f"failed auto {self._rule.name} compaction", {**fields, **more})
-            advice = "The member retries by itself. Until it succeeds, the history grows toward the quota."
-            self._problems.report(_PROBLEM, "Automatic compaction fails", result.error, advice)
+            self._problems.report("auto-compaction", result.error)

@@ -141,11 +141,7 @@ class CorruptionChecks:
                 self._log.warn("failed to check hash KV", error=error)
                 cause = error.message
             failures = failures + 1 if cause else 0
-            if failures >= _LASTING_FAILURES:
-                advice = "Check that all members run and keep up. Until then, damaged data stays unnoticed."
-                problems.report(kind, "The corruption check cannot compare all members", cause, advice)
-            else:
-                problems.clear(kind)
+            problems.update(kind, cause if failures >= _LASTING_FAILURES else "")
 
     async def _hash(self) -> HashKvResult:
         return await self._background_jobs.hashes.hash_kv(0)

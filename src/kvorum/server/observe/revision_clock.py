@@ -29,7 +29,6 @@ _STOP_SECONDS: Final = 1.0
 """How long a member that stops waits for each write of the file."""
 _RETRY_SECONDS: Final = 30.0
 """The pause after a write has failed. The next one writes the whole file."""
-_PROBLEM: Final = "revision-times"
 _THREAD: Final = "kvorum-times"
 
 
@@ -155,7 +154,6 @@ class RevisionClock:
         if error is not None:
             self._saved, self._retry_at = 0, self._node.timers.time() + _RETRY_SECONDS
             self._log.warn("failed to save the times of revisions", error=error)
-            advice = "Check the disk of the data directory. After a restart, the unsaved times are unknown."
-            self._node.problems.report(_PROBLEM, "The times of revisions cannot be saved", error, advice)
+            self._node.problems.report("revision-times", error)
         else:
-            self._node.problems.clear(_PROBLEM)
+            self._node.problems.clear("revision-times")

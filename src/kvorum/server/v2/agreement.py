@@ -63,12 +63,6 @@ _RETRY_SECONDS: Final = 5.0
 _LONGEST_RETRY_SECONDS: Final = 600.0
 _ATTEMPTS: Final = 6
 _SWAPS_AT_ONCE: Final = 500
-_PROBLEM: Final = "v2-differs"
-_ADVICE: Final = (
-    "Settle this before you add or replace a member, which may copy the wrong keys and vote for them. Start"
-    " and upgrade all members: each then takes the v2 keys of a majority. If no majority has the same keys,"
-    " decide which member is right, and remove all that differ from it before you add any."
-)
 
 
 class _UnrepairedError(Exception):
@@ -112,7 +106,7 @@ class TreeAgreement:
     def begin(self, http: HttpServer) -> None:
         """Answer the other members, and begin to compare."""
         http.route("POST", PATH, self._answer, max_body_bytes=limits.PEER_PROBE_BYTES, long_poll=True)
-        self._node.problems.clear(_PROBLEM)
+        self._node.problems.clear("v2-differs")
         self._v2.agreement, self._is_running = self, True
         self._recovery.save_values = self._save_values
         self._recovery.note_replaced = self._note_replaced
@@ -162,13 +156,12 @@ class TreeAgreement:
                     await self._agree_on_tree()
                 if self._is_confirmed:
                     v2.dispute = ""
-                    node.problems.clear(_PROBLEM)
+                    node.problems.clear("v2-differs")
         except EtcdError as error:
             failure = error
         except Exception as error:  # otherwise the repair would fail unnoticed
             cause = error if isinstance(error, _UnrepairedError | OSError) else repr(error)
-            summary = "The members have different v2 keys or indexes"
-            node.problems.report(_PROBLEM, summary, cause, _ADVICE, is_urgent=True)
+            node.problems.report("v2-differs", cause)
         finally:
             self._task = None
         self._retry_at = node.timers.time() + self._retry_seconds

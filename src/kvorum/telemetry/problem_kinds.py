@@ -1,0 +1,219 @@
+"""The catalogue of problems. ``scripts/problems_doc.py`` writes the reference page from it."""
+
+from functools import partial
+from typing import Final, NamedTuple
+
+
+class Kind(NamedTuple):
+    """What does not work, as a sentence without a period, and what the operator can do about it."""
+
+    summary: str
+    advice: str
+    is_urgent: bool = False
+
+
+_urgent: Final = partial(Kind, is_urgent=True)
+_RETRIES: Final = "The member retries by itself."
+_PLANNED: Final = "Follow the steps that kvorumctl doctor shows."
+"""Self-repair replaces this with the remedies for the cluster's state (``member/self_repair/advice.py``)."""
+_UNCOMPARED: Final = Kind(
+    "The corruption check cannot compare all members",
+    "Check that all members run and keep up. Until then, damaged data stays unnoticed.",
+)
+
+KINDS: Final = {
+    "archive-changes": Kind(
+        "Changes cannot be written to the archive",
+        "If the archive's storage is full, enlarge it, shorten --archive-retention, or use kvorumutl archive"
+        f" prune. {_RETRIES}",
+    ),
+    "archive-clock": Kind(
+        "A step of the clock cannot be recorded in the archive",
+        f"Until it is, a restore to a time near the member's start may be wrong. {_RETRIES}",
+    ),
+    "archive-damage": Kind(
+        "A full snapshot in the archive is damaged",
+        "The member keeps the snapshot before it. Run kvorumutl archive verify, and check the archive's "
+        "storage.",
+    ),
+    "archive-disk": Kind(
+        "The archive is on the member's own disk",
+        "The loss of that disk would take the archive too. Mount another disk there, or use object storage "
+        "in --archive-url.",
+    ),
+    "archive-empty-start": _urgent(
+        "The cluster has started empty, beside an archive with earlier data",
+        "If the cluster has lost its disks, stop it and use kvorumutl archive restore. If the empty start "
+        "was intended, delete the file archive-empty-start in each member's data directory.",
+    ),
+    "archive-gap": Kind(
+        "The archive has a gap",
+        "The moments up to the next full snapshot cannot be restored; kvorumutl archive list shows them. A "
+        "larger --memory-budget-bytes lets members outlast a longer outage of the archive's storage.",
+    ),
+    "archive-hash": Kind(
+        "Hashes of the data do not reach the archive",
+        "A restore is not affected, but kvorumutl archive verify --restore cannot check the newer changes. "
+        f"{_RETRIES}",
+    ),
+    "archive-history": Kind(
+        "The archive has begun a new timeline",
+        "Check with kvorumutl archive list that no files were deleted, and that no member was started from "
+        "an old copy of its disk.",
+    ),
+    "archive-listing": Kind(
+        "The archive cannot be reached",
+        f"Check the archive's storage, its address and the credentials. {_RETRIES}",
+    ),
+    "archive-retention": Kind(
+        "Expired files cannot be removed from the archive",
+        f"Let the member delete files, or set --archive-retention to 0 to keep them all. {_RETRIES}",
+    ),
+    "archive-snapshot": Kind(
+        "Full snapshots do not reach the archive",
+        "Until one does, nothing expires and a restore takes longer each day. A snapshot needs space in the "
+        f"archive, and for a copy of the database on the member's disk. {_RETRIES}",
+    ),
+    "audit-log": _urgent(
+        "The audit log loses lines",
+        "Free or repair the disk of --audit-log. Writing resumes with the next line.",
+    ),
+    "auto-compaction": Kind(
+        "Automatic compaction fails",
+        f"{_RETRIES} Until it succeeds, the history grows toward the quota.",
+    ),
+    "clock-drift": Kind(
+        "The clocks of the members differ",
+        "Synchronize the clocks, for example with NTP. Until then, point-in-time recovery and reads at a "
+        "time may choose the wrong revision.",
+    ),
+    "compaction-hash-check": _UNCOMPARED,
+    "connections": _urgent(
+        "The member has reached its connection limit, and refuses new clients",
+        "Find the client that leaks connections, or raise the hard limit of open files (LimitNOFILE, ulimit "
+        "-Hn) and restart the member.",
+    ),
+    "corruption-check": _UNCOMPARED,
+    "damage": _urgent(
+        "The member's files are damaged",
+        "Check the disk. With --auto-repair, the member gets its data from the others by itself. Otherwise "
+        "replace the member, or run kvorumutl repair if it has no peers.",
+    ),
+    "defragment": Kind(
+        "Automatic defragmentation fails",
+        f"It needs free disk space for a copy of the data. {_RETRIES}",
+    ),
+    "disarm-nospace": Kind(
+        "The member cannot disarm its NOSPACE alarm", "It retries by itself, or run 'alarm disarm'."
+    ),
+    "disk-space": _urgent(
+        "The member's disk is nearly full",
+        "Free space on it or enlarge it, because the member stops when a write fails. The quota does not "
+        "prevent that: the database file can be larger than the quota.",
+    ),
+    "history": _urgent("Another member has a different history", _PLANNED),
+    "join": _urgent("The member waits to join its cluster", _PLANNED),
+    "jwt-keys": _urgent(
+        "The changed keys of --auth-token cannot be loaded",
+        "Correct the files. The old keys stay in use, but the member would not start again.",
+    ),
+    "log-output": Kind(
+        "The log loses lines",
+        "Free or repair the disk of --log-outputs, or restart the program that reads the log.",
+    ),
+    "log-rotation": Kind(
+        "Old log files cannot be compressed or deleted",
+        "Check the disk and the permissions of their directory. The next rotation retries.",
+    ),
+    "members-differ": _urgent(
+        "The members have different data",
+        "Run kvorumctl scrub --cluster, in which a member that differs from a majority finds itself damaged."
+        " If none does, decide which member is right, and replace the others.",
+    ),
+    "peers": _urgent(
+        "The member waits until a majority of its peers is in its cluster",
+        "Start the others with empty directories, or remove those that are permanently gone from peers. If "
+        "they already are a cluster, empty this member's directory instead.",
+    ),
+    "peers-file": Kind(
+        "The member cannot save what it knows of its peers",
+        "Check the disk. Until then, an old copy of another member may go unnoticed.",
+    ),
+    "promote-learner": Kind(
+        "The automatic promotion of a learner fails", "The leader retries by itself. Check the voters."
+    ),
+    "quorum": Kind(
+        "The member waits for a quorum",
+        "Start the other members. If most addresses have changed, return to the old ones and change one at a"
+        " time, or stop all, start the one that stopped last once with force_new_cluster=True, and start the"
+        " others when it is ready.",
+    ),
+    "rate-limits": _urgent(
+        "The file of --rate-limits is invalid",
+        "Correct the file. The old limits stay in force, but the member would not start again.",
+    ),
+    "remove-member": Kind(
+        "The automatic removal of an unreachable member fails",
+        "The leader retries by itself. Check the other voters.",
+    ),
+    "repair": _urgent("The damaged member waits for its repair", _PLANNED),
+    "repair-limit": _urgent("The member's disk fails again and again", _PLANNED),
+    "response-space": Kind(
+        "Calls with large responses fail for lack of temporary space",
+        "Free space on the member's disk, paginate large ranges, or stop the clients that do not read their "
+        "responses.",
+    ),
+    "revision-times": Kind(
+        "The times of revisions cannot be saved",
+        "Check the disk of the data directory. After a restart, the unsaved times are unknown.",
+    ),
+    "revocation-list": _urgent(
+        "The certificate revocation list cannot be loaded",
+        "Correct the file. Until then, the port refuses connections.",
+    ),
+    "scrub": Kind(
+        "The last scrub was incomplete",
+        "Check that all members run and keep up. Until a scrub succeeds, damage may stay unnoticed. To retry"
+        " now, run kvorumctl scrub.",
+    ),
+    "scrub-file": Kind(
+        "The scrubber cannot save its schedule and findings",
+        "Free or repair the disk. Until then, a restart makes the member forget them.",
+    ),
+    "scrub-overdue": Kind(
+        "The scrub is overdue",
+        "Run kvorumctl scrub, which says why if it cannot finish. A restart interrupts a scrub.",
+    ),
+    "scrub-verdict": _urgent(
+        "The member refuses its clients, because it cannot read whether its data was found wrong",
+        "Check that the other members run: it serves again once a majority has the same data. Also check the"
+        " disk. If no majority can return and you trust this member's data, delete the file and restart it.",
+    ),
+    "take-leadership": Kind(
+        "The member with the higher --leader-priority cannot take the leadership",
+        "It retries by itself. Check its disk, and its network to the other members.",
+    ),
+    "tls-files": _urgent(
+        "The changed TLS files cannot be loaded",
+        "Correct the files. The old certificate stays in use, but the member would not start again.",
+    ),
+    "v2-differs": _urgent(
+        "The members have different v2 keys or indexes",
+        "Settle this before you add or replace a member, which may copy the wrong keys and vote for them. "
+        "Start and upgrade all members: each then takes the v2 keys of a majority. If no majority has the "
+        "same keys, decide which member is right, and remove all that differ from it before you add any.",
+    ),
+    "v2-tree": Kind(
+        "The member has missed v2 writes, so it refuses requests for v2 keys",
+        "Start the members that are down. etcd 3.5 and older cannot send their v2 tree, so if no member of "
+        "Kvorum has it, the refusals last until they are replaced.",
+    ),
+}
+"""The names never change, because they are the labels of ``kvorum_problem`` and the checks of ``doctor``."""
+
+PEERS_WHILE_SERVING: Final = Kind(
+    "The cluster differs from the member's peers", "Give all members the same peers, and start each of them."
+)
+JOIN_AS_LEARNER: Final = Kind("The member waits to become a voter", _PLANNED)
+JOIN_WITHOUT_LEADER: Final = Kind(KINDS["quorum"].summary, _PLANNED)
+"""The variants of ``peers`` and ``join`` for a member that has started."""
