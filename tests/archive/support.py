@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 from urllib.request import urlopen
 
-from kvorum.archive.catalogue import read_histories
+from kvorum.archive.catalogue import read_timelines
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.names import hashes_in
 from tests.support.waiting import wait_until
@@ -23,16 +23,16 @@ def metric(member, name):
         return float(re.search(rf"^kvorum_archive_{name} (\S+)", response.read().decode(), re.MULTILINE)[1])
 
 
-def wait_archived(url, revision, histories=1):
-    """Wait until the archive has so many histories, and one of them can restore this revision as its end."""
+def wait_archived(url, revision, timelines=1):
+    """Wait until the archive has so many timelines, and one of them can restore this revision as its end."""
 
     def has_it():
         try:
-            found = read_histories(str(url))
+            found = read_timelines(str(url))
         except ArchiveError:
             return None
         ended = [each for each in found if each.is_complete and each.end.revision == revision]
-        return ended[-1] if ended and len(found) == histories else None
+        return ended[-1] if ended and len(found) == timelines else None
 
     return wait_until(has_it, f"revision {revision} is archived", poll_seconds=0.05)
 
@@ -41,8 +41,8 @@ def wait_hashed(url, revision):
     """Wait until the archive ends at this revision, and has a hash of its last change."""
 
     def has_it():
-        history = wait_archived(url, revision)
-        return any(each.position.mark == history.end.mark for each in hashes_in(history.listed))
+        timeline = wait_archived(url, revision)
+        return any(each.position.mark == timeline.end.mark for each in hashes_in(timeline.listed))
 
     wait_until(has_it, f"revision {revision} is hashed", poll_seconds=0.05)
 

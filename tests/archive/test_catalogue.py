@@ -7,9 +7,9 @@ import pytest
 from kvorum.archive import names
 from kvorum.archive.backlog import Backlog
 from kvorum.archive.batches import AppliedBatch, batches_in
-from kvorum.archive.catalogue import ArchivedHistory, Target
+from kvorum.archive.catalogue import ArchivedTimeline, Target
 from kvorum.archive.errors import ArchiveError
-from kvorum.archive.files import HistoryFiles
+from kvorum.archive.files import TimelineFiles
 from kvorum.archive.names import ChangesFile, FullSnapshot, Position, mark_of
 from kvorum.archive.retention import Retention
 from kvorum.archive.stores import open_store
@@ -22,8 +22,8 @@ def state(index):
     return Position(1000 * index, index, mark_of(index, b"request %d" % index))
 
 
-def history_of(listed):
-    return ArchivedHistory(HistoryFiles(open_store("unused"), "history"), listed)
+def timeline_of(listed):
+    return ArchivedTimeline(TimelineFiles(open_store("unused"), "timeline"), listed)
 
 
 @pytest.mark.parametrize("seed", range(30))
@@ -44,21 +44,21 @@ def test_racing_uploads_and_retention_keep_each_retained_moment(seed):
     if kept := retention.due(1000):
         listed = list({*listed} - {*names.ending_before(listed, kept.position.mark.entry)})
 
-    history = history_of(listed)
-    (span,) = history.spans
-    assert (history.missing, history.is_complete, span.end) == ([], True, state(max(ends)))
+    timeline = timeline_of(listed)
+    (span,) = timeline.spans
+    assert (timeline.missing, timeline.is_complete, span.end) == ([], True, state(max(ends)))
     assert span.snapshots == [each for each in snapshots if each.position >= span.start]
     assert span.start == max(each.position for each in snapshots if each.position.revision <= cutoff)
-    assert all(history.span_at(Target(revision)) for revision in range(cutoff, max(ends) + 1))
+    assert all(timeline.span_at(Target(revision)) for revision in range(cutoff, max(ends) + 1))
     assert [each.after for each in span.changes[1:]] == [each.end.mark for each in span.changes[:-1]]
 
 
 def test_a_snapshot_of_another_cluster_is_not_joined_with_the_changes():
     foreign = FullSnapshot(state(5)._replace(mark=mark_of(5, b"other")), "0" * 8)
     changes = [ChangesFile(state(end), state(after).mark, 1).name for after, end in ((1, 5), (5, 9))]
-    history = history_of([foreign.name, *changes])
-    assert history.span_at(Target(7)) is None
-    assert not history.is_complete
+    timeline = timeline_of([foreign.name, *changes])
+    assert timeline.span_at(Target(7)) is None
+    assert not timeline.is_complete
 
 
 def test_a_backlog_gives_whole_requests_and_stays_within_its_pool():

@@ -92,12 +92,12 @@ def test_a_listing_has_all_pages_and_wrong_settings_are_named(minio, monkeypatch
     store = open_store(f"s3://{BUCKET}/pages/")
     names = [f"changes/{number:04}" for number in range(1010)]
     with ThreadPoolExecutor(4) as pool:
-        list(pool.map(lambda name: store.put(f"history/{name}", b"x"), names))
-    assert store.folders() == ["history"]
-    assert store.names("history", "") == names
-    assert store.names("history", "changes/0004") == names[5:]
-    store.delete([f"history/{name}" for name in names[1:]] + ["history/never"])
-    assert (store.names("history", ""), store.get(f"history/{names[1]}")) == (names[:1], None)
+        list(pool.map(lambda name: store.put(f"timeline/{name}", b"x"), names))
+    assert store.folders() == ["timeline"]
+    assert store.names("timeline", "") == names
+    assert store.names("timeline", "changes/0004") == names[5:]
+    store.delete([f"timeline/{name}" for name in names[1:]] + ["timeline/never"])
+    assert (store.names("timeline", ""), store.get(f"timeline/{names[1]}")) == (names[:1], None)
     with pytest.raises(ArchiveError, match="NoSuchBucket"):
         open_store("s3://typo/pages").folders()
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong-secret")

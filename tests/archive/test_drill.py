@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from kvorum.archive import names
-from kvorum.archive.catalogue import read_histories
+from kvorum.archive.catalogue import read_timelines
 from kvorum.errors import ERR_TOO_MANY_LEARNERS
 from kvorum.proto.wire import varint
 from tests.archive.support import archiving, wait_hashed
@@ -56,8 +56,8 @@ def original(tmp_path_factory):
 @pytest.fixture
 def archive(original, tmp_path, kvorumutl):
     folder = shutil.copytree(original, tmp_path / "archive")
-    (history,) = read_histories(str(folder))
-    hashes = names.hashes_in(history.listed)
+    (timeline,) = read_timelines(str(folder))
+    hashes = names.hashes_in(timeline.listed)
 
     def drill():
         done = kvorumutl("archive", "verify", folder, "--restore", "-w", "json")
@@ -66,7 +66,7 @@ def archive(original, tmp_path, kvorumutl):
         return found
 
     def path(name):
-        return folder / history.files.name / name
+        return folder / timeline.files.name / name
 
     return SimpleNamespace(**locals())
 
@@ -102,8 +102,8 @@ def test_a_drill_replays_changes_and_says_how_far_the_hash_reaches(archive, kvor
 def test_a_drill_fails_if_the_restore_is_wrong_although_all_checksums_are_right(
     archive, kvorumutl, right, wrong, part
 ):
-    files = archive.history.files
-    for name in archive.history.listed:
+    files = archive.timeline.files
+    for name in archive.timeline.listed:
         if right in (body := files.read(name)):
             archive.path(name).unlink()
             files.write(name, [body.replace(right, wrong)])
@@ -117,7 +117,7 @@ def test_a_damaged_hash_is_named_and_hashes_expire_with_the_changes(archive):
     newest = archive.hashes[-1]
     archive.path(newest.name).write_bytes(b"")
     assert archive.drill()["problems"] == [f"{newest.name} is damaged: its checksum is wrong"]
-    expired = names.ending_before(archive.history.listed, newest.position.mark.entry)
+    expired = names.ending_before(archive.timeline.listed, newest.position.mark.entry)
     assert (archive.hashes[0].name in expired, newest.name in expired) == (True, False)
 
 

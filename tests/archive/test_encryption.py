@@ -15,7 +15,7 @@ from pyrage import x25519
 
 from kvorum.archive.encryption import Identities, Recipients
 from kvorum.archive.errors import ArchiveError, DamagedError
-from kvorum.archive.files import HistoryFiles
+from kvorum.archive.files import TimelineFiles
 from kvorum.archive.stores import open_store
 from tests.archive.support import (
     archiving,
@@ -73,12 +73,12 @@ def test_the_command_of_the_manual_decrypts_each_file_with_age(running, tmp_path
     manual = (Path(__file__).parents[2] / "docs" / "operating" / "backups.md").read_text()
     (command,) = re.findall(r"```sh\n([^`]*age --decrypt[^`]*)```", manual)
     (tmp_path / "key.txt").write_text(key_file(SPARE))
-    (history,) = running.copy.iterdir()
+    (timeline,) = running.copy.iterdir()
     identities, bodies = Identities([str(tmp_path / "key.txt")]), []
-    files = HistoryFiles(open_store(str(running.copy)), history.name, identities=identities)
+    files = TimelineFiles(open_store(str(running.copy)), timeline.name, identities=identities)
     for name in files.names():
         if not name.startswith("snapshots/"):
-            environment = {**os.environ, "FILE": str(history / name)}
+            environment = {**os.environ, "FILE": str(timeline / name)}
             bodies.append(subprocess.check_output(["sh", "-c", command], cwd=tmp_path, env=environment))
             assert bodies[-1] == files.read(name)
     assert any(running.secret in body for body in bodies)
@@ -119,10 +119,10 @@ def test_verify_says_what_it_could_not_check_and_needs_no_key_for_damage(
     assert "Add --archive-identity to check" in done.stdout
     assert "all is well" in kvorumutl("archive", "verify", folder, identity(SPARE)).stdout
     done = kvorumutl("archive", "verify", folder, identity(NEW), "-w", "json")
-    (history,) = json.loads(done.stdout)["histories"]
-    assert (done.status, history["complete"], len(history["encryption"])) == (1, True, 2)
-    assert history["problems"] == [
-        f"--archive-identity lacks the secret key for {history['undecrypted_files']} intact files"
+    (timeline,) = json.loads(done.stdout)["histories"]
+    assert (done.status, timeline["complete"], len(timeline["encryption"])) == (1, True, 2)
+    assert timeline["problems"] == [
+        f"--archive-identity lacks the secret key for {timeline['undecrypted_files']} intact files"
     ]
 
     change, block = min(folder.glob("*/changes/*/*")), max(folder.glob("*/blocks/*/*"))
@@ -148,10 +148,10 @@ def test_a_wrong_ciphertext_under_a_right_checksum_is_damage(tmp_path):
         "recipients": Recipients([str(OLD.to_public())]),
         "identities": Identities([str(tmp_path / "key")]),
     }
-    files = HistoryFiles(open_store(str(tmp_path)), "history", **keys)
+    files = TimelineFiles(open_store(str(tmp_path)), "timeline", **keys)
     files.write("changes/a", [b"data"])
-    cut = (tmp_path / "history/changes/a").read_bytes()[:-33]
-    (tmp_path / "history/changes/a").write_bytes(cut + hashlib.sha256(b"changes/a" + cut).digest())
+    cut = (tmp_path / "timeline/changes/a").read_bytes()[:-33]
+    (tmp_path / "timeline/changes/a").write_bytes(cut + hashlib.sha256(b"changes/a" + cut).digest())
     with pytest.raises(DamagedError, match="the right key does not decrypt it"):
         files.check("changes/a")
 

@@ -18,9 +18,9 @@ from pyrage.x25519 import Identity
 from kvorum import embed
 from kvorum.archive import names
 from kvorum.archive.batches import AppliedBatch
-from kvorum.archive.catalogue import ArchivedHistory, Target, choose
+from kvorum.archive.catalogue import ArchivedTimeline, Target, choose
 from kvorum.archive.errors import ArchiveError
-from kvorum.archive.files import HistoryFiles
+from kvorum.archive.files import TimelineFiles
 from kvorum.archive.restore import moments
 from kvorum.archive.stores import open_store
 from kvorum.base.utc import time_text
@@ -104,9 +104,9 @@ def test_a_short_error_of_the_clock_changes_no_later_restore_and_expires_nothing
         put(5)
         reverted = kvorumctl("--endpoints", member.endpoint, "revert", "", "--to-time", moment, "--dry-run")
         assert b"compared with revision 4." in reverted.stdout, reverted.stderr
-    history = wait_archived(folder, 5)
-    assert {2, 3, 4, 5} <= {each.position.revision for each in history.snapshots}
-    assert history.end.time_ms <= time.time() * 1000
+    timeline = wait_archived(folder, 5)
+    assert {2, 3, 4, 5} <= {each.position.revision for each in timeline.snapshots}
+    assert timeline.end.time_ms <= time.time() * 1000
     assert restored_hash(kvorumutl, folder, tmp_path / "new", "--to-time", moment)[0] == 4
 
 
@@ -132,11 +132,11 @@ def test_revert_names_the_candidates_when_the_clocks_of_members_disagree(tmp_pat
         assert b"the candidates are revision 2 to 3, because the members' clocks" in wait_until(refusal)
 
 
-def written_by_release_dc0a3b7d(folder, seconds, name="history"):
+def written_by_release_dc0a3b7d(folder, seconds, name="timeline"):
     """One put for each file: exact times in the batches, and names that never go back."""
     store = open_store(str(folder))
     store.create()
-    files, after, name_ms = HistoryFiles(store, name), names.Mark(0, names.NO_DIGEST), 0
+    files, after, name_ms = TimelineFiles(store, name), names.Mark(0, names.NO_DIGEST), 0
     for index, second in enumerate(seconds, 1):
         put = InternalRaftRequest(put=PutRequest(key=b"%d" % index)).SerializeToString()
         batch = AppliedBatch([Entry(0, index, 0, put)], 1000 * second, 1000 * second, index + 1)
@@ -146,16 +146,16 @@ def written_by_release_dc0a3b7d(folder, seconds, name="history"):
         if index == 1:
             files.write(names.FullSnapshot(end, "0" * 8).name, [b""])
         after = end.mark
-    return ArchivedHistory(files, files.names())
+    return ArchivedTimeline(files, files.names())
 
 
 def test_the_times_of_an_earlier_release_are_searched_in_the_batches(tmp_path):
-    history = written_by_release_dc0a3b7d(tmp_path / "right", range(100, 5000, 100))
-    assert moments.find(history, Target(time_ms=250_000))[1].entry == 2
+    timeline = written_by_release_dc0a3b7d(tmp_path / "right", range(100, 5000, 100))
+    assert moments.find(timeline, Target(time_ms=250_000))[1].entry == 2
     seconds = [100, 9 * HOUR, 9 * HOUR + 100, 17 * HOUR + 105, *range(9 * HOUR + 110, 9 * HOUR + 140, 10)]
-    history = written_by_release_dc0a3b7d(tmp_path / "stepped", seconds)
+    timeline = written_by_release_dc0a3b7d(tmp_path / "stepped", seconds)
     with pytest.raises(ArchiveError, match="from revision 4 to 7: "):
-        moments.find(history, Target(time_ms=1000 * (9 * HOUR + 125)))
+        moments.find(timeline, Target(time_ms=1000 * (9 * HOUR + 125)))
 
 
 def test_a_clock_that_is_wrong_at_the_start_and_corrected_while_idle_leaves_candidates(
@@ -244,7 +244,7 @@ def test_a_member_that_was_down_counts_the_changes_that_it_missed_from_then(s3, 
         assert metric(leader, "lag_seconds") - 0.5 < metric(follower, "lag_seconds")
 
 
-def test_a_time_at_which_an_idle_cluster_may_have_run_needs_the_name_of_a_history(tmp_path):
+def test_a_time_at_which_an_idle_cluster_may_have_run_needs_the_name_of_a_timeline(tmp_path):
     idle = written_by_release_dc0a3b7d(tmp_path / "archive", [100, 200], "19700101T000140Z-1-0000")
     rehearsal = written_by_release_dc0a3b7d(tmp_path / "archive", [300, 400], "19700101T000500Z-2-0000")
     assert choose([idle, rehearsal], Target(time_ms=150_000)) is idle
@@ -260,9 +260,9 @@ def test_retention_keeps_the_snapshot_before_a_damaged_one(s3, start_member, con
     client.put(b"key", b"value")
     wait_until(lambda: wait_archived(URL, 2).snapshots[-1].position.revision == 2)
     member.stop()
-    history = wait_archived(URL, 2)
-    for snapshot in history.snapshots[1:]:
-        s3.objects[f"prod/{history.files.name}/{snapshot.block(0)}"] = b"damaged"
+    timeline = wait_archived(URL, 2)
+    for snapshot in timeline.snapshots[1:]:
+        s3.objects[f"prod/{timeline.files.name}/{snapshot.block(0)}"] = b"damaged"
     member.flags = archiving(URL, "--archive-retention=1ms")
     member.start()
     assert "checksum" in finding(member, "archive-damage")["evidence"]

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from kvorum.archive.catalogue import read_histories
+from kvorum.archive.catalogue import read_timelines
 from tests.archive.support import (
     archiving,
     contents,
@@ -37,14 +37,14 @@ def test_a_stop_and_a_crash_leave_no_gap_and_an_idle_member_uploads_nothing(
     wait_archived(folder, 1)
     client.put(b"before a stop", b"")
     member.stop()
-    assert read_histories(str(folder))[0].end.revision == 2
+    assert read_timelines(str(folder))[0].end.revision == 2
     member.start()
     client.put(b"before a crash", b"")
     member.kill()
     member.flags = archiving(folder, "--archive-snapshot-interval=1ms")
     member.start()
     wait_until(lambda: len(wait_archived(folder, 3).snapshots) > 1 and not metric(member, "lag_seconds"))
-    (span,) = read_histories(str(folder))[0].spans
+    (span,) = read_timelines(str(folder))[0].spans
     assert span.start.revision == 1
     client.put(b"last", b"")
     wait_until(lambda: wait_archived(folder, 4).snapshots[-1].position.revision == 4)
@@ -122,7 +122,7 @@ def test_a_missing_mount_costs_no_changes_but_a_restart_meanwhile_costs_their_ti
 @pytest.mark.parametrize(
     "successor", ["an old copy", "an old copy that has gone on", "an empty member", "a restored member"]
 )
-def test_a_cluster_with_another_past_begins_its_own_history(
+def test_a_cluster_with_another_past_begins_its_own_timeline(
     successor, folder, start_member, connect, kvorumutl, tmp_path
 ):
     member = start_member(process.kvorum(), flags=archiving(folder, "--archive-retention=1ms"))
@@ -152,10 +152,10 @@ def test_a_cluster_with_another_past_begins_its_own_history(
         member.flags = archiving(folder)
 
     member.start()
-    wait_archived(folder, client.status().header.revision, histories=2)
+    wait_archived(folder, client.status().header.revision, timelines=2)
     while client.put(b"key", b"new").header.revision < 8:
         pass
-    new = wait_archived(folder, 8, histories=2)
+    new = wait_archived(folder, 8, timelines=2)
     assert before.items() <= contents(folder).items()
     for target in ([], ["--to-revision", "4"]):
         refused = kvorumutl("archive", "restore", folder, "--data-dir", tmp_path / "new", *target)
@@ -179,7 +179,7 @@ def test_two_running_copies_of_a_disk_part_ways(folder, start_member, connect, k
 
         def is_restored(last):
             shutil.rmtree(tmp_path / "new", ignore_errors=True)
-            ended = [each for each in read_histories(str(folder)) if each.end.revision == last]
+            ended = [each for each in read_timelines(str(folder)) if each.end.revision == last]
             found = (
                 ended
                 and ended[0].is_complete

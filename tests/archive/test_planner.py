@@ -4,8 +4,7 @@ import pytest
 
 from kvorum.archive.names import ChangesFile, FullSnapshot, Position, mark_of
 from kvorum.archive.planner import (
-    HistoryListing,
-    ListHistory,
+    ListTimeline,
     NotedTip,
     Planner,
     RecordHash,
@@ -13,6 +12,7 @@ from kvorum.archive.planner import (
     Schedule,
     Situation,
     State,
+    TimelineListing,
     UploadChanges,
     UploadSnapshot,
     Work,
@@ -32,7 +32,9 @@ def snapshot(entry, second):
 
 
 def listing(entry, *snapshots):
-    return HistoryListing("history", ChangesFile(position(entry, 0), position(1, 0).mark, 0), list(snapshots))
+    return TimelineListing(
+        "timeline", ChangesFile(position(entry, 0), position(1, 0).mark, 0), list(snapshots)
+    )
 
 
 class Member:
@@ -51,7 +53,7 @@ class Member:
         while (now := self.at.now + step) <= end:
             self.at = self.at._replace(now=now, wall_ms=int(1000 * (START + now + self.error)))
             while actions := self.planner.decide(self.at):
-                done += [(now, action) for action in actions if not isinstance(action, ListHistory)]
+                done += [(now, action) for action in actions if not isinstance(action, ListTimeline)]
                 for action in actions:
                     self.answer(action)
         return done
@@ -59,7 +61,7 @@ class Member:
     def answer(self, action):
         if isinstance(action, self.hangs):
             return
-        if isinstance(action, ListHistory) and ListHistory not in self.fails:
+        if isinstance(action, ListTimeline) and ListTimeline not in self.fails:
             tip = self.archive and self.archive.tip
             is_own = bool(tip) and action.known is None and tip.end.mark.entry >= self.at.first_kept
             self.planner.listed(self.at, self.archive, is_own)
@@ -89,7 +91,7 @@ def test_the_leader_uploads_first_and_each_follower_later_than_the_one_before():
     ],
 )
 def test_only_the_noted_tip_is_continued_after_a_gap(noted, state, upload):
-    member = Member(listing(5), NotedTip("history", position(noted, 0).mark), first_kept=9, waiting_since=0)
+    member = Member(listing(5), NotedTip("timeline", position(noted, 0).mark), first_kept=9, waiting_since=0)
     now, action = member.run(60)[0]
     assert (member.planner.state, action) == (state, upload)
     assert now >= 10, "the other members had their turn"
@@ -99,15 +101,15 @@ def test_a_full_store_loses_its_expired_files_also_after_a_gap():
     old = [snapshot(number + 1, -10 * DAY + number * 6 * HOUR) for number in range(40)]
     archive = listing(50, *old)
     member = Member(
-        archive, NotedTip("history", archive.tip.end.mark), first_kept=99, waiting_since=0, rank=2
+        archive, NotedTip("timeline", archive.tip.end.mark), first_kept=99, waiting_since=0, rank=2
     )
     member.fails = (UploadChanges,)
     removals = [action for _, action in member.run(60) if isinstance(action, RemoveExpired)]
-    assert removals[0] == RemoveExpired("history", old[11])
+    assert removals[0] == RemoveExpired("timeline", old[11])
     assert member.failures == {Work.CHANGES: "refused"}, "listings that work do not end the failure"
 
 
-def test_the_history_of_another_cluster_is_never_pruned():
+def test_the_timeline_of_another_cluster_is_never_pruned():
     member = Member(listing(50, snapshot(1, -30 * DAY), snapshot(2, -20 * DAY)), first_kept=99)
     member.fails = (UploadChanges,)
     assert {type(action) for _, action in member.run(8 * DAY, step=600)} == {UploadChanges}
@@ -152,14 +154,14 @@ def test_work_that_hangs_is_reported():
     member.hangs = (UploadSnapshot,)
     member.run(70)
     assert "no member has completed one since revision 5" in member.failures[Work.SNAPSHOT]
-    member.hangs = (ListHistory,)
+    member.hangs = (ListTimeline,)
     member.run(HOUR, step=5)
     assert "has not responded" in member.failures[Work.LISTING]
 
 
 def test_an_idle_member_notices_that_the_store_is_back():
     member = Member(listing(5, snapshot(5, 0)))
-    member.fails = (ListHistory,)
+    member.fails = (ListTimeline,)
     assert (member.run(10), member.failures) == ([], {Work.LISTING: "refused"})
     member.fails = ()
     assert (member.run(5), member.failures) == ([], {})
@@ -172,9 +174,9 @@ def test_the_uploader_hashes_new_changes_and_a_large_store_less_often(steps, pau
     assert member.run(10) == []
     for entry in (6, 7):
         member.archive = listing(entry, snapshot(5, 0))
-        member.planner.uploaded(member.at, "history", member.archive.tip)
+        member.planner.uploaded(member.at, "timeline", member.archive.tip)
         ((now, action),) = member.run(10 if entry == 6 else 1000)
-        assert action == RecordHash("history")
+        assert action == RecordHash("timeline")
         times.append(now)
     assert pause <= times[1] - times[0] <= pause + 1
 
@@ -183,8 +185,8 @@ def test_a_hash_follows_each_snapshot_and_its_failure_is_reported_until_a_retry_
     member = Member(listing(5, snapshot(5, 0)))
     member.run(1)
     member.fails = (RecordHash,)
-    member.planner.ended(member.at.now, UploadSnapshot("history"), None)
-    assert {action for _, action in member.run(60)} == {RecordHash("history")}
+    member.planner.ended(member.at.now, UploadSnapshot("timeline"), None)
+    assert {action for _, action in member.run(60)} == {RecordHash("timeline")}
     assert member.failures == {Work.HASH: "refused"}
     member.fails = ()
     assert (len(member.run(1000)), member.failures) == (1, {})

@@ -1,4 +1,4 @@
-"""``kvorumutl archive prune`` on made-up histories with chosen times, and on a real one."""
+"""``kvorumutl archive prune`` on made-up timelines with chosen times, and on a real one."""
 
 import json
 import secrets
@@ -8,8 +8,8 @@ import time
 import pytest
 
 from kvorum.archive import names, pruning
-from kvorum.archive.catalogue import ArchivedHistory, read_histories
-from kvorum.archive.files import HistoryFiles
+from kvorum.archive.catalogue import ArchivedTimeline, read_timelines
+from kvorum.archive.files import TimelineFiles
 from kvorum.archive.names import ChangesFile, FullSnapshot, Mark, Position
 from kvorum.archive.stores import open_store
 from kvorum.tools.cli.terminal import ProgressLine
@@ -23,11 +23,13 @@ NOW_MS = time.time_ns() // 10**6
 TEN_DAYS = [-10, -9, -8, -7, -6, -5, -4, -3, -2, -1]
 
 
-def write_history(folder, days, *, cluster=1, first=1):
+def write_timeline(folder, days, *, cluster=1, first=1):
     """Write a revision for each day, which counts from now. Each odd one has a snapshot."""
     folder.mkdir(exist_ok=True)
     times = [NOW_MS + round(day * DAY_MS) for day in days]
-    files = HistoryFiles(open_store(str(folder)), names.new_history(cluster, times[0], secrets.token_hex(2)))
+    files = TimelineFiles(
+        open_store(str(folder)), names.new_timeline(cluster, times[0], secrets.token_hex(2))
+    )
     after = Mark(0, names.NO_DIGEST)
     for entry, time_ms in enumerate(times, 1):
         position = Position(time_ms, first + entry - 1, names.mark_of(entry, b"%d" % entry))
@@ -38,13 +40,13 @@ def write_history(folder, days, *, cluster=1, first=1):
             files.write(snapshot.block(0), [b"data"])
             described = {"blocks": 1, "size": 4, "v2_bytes": 0, "entry": entry, "term": 1, "conf_state": ""}
             files.write(snapshot.name, [json.dumps(described).encode()])
-    return ArchivedHistory(files, files.names())
+    return ArchivedTimeline(files, files.names())
 
 
 def kept(url):
     """Return the first and the last revision of each span."""
     return [
-        (span.start.revision, span.end.revision) for each in read_histories(str(url)) for span in each.spans
+        (span.start.revision, span.end.revision) for each in read_timelines(str(url)) for span in each.spans
     ]
 
 
@@ -62,24 +64,26 @@ def kept(url):
     ],
 )
 def test_one_wrong_clock_expires_nothing_that_is_retained(tmp_path, days, now, first):
-    history = write_history(tmp_path, days)
-    rest = pruning.expired(history, NOW_MS + now * DAY_MS, round(3.5 * DAY_MS), ProgressLine).rest
+    timeline = write_timeline(tmp_path, days)
+    rest = pruning.expired(timeline, NOW_MS + now * DAY_MS, round(3.5 * DAY_MS), ProgressLine).rest
     assert [(span.start.revision, span.end.revision) for span in rest.spans] == [(first, len(days))]
     assert not rest.missing
 
 
 def test_a_snapshot_of_another_past_does_not_replace_the_earlier_ones(tmp_path):
-    history = write_history(tmp_path, TEN_DAYS)
-    own = history.snapshots[2]
+    timeline = write_timeline(tmp_path, TEN_DAYS)
+    own = timeline.snapshots[2]
     other = own._replace(position=own.position._replace(mark=names.mark_of(5, b"another request")))
-    listed = [other.name if name == own.name else name for name in history.listed]
-    plan = pruning.expired(ArchivedHistory(history.files, listed), NOW_MS, round(3.5 * DAY_MS), ProgressLine)
+    listed = [other.name if name == own.name else name for name in timeline.listed]
+    plan = pruning.expired(
+        ArchivedTimeline(timeline.files, listed), NOW_MS, round(3.5 * DAY_MS), ProgressLine
+    )
     assert (plan.rest.spans[-1].start.revision, plan.problems) == (3, [])
 
 
-def test_a_preview_deletes_nothing_and_each_history_keeps_its_end(tmp_path, kvorumutl):
-    write_history(tmp_path, [day - 100 for day in TEN_DAYS])
-    write_history(tmp_path, TEN_DAYS, first=21)
+def test_a_preview_deletes_nothing_and_each_timeline_keeps_its_end(tmp_path, kvorumutl):
+    write_timeline(tmp_path, [day - 100 for day in TEN_DAYS])
+    write_timeline(tmp_path, TEN_DAYS, first=21)
     before = contents(tmp_path)
     preview = kvorumutl("archive", "prune", tmp_path, "--retention=84h")
     assert preview.stdout.count("delete 8 files, with all moments before revision") == 2
@@ -95,8 +99,8 @@ def test_a_preview_deletes_nothing_and_each_history_keeps_its_end(tmp_path, kvor
 
 
 def test_the_snapshot_before_a_damaged_one_stays(tmp_path, kvorumutl):
-    history = write_history(tmp_path, TEN_DAYS)
-    (tmp_path / history.files.name / history.snapshots[2].block(0)).write_bytes(b"damaged")
+    timeline = write_timeline(tmp_path, TEN_DAYS)
+    (tmp_path / timeline.files.name / timeline.snapshots[2].block(0)).write_bytes(b"damaged")
     done = kvorumutl("archive", "prune", tmp_path, "--retention=84h", "--yes")
     assert (done.status, kept(tmp_path)) == (1, [(3, 10)])
     assert "its checksum is wrong, so the files before this snapshot stay" in done.stdout
@@ -113,14 +117,14 @@ def test_the_snapshot_before_a_damaged_one_stays(tmp_path, kvorumutl):
         ),
     ],
 )
-def test_a_history_that_may_be_needed_is_deleted_only_by_force(
+def test_a_timeline_that_may_be_needed_is_deleted_only_by_force(
     tmp_path, kvorumutl, days, successor, objection
 ):
-    history = write_history(tmp_path, days)
+    timeline = write_timeline(tmp_path, days)
     if successor:
-        write_history(tmp_path, [-2, -1], **successor)
+        write_timeline(tmp_path, [-2, -1], **successor)
     before = contents(tmp_path)
-    command = ["archive", "prune", tmp_path, "--delete-history", history.files.name, "--yes"]
+    command = ["archive", "prune", tmp_path, "--delete-history", timeline.files.name, "--yes"]
     done = kvorumutl(*command)
     assert (done.status, contents(tmp_path)) == (1, before)
     assert objection in done.stdout
@@ -128,8 +132,8 @@ def test_a_history_that_may_be_needed_is_deleted_only_by_force(
     assert len(list(tmp_path.iterdir())) == bool(successor)
 
 
-def test_a_history_is_deleted_by_name_if_a_restored_cluster_continues_it(tmp_path, kvorumutl):
-    old, new = write_history(tmp_path, [-30, -20]), write_history(tmp_path, [-19, -1], cluster=2, first=2)
+def test_a_timeline_is_deleted_by_name_if_a_restored_cluster_continues_it(tmp_path, kvorumutl):
+    old, new = write_timeline(tmp_path, [-30, -20]), write_timeline(tmp_path, [-19, -1], cluster=2, first=2)
     prune = ["archive", "prune", tmp_path, "--delete-history"]
     assert "there is no timeline ''" in kvorumutl(*prune, "", "--yes").stderr
     assert kvorumutl(*prune, f"{old.files.name},{new.files.name}", "--yes").status == 1
@@ -142,7 +146,7 @@ def test_a_history_is_deleted_by_name_if_a_restored_cluster_continues_it(tmp_pat
 
 
 def test_refused_ignored_and_interrupted_deletions_are_reported(tmp_path, kvorumutl, monkeypatch):
-    write_history(tmp_path, TEN_DAYS)
+    write_timeline(tmp_path, TEN_DAYS)
     command = ["archive", "prune", URL, "--retention=84h", "--yes"]
     with SmallS3() as s3:
         use_store(monkeypatch, AWS_ENDPOINT_URL=s3.endpoint)
@@ -170,7 +174,7 @@ def test_refused_ignored_and_interrupted_deletions_are_reported(tmp_path, kvorum
         assert kept(URL) == [(5, 10)]
 
 
-def test_a_real_history_restores_the_same_after_pruning(tmp_path, kvorumutl):
+def test_a_real_timeline_restores_the_same_after_pruning(tmp_path, kvorumutl):
     folder = unpack_sample(1, tmp_path / "archive")
 
     def hashes(name):

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvorum.archive.catalogue import read_histories
+from kvorum.archive.catalogue import read_timelines
 from kvorum.base.utc import time_text
 from kvorum.client import Client as UserClient
 from tests.archive.support import archiving, contents, restore_member, restored_hash, wait_archived
@@ -57,7 +57,7 @@ def original(tmp_path_factory):
 @pytest.fixture
 def archive(original, tmp_path, kvorumutl):
     folder = shutil.copytree(original.folder, tmp_path / "archive")
-    (history,) = read_histories(str(folder))
+    (timeline,) = read_timelines(str(folder))
     new = tmp_path / "new"
 
     def restores(revision, *target):
@@ -73,10 +73,10 @@ def archive(original, tmp_path, kvorumutl):
         return done.stderr
 
     def first_with(revision):
-        return next(each for each in history.changes if each.end.revision == revision)
+        return next(each for each in timeline.changes if each.end.revision == revision)
 
     def path(name):
-        return folder / history.files.name / name
+        return folder / timeline.files.name / name
 
     return SimpleNamespace(**locals())
 
@@ -164,13 +164,13 @@ def test_lost_changes_are_named_with_the_last_moment_before_them(archive, kvorum
     assert archive.restores(5, "--to-time", last)
     assert archive.restores(5, "--to-revision", "5")
     checked = kvorumutl("archive", "verify", archive.folder, "-w", "json")
-    (history,) = json.loads(checked.stdout)["histories"]
-    assert (checked.status, history["spans"][-1]["to"]["time"], history["complete"]) == (1, last, False)
-    assert len(history["problems"]) == 1
+    (timeline,) = json.loads(checked.stdout)["histories"]
+    assert (checked.status, timeline["spans"][-1]["to"]["time"], timeline["complete"]) == (1, last, False)
+    assert len(timeline["problems"]) == 1
 
 
 def test_a_later_snapshot_bridges_lost_changes_and_an_earlier_one_a_damaged_snapshot(archive, kvorumutl):
-    first, *later = archive.history.snapshots
+    first, *later = archive.timeline.snapshots
     saved = archive.path(archive.first_with(3).name).read_bytes()
     archive.path(archive.first_with(3).name).unlink()
     assert archive.restores(LAST)

@@ -213,13 +213,13 @@ def test_an_interrupt_ends_a_tool_that_is_retrying(s3, sample):
 def test_a_folder_that_is_gone_is_not_a_missing_file_and_errors_name_no_single_file(tmp_path):
     store = open_store(str(tmp_path / "archive"))
     with pytest.raises(StoreUnavailableError, match="mount its disk"):
-        store.get("history/a")
+        store.get("timeline/a")
     store.create()
-    assert store.get("history/a") is None
+    assert store.get("timeline/a") is None
     store.put("file", b"")
     assert str(failure(lambda: store.put("file/a/b", b""))) == str(failure(lambda: store.put("file/c", b"")))
-    store.put("history/changes/hour/a", b"")
-    store.delete(["history/changes/hour/a", "file"])
+    store.put("timeline/changes/hour/a", b"")
+    store.delete(["timeline/changes/hour/a", "file"])
     assert list((tmp_path / "archive").iterdir()) == []
 
 

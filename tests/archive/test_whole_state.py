@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvorum.archive.catalogue import ArchivedHistory, Target, read_histories
-from kvorum.archive.files import HistoryFiles
+from kvorum.archive.catalogue import ArchivedTimeline, Target, read_timelines
+from kvorum.archive.files import TimelineFiles
 from kvorum.archive.names import FullSnapshot, Position, mark_of
 from kvorum.archive.stores import open_store
 from kvorum.cluster.membership import Cluster as Members
@@ -113,10 +113,10 @@ def test_a_revision_whose_end_is_lost_is_restored_with_a_warning_and_is_another_
     troubled, restored, tmp_path, damage
 ):
     folder = shutil.copytree(troubled.folder, tmp_path / "archive")
-    (history,) = read_histories(str(folder))
-    first = next(number for number, each in enumerate(history.changes) if each.end.revision == 2)
+    (timeline,) = read_timelines(str(folder))
+    first = next(number for number, each in enumerate(timeline.changes) if each.end.revision == 2)
     whole = restored("archive", "restore", folder, "--to-revision=2")
-    damage(folder / history.files.name / history.changes[first + 1].name)
+    damage(folder / timeline.files.name / timeline.changes[first + 1].name)
     part = restored("archive", "restore", folder, "--to-revision=2")
     assert (part.revisions, part.has_auth) == ((-1, 2), False)
     assert "changes of users, authentication, leases and v2 keys after" in part.warnings
@@ -187,5 +187,5 @@ def test_members_that_are_restored_from_their_own_folders_form_one_cluster(
 
 def test_a_revision_that_a_gap_divides_is_restored_from_its_later_part(tmp_path):
     before, after = (FullSnapshot(Position(entry, 2, mark_of(entry, b"x")), "0" * 8) for entry in (5, 9))
-    history = ArchivedHistory(HistoryFiles(open_store(str(tmp_path)), "h"), [before.name, after.name])
-    assert history.span_at(Target(revision=2)).snapshots == [after]
+    timeline = ArchivedTimeline(TimelineFiles(open_store(str(tmp_path)), "h"), [before.name, after.name])
+    assert timeline.span_at(Target(revision=2)).snapshots == [after]

@@ -18,14 +18,13 @@ from kvorum.archive.backlog import Backlog
 from kvorum.archive.batches import AppliedBatch
 from kvorum.archive.encryption import Recipients
 from kvorum.archive.errors import ArchiveError, DamagedError
-from kvorum.archive.files import HistoryFiles
+from kvorum.archive.files import TimelineFiles
 from kvorum.archive.lag_note import LagNote
 from kvorum.archive.names import ChangesFile, ClockStep, FullSnapshot, Mark
 from kvorum.archive.own_times import OwnTimes
 from kvorum.archive.planner import (
     Action,
-    HistoryListing,
-    ListHistory,
+    ListTimeline,
     NotedTip,
     Planner,
     RecordClockStep,
@@ -33,6 +32,7 @@ from kvorum.archive.planner import (
     RemoveExpired,
     Schedule,
     Situation,
+    TimelineListing,
     UploadChanges,
     UploadSnapshot,
 )
@@ -65,8 +65,8 @@ class ArchiveOptions:
     """The flags ``--archive-*``, and what the member knows from before its start."""
 
     schedule: Schedule
-    history_file: Path
-    """Has the URL of the member's history, and the last mark that it has found there."""
+    timeline_file: Path
+    """Has the URL of the member's timeline, and the last mark that it has found there."""
     log_written_ms: int
     """When the member last wrote its log."""
     recipients: Recipients | None = None
@@ -111,7 +111,7 @@ class Archiver:
         self._saved_note = self._read_note()
         self.planner: Final = Planner(options.schedule, self._saved_note, node.timers.time())
         self._lag_note: Final = LagNote(
-            options.history_file.with_name(ARCHIVE_BEHIND_FILE), 2 * options.schedule.max_lag_seconds
+            options.timeline_file.with_name(ARCHIVE_BEHIND_FILE), 2 * options.schedule.max_lag_seconds
         )
         self._was_behind: Final = bool(self._lag_note.since_ms)
         now_ms = max(self._created.steady_ms, options.log_written_ms)  # a clock may be behind after a boot
@@ -195,12 +195,12 @@ class Archiver:
         self._is_running = True
         if self._precautions is not None:
             self._spawn(
-                self._precautions.watch(self._node.problems, self._node.cluster.id, self._own_history)
+                self._precautions.watch(self._node.problems, self._node.cluster.id, self._own_timeline)
             )
         self._tick()
 
-    def _own_history(self) -> str | None:
-        return self.planner.note.history if self.planner.note else None
+    def _own_timeline(self) -> str | None:
+        return self.planner.note.timeline if self.planner.note else None
 
     async def stop(self) -> None:
         """Upload the last changes, if that is quick. Call it while the member still has its peers."""
@@ -269,18 +269,18 @@ class Archiver:
         cause = None
         try:
             match action:
-                case ListHistory(known):
+                case ListTimeline(known):
                     await self._list(known)
                 case UploadChanges(known, is_gap):
                     await self._upload_changes(known, is_gap)
-                case UploadSnapshot(history):
-                    await self._upload_snapshot(self._files(history))
-                case RemoveExpired(history, kept):
-                    await self._remove_before(self._files(history), kept)
-                case RecordHash(history):
-                    await self._record_hash(self._files(history))
-                case RecordClockStep(history, step):
-                    await self._record_step(self._files(history), step)
+                case UploadSnapshot(timeline):
+                    await self._upload_snapshot(self._files(timeline))
+                case RemoveExpired(timeline, kept):
+                    await self._remove_before(self._files(timeline), kept)
+                case RecordHash(timeline):
+                    await self._record_hash(self._files(timeline))
+                case RecordClockStep(timeline, step):
+                    await self._record_step(self._files(timeline), step)
         except EtcdError:
             cause = ""  # there is no quorum
         except Exception as error:
@@ -290,17 +290,17 @@ class Archiver:
         self.planner.ended(self._node.timers.time(), action, cause)
         self._decide()
 
-    def _files(self, history: str) -> HistoryFiles:
-        return HistoryFiles(self._store, history, recipients=self._options.recipients)
+    def _files(self, timeline: str) -> TimelineFiles:
+        return TimelineFiles(self._store, timeline, recipients=self._options.recipients)
 
     # --- reading the archive -----------------------------------------------------------------------------
 
-    async def _list(self, known: HistoryListing | None) -> bool:
+    async def _list(self, known: TimelineListing | None) -> bool:
         """Learn what the archive has, and release those entries. Returns whether the member can continue."""
         if known is None:
-            listing, is_own = await self._find_history()
+            listing, is_own = await self._find_timeline()
         else:
-            listing = await self._beside(partial(listings.list_from, self._files(known.history), known.tip))
+            listing = await self._beside(partial(listings.list_from, self._files(known.timeline), known.tip))
             is_own = listing.tip != known.tip and await self._is_own(listing.tip)
         if is_own and listing and listing.tip:
             self._backlog.release(listing.tip.end.mark.entry)
@@ -308,16 +308,16 @@ class Archiver:
         await self._save_note()
         return self.planner.is_attached
 
-    async def _find_history(self) -> tuple[HistoryListing | None, bool]:
-        """Return the history that has this member's entries and True, or else one that ends before them."""
-        histories = sorted(await self._beside(self._store.folders), reverse=True)
+    async def _find_timeline(self) -> tuple[TimelineListing | None, bool]:
+        """Return the timeline that has this member's entries and True, or else one that ends before them."""
+        timelines = sorted(await self._beside(self._store.folders), reverse=True)
         last, note = None, self.planner.note
-        for name in (name for name in histories if names.cluster_of(name) == self._node.cluster.id):
+        for name in (name for name in timelines if names.cluster_of(name) == self._node.cluster.id):
             listing = await self._beside(partial(listings.list_from, self._files(name), None))
             if await self._is_own(listing.tip):
                 return listing, True
             may_be_own = listing.tip is not None and listing.tip.end.mark.entry < self._backlog.first
-            if may_be_own and (last is None or (note is not None and note.history == name)):
+            if may_be_own and (last is None or (note is not None and note.timeline == name)):
                 last = listing
         return last, False
 
@@ -329,26 +329,26 @@ class Archiver:
 
     def _read_note(self) -> NotedTip | None:
         with suppress(OSError, ValueError):
-            url, entry, digest = self._options.history_file.read_text().rsplit(maxsplit=2)
-            archive, _, history = url.rpartition("/")
+            url, entry, digest = self._options.timeline_file.read_text().rsplit(maxsplit=2)
+            archive, _, timeline = url.rpartition("/")
             if archive == self._store.url:
-                return NotedTip(history, Mark(int(entry), digest))
+                return NotedTip(timeline, Mark(int(entry), digest))
         return None
 
     async def _save_note(self) -> None:
         note, saved = self.planner.note, self._saved_note
         if note is not None and note != saved:
-            url = self._files(note.history).url
+            url = self._files(note.timeline).url
             text = f"{url} {note.mark.entry} {note.mark.digest}\n"
-            await self._beside(partial(replace_text, self._options.history_file, text))
+            await self._beside(partial(replace_text, self._options.timeline_file, text))
             self._saved_note = note
-            if saved is None or saved.history != note.history:
+            if saved is None or saved.timeline != note.timeline:
                 self._log.info("archiving", history=url)
 
     # --- writing it --------------------------------------------------------------------------------------
 
-    async def _upload_changes(self, known: HistoryListing | None, is_gap: bool = False) -> bool:
-        """Upload one file, if there is a request to upload. Without ``known``, it begins a history."""
+    async def _upload_changes(self, known: TimelineListing | None, is_gap: bool = False) -> bool:
+        """Upload one file, if there is a request to upload. Without ``known``, it begins a timeline."""
         self._check_own_data()
         former = self.planner.note
         if known is None and former is None:  # otherwise a missing folder means that its disk is not mounted
@@ -365,7 +365,7 @@ class Archiver:
         pieces = self._own_times.uploading_changes(after.entry, end, pieces)
         if tip is not None:  # listings need times that increase, whatever the clocks do
             end = end._replace(time_ms=max(end.time_ms, tip.end.time_ms + 1))
-        files = self._files(known.history if known else self._new_history())
+        files = self._files(known.timeline if known else self._new_timeline())
         changes = ChangesFile(end, after, base)
         self._bytes_total += await self._beside(partial(files.write, changes.name, pieces))
         self._backlog.release(end.mark.entry)
@@ -373,7 +373,7 @@ class Archiver:
         if is_gap and tip is not None:
             self._reports.gap(tip.end, at.now)
         elif known is None and former is not None:
-            self._reports.new_history(former.history, at.now)
+            self._reports.new_timeline(former.timeline, at.now)
         await self._save_note()
         return True
 
@@ -382,11 +382,11 @@ class Archiver:
         if self._node.position.has_wrong_data:
             raise OSError(WRONG_DATA)
 
-    def _new_history(self) -> str:
+    def _new_timeline(self) -> str:
         tag = self._surroundings.random_hex(2)
-        return names.new_history(self._node.cluster.id, self._clock.read().steady_ms, tag)
+        return names.new_timeline(self._node.cluster.id, self._clock.read().steady_ms, tag)
 
-    async def _upload_snapshot(self, files: HistoryFiles) -> None:
+    async def _upload_snapshot(self, files: TimelineFiles) -> None:
         with self._backlog.recording() as states:
             exported = await self._source.open_with_v2()
         with closing(exported):
@@ -401,7 +401,7 @@ class Archiver:
         self._bytes_total += size
         self._log.info("archived a full snapshot", revision=position.revision, size_bytes=size)
 
-    async def _record_hash(self, files: HistoryFiles) -> None:
+    async def _record_hash(self, files: TimelineFiles) -> None:
         self._check_own_data()
         if (found := await hashes.compute(self._node, self._backlog)) is not None:
             tag = self._surroundings.random_hex(4)
@@ -409,16 +409,16 @@ class Archiver:
             self._bytes_total += size
             self.planner.hashed(self._node.timers.time(), found.position.mark.entry, found.steps)
 
-    async def _record_step(self, files: HistoryFiles, step: ClockStep) -> None:
+    async def _record_step(self, files: TimelineFiles, step: ClockStep) -> None:
         await self._beside(partial(files.write, step.name, []))
         self._own_times.recorded.append(step)
 
     async def _record_steps(self) -> None:
         self._read_clock()
-        while (history := self._own_history()) and (step := self._own_times.unrecorded):
-            await self._record_step(self._files(history), step)
+        while (timeline := self._own_timeline()) and (step := self._own_times.unrecorded):
+            await self._record_step(self._files(timeline), step)
 
-    async def _remove_before(self, files: HistoryFiles, kept: FullSnapshot) -> None:
+    async def _remove_before(self, files: TimelineFiles, kept: FullSnapshot) -> None:
         listed = self.planner.listing.snapshots if self.planner.listing else []
         if any(one.position.mark.entry < kept.position.mark.entry for one in listed):
             try:

@@ -75,7 +75,7 @@ class Backlog:
         return kept is not None and next(batches_in(kept.data)).mark_at(mark.entry) == mark
 
     def release(self, index: int) -> None:
-        """Drop the batches before an entry that the archive has. Its own batch can begin a new history."""
+        """Drop the batches before an entry that the archive has. Its own batch can begin a new timeline."""
         self._drop_through(index - 1)
         if self._kept and (large := self._kept[0]).first < index and len(large.data) > _LARGE_BYTES:
             batch = next(batches_in(large.data))

@@ -10,14 +10,14 @@ from typing import Final, NamedTuple, final
 from kvorum.archive import names
 from kvorum.archive.encryption import Identities
 from kvorum.archive.errors import ArchiveError
-from kvorum.archive.files import HistoryFiles
+from kvorum.archive.files import TimelineFiles
 from kvorum.archive.names import ChangesFile, FullSnapshot, Position
 from kvorum.archive.stores import RetryingStore, open_store
 from kvorum.base.utc import time_text
 
 
 class Target(NamedTuple):
-    """The moment to restore: a revision, or a time. Without either, it is the end of the history."""
+    """The moment to restore: a revision, or a time. Without either, it is the end of the timeline."""
 
     revision: int = 0
     time_ms: int = 0
@@ -57,10 +57,10 @@ class Span:
 
 
 @final
-class ArchivedHistory:
-    """One history. ``listed`` are the names of its files."""
+class ArchivedTimeline:
+    """One timeline. ``listed`` are the names of its files."""
 
-    def __init__(self, files: HistoryFiles, listed: list[str]) -> None:
+    def __init__(self, files: TimelineFiles, listed: list[str]) -> None:
         self.files: Final = files
         self.listed: Final = listed
         self.snapshots: Final = names.snapshots_in(listed)
@@ -74,7 +74,7 @@ class ArchivedHistory:
         self.spans: Final = sorted(spans, key=lambda span: span.end.mark.entry)
         ends = [chain[-1].end for chain in chains] + [span.end for span in spans]
         self.end: Final = max(ends, key=lambda end: end.mark.entry, default=None)
-        """The last state that the history mentions. It may be after the last span."""
+        """The last state that the timeline mentions. It may be after the last span."""
 
     def _chains(self) -> Iterator[list[ChangesFile]]:
         """Yield the longest series of changes in which each file begins where the one before ends."""
@@ -154,28 +154,28 @@ def parse_time(text: str) -> int:
 
 
 def split_url(url: str) -> tuple[str, str]:
-    """Return the URL of the whole archive, and the name of the history that ends the URL, if one does."""
+    """Return the URL of the whole archive, and the name of the timeline that ends the URL, if one does."""
     url = open_store(url).url
     parent, _, last = url.rpartition("/")
     return (url, "") if names.cluster_of(last) is None else (parent, last)
 
 
-def read_histories(
+def read_timelines(
     url: str,
     cluster_id: int = 0,
     *,
     identities: Identities | None = None,
     warn: Callable[[str], None] | None = None,
     with_leftovers: bool = False,
-) -> list[ArchivedHistory]:
-    """Return the histories of an archive, oldest first, or the one that ends the URL. Raises ArchiveError.
+) -> list[ArchivedTimeline]:
+    """Return the timelines of an archive, oldest first, or the one that ends the URL. Raises ArchiveError.
 
     Args:
-        url: The archive, or one of its histories.
-        cluster_id: If it is given, a URL of a whole archive gives only the histories of that cluster.
+        url: The archive, or one of its timelines.
+        cluster_id: If it is given, a URL of a whole archive gives only the timelines of that cluster.
         identities: The secret keys for encrypted files.
         warn: If it is given, requests are repeated while the store is unavailable, and it is notified.
-        with_leftovers: Whether to return histories that have nothing but unfinished files.
+        with_leftovers: Whether to return timelines that have nothing but unfinished files.
     """
     archive, only = split_url(url)
     store = open_store(archive) if warn is None else RetryingStore(open_store(archive), warn)
@@ -184,31 +184,31 @@ def read_histories(
     if found and not own:
         urls = ", ".join(f"{store.url}/{name}" for name in found)
         raise ArchiveError(f"the archive has no timeline of cluster {cluster_id:x}; name one of {urls}")
-    all_files = (HistoryFiles(store, name, identities=identities) for name in own)
-    listed = (ArchivedHistory(files, files.names()) for files in all_files)
-    histories = [history for history in listed if history.end or (with_leftovers and history.listed)]
-    if not histories:
+    all_files = (TimelineFiles(store, name, identities=identities) for name in own)
+    listed = (ArchivedTimeline(files, files.names()) for files in all_files)
+    timelines = [timeline for timeline in listed if timeline.end or (with_leftovers and timeline.listed)]
+    if not timelines:
         raise ArchiveError(f"there is no archive at {open_store(url).url}")
-    return histories
+    return timelines
 
 
-def choose(histories: Sequence[ArchivedHistory], target: Target) -> ArchivedHistory:
-    """Return the one history that may have a moment. Raises ArchiveError.
+def choose(timelines: Sequence[ArchivedTimeline], target: Target) -> ArchivedTimeline:
+    """Return the one timeline that may have a moment. Raises ArchiveError.
 
-    The newest history is never preferred. After the loss of its disks, a cluster may have started empty.
-    For a time, each history that had begun counts, because an idle cluster uploads nothing.
+    The newest timeline is never preferred. After the loss of its disks, a cluster may have started empty.
+    For a time, each timeline that had begun counts, because an idle cluster uploads nothing.
     """
     rivals = [
-        history
-        for history in histories
-        if len(histories) == 1
+        timeline
+        for timeline in timelines
+        if len(timelines) == 1
         or not any(target)
-        or history.span_at(target)
-        or (target.time_ms and names.has_begun(history.files.name, target.time_ms))
+        or timeline.span_at(target)
+        or (target.time_ms and names.has_begun(timeline.files.name, target.time_ms))
     ]
     if len(rivals) > 1:
-        listed = "".join(f"\n  {history.files.url}  (up to {history.end})" for history in rivals)
+        listed = "".join(f"\n  {timeline.files.url}  (up to {timeline.end})" for timeline in rivals)
         raise ArchiveError(f"several timelines have {target}; give the URL of one:{listed}")
     if not rivals:
-        raise ArchiveError("\n".join(history.why_not(target) for history in histories))
+        raise ArchiveError("\n".join(timeline.why_not(target) for timeline in timelines))
     return rivals[0]

@@ -33,8 +33,8 @@ _SAMPLE_BYTES: Final = 64 * 1024
 
 
 @final
-class HistoryFiles:
-    """The files of one history. All methods block, and raise ArchiveError.
+class TimelineFiles:
+    """The files of one timeline. All methods block, and raise ArchiveError.
 
     A member with ``recipients`` encrypts what it writes, and a tool needs ``identities`` to read that.
     """

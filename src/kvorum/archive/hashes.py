@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, final
 
 from kvorum.archive.backlog import Backlog
 from kvorum.archive.errors import DamagedError
-from kvorum.archive.files import HistoryFiles
+from kvorum.archive.files import TimelineFiles
 from kvorum.archive.names import HashFile, Position
 from kvorum.archive.state_hash import V2_KEYS, StateHash, hash_state
 from kvorum.server.node import Node
@@ -89,12 +89,12 @@ async def compute(node: Node, backlog: Backlog) -> LiveHash | None:
     return found
 
 
-def write(files: HistoryFiles, found: LiveHash, tag: str) -> int:
+def write(files: TimelineFiles, found: LiveHash, tag: str) -> int:
     """Upload a hash, and return the size of its file. It blocks, and raises ArchiveError."""
     return files.write(HashFile(found.position, tag).name, [json.dumps(found.body._asdict()).encode()])
 
 
-def read(files: HistoryFiles, file: HashFile) -> RecordedHash:
+def read(files: TimelineFiles, file: HashFile) -> RecordedHash:
     """Read a hash, and ignore the fields of later releases. Raises ArchiveError."""
     try:
         fields = json.loads(files.read(file.name))

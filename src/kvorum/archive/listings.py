@@ -1,13 +1,13 @@
-"""How a member finds the tip of a history, without listing all of its files."""
+"""How a member finds the tip of a timeline, without listing all of its files."""
 
 from kvorum.archive import names
-from kvorum.archive.files import HistoryFiles
+from kvorum.archive.files import TimelineFiles
 from kvorum.archive.names import ChangesFile
-from kvorum.archive.planner import HistoryListing
+from kvorum.archive.planner import TimelineListing
 
 
-def list_from(files: HistoryFiles, known: ChangesFile | None) -> HistoryListing:
-    """List a history from its known tip on, or from its last snapshot on if that tip is gone. It blocks."""
+def list_from(files: TimelineFiles, known: ChangesFile | None) -> TimelineListing:
+    """List a timeline from its known tip on, or from its last snapshot on if that tip is gone. It blocks."""
     listed = files.names(names.changes_from(known.end.time_ms) if known else names.SNAPSHOTS)
     if known is None or known.name not in listed:
         for snapshot in [*names.snapshots_in(listed)[-1:], None]:
@@ -16,4 +16,4 @@ def list_from(files: HistoryFiles, known: ChangesFile | None) -> HistoryListing:
                 break
     changes = names.changes_in(listed)
     tip = max(changes, key=lambda each: (each.end.mark.entry, each == known), default=None)
-    return HistoryListing(files.name, tip, names.snapshots_in(listed))
+    return TimelineListing(files.name, tip, names.snapshots_in(listed))

@@ -1,12 +1,12 @@
 """The names in an archive. They tell what can be restored, so a listing replaces an index.
 
-    HISTORY/blocks/SNAPSHOT/000000    the data of a snapshot
-    HISTORY/blocks/STATE-hash-TAG     the hash of a member's store, for a drill; it expires like a block
-    HISTORY/blocks/STATE-clock-RANGE  an empty file that widens the times of some entries; it expires too
-    HISTORY/changes/HOUR/CHANGES      log entries
-    HISTORY/snapshots/SNAPSHOT        the description of a snapshot, written after its blocks
+    TIMELINE/blocks/SNAPSHOT/000000    the data of a snapshot
+    TIMELINE/blocks/STATE-hash-TAG     the hash of a member's store, for a drill; it expires like a block
+    TIMELINE/blocks/STATE-clock-RANGE  an empty file that widens the times of some entries; it expires too
+    TIMELINE/changes/HOUR/CHANGES      log entries
+    TIMELINE/snapshots/SNAPSHOT        the description of a snapshot, written after its blocks
 
-A *history* is the life of one cluster, from its start or its restoration on. No file is ever changed, and no
+A *timeline* is the life of one cluster, from its start or its restoration on. No file is ever changed, and no
 two members write different entries under one name. So the store needs no locks and no conditional writes.
 
 A *mark* identifies a log entry and all entries before it, also among clusters: it has the index and the
@@ -27,9 +27,9 @@ BLOCKS: Final = "blocks"
 CHANGES: Final = "changes"
 SNAPSHOTS: Final = "snapshots"
 NO_DIGEST: Final = "0" * 16
-"""The digest before the first changes of a history, and before those that follow a gap."""
+"""The digest before the first changes of a timeline, and before those that follow a gap."""
 
-_HISTORY: Final = re.compile(r"\d{8}T\d{6}Z-([0-9a-f]{1,16})-[0-9a-f]{4}")
+_TIMELINE: Final = re.compile(r"\d{8}T\d{6}Z-([0-9a-f]{1,16})-[0-9a-f]{4}")
 _MARK: Final = r"(\d+)-([0-9a-f]{16})"
 _POSITION: Final = rf"(\d{{13}})-r(\d+)-{_MARK}"
 _CHANGES: Final = re.compile(rf"{CHANGES}/[-0-9T]+/{_POSITION}-after-{_MARK}-from-(\d+)")
@@ -69,7 +69,7 @@ class ChangesFile(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The name within the history."""
+        """The name within the timeline."""
         after = f"after-{self.after.entry}-{self.after.digest}"
         return f"{changes_from(self.end.time_ms)}-{_rest(self.end)}-{after}-from-{self.base}"
 
@@ -83,7 +83,7 @@ class FullSnapshot(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The name of the description within the history."""
+        """The name of the description within the timeline."""
         return f"{SNAPSHOTS}/{self._own_name()}"
 
     def block(self, number: int) -> str:
@@ -103,7 +103,7 @@ class HashFile(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The name within the history."""
+        """The name within the timeline."""
         return f"{BLOCKS}/{self.position.time_ms:013}-{_rest(self.position)}-hash-{self.tag}"
 
 
@@ -121,7 +121,7 @@ class ClockStep(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The name within the history."""
+        """The name within the timeline."""
         numbers = f"{self.after}-{self.earliest_ms}-{self.latest_ms}"
         return f"{BLOCKS}/{self.position.time_ms:013}-{_rest(self.position)}-clock-{numbers}"
 
@@ -176,17 +176,17 @@ def _position(found: re.Match[str]) -> Position:
     return Position(int(found[1]), int(found[2]), Mark(int(found[3]), found[4]))
 
 
-def new_history(cluster_id: int, time_ms: int, tag: str) -> str:
-    """Return the name of a history that begins now. ``tag`` has four random hexadecimal digits."""
+def new_timeline(cluster_id: int, time_ms: int, tag: str) -> str:
+    """Return the name of a timeline that begins now. ``tag`` has four random hexadecimal digits."""
     return f"{utc_time(time_ms):%Y%m%dT%H%M%SZ}-{cluster_id:x}-{tag}"
 
 
-def cluster_of(history: str) -> int | None:
-    """Return the cluster ID in the name of a history; None for other names."""
-    found = _HISTORY.fullmatch(history)
+def cluster_of(timeline: str) -> int | None:
+    """Return the cluster ID in the name of a timeline; None for other names."""
+    found = _TIMELINE.fullmatch(timeline)
     return None if found is None else int(found[1], 16)
 
 
-def has_begun(history: str, time_ms: int) -> bool:
-    """Return whether a history had begun at a time, by its name."""
-    return history.partition("-")[0] <= f"{utc_time(time_ms):%Y%m%dT%H%M%SZ}"
+def has_begun(timeline: str, time_ms: int) -> bool:
+    """Return whether a timeline had begun at a time, by its name."""
+    return timeline.partition("-")[0] <= f"{utc_time(time_ms):%Y%m%dT%H%M%SZ}"

@@ -5,7 +5,7 @@ entries do no harm. The archive therefore does not depend on who leads. The lead
 If it dies, cannot reach the store, or is a member of etcd, the next member's wait ends, and that member
 continues at the same entry.
 
-The member works in rounds: it lists its history, uploads changes if they are due, and then starts the
+The member works in rounds: it lists its timeline, uploads changes if they are due, and then starts the
 background jobs that are due. Each listing decides the state from the *tip*, the changes that reach furthest:
 
 | state | the tip | the member's next upload |
@@ -14,7 +14,7 @@ background jobs that are due. Each listing decides the state from the *tip*, the
 | ``FOLLOWING`` | is in the member's log, and another member wrote it | continues, after the others' turn |
 | ``UPLOADING`` | was written by this member | continues at once |
 | ``AFTER_GAP`` | is the one that the member noted, but the next entries are dropped | continues after a gap |
-| ``DETACHED`` | is missing, or may be another cluster's | begins a new history beside the old one |
+| ``DETACHED`` | is missing, or may be another cluster's | begins a new timeline beside the old one |
 
 Waits use the monotonic clock. The wall clock can only hasten a full snapshot, or delay a removal.
 """
@@ -36,7 +36,7 @@ _FOLLOWER_WAIT: Final = 0.6
 _RANK_WAIT: Final = 0.1
 """Each follower waits this much longer than the one before, so that one of them takes over, not all."""
 _GAP_WAIT: Final = 2.0
-"""The turn of each member to continue a history, before another one accepts a gap or begins a new history."""
+"""The turn of each member to continue a timeline, before another accepts a gap or begins a new one."""
 _SNAPSHOT_WAIT: Final = 6.0
 """The turn of each member to upload a missing snapshot, while no changes arrive."""
 _PATIENCE: Final = 12.0
@@ -106,10 +106,10 @@ class Situation(NamedTuple):
     """The entry at which the member has replaced its v2 tree. An earlier snapshot may have the wrong one."""
 
 
-class HistoryListing(NamedTuple):
-    """What a member has seen of a history."""
+class TimelineListing(NamedTuple):
+    """What a member has seen of a timeline."""
 
-    history: str
+    timeline: str
     tip: ChangesFile | None
     snapshots: list[FullSnapshot]
 
@@ -117,54 +117,54 @@ class HistoryListing(NamedTuple):
 class NotedTip(NamedTuple):
     """The last tip that a member has found in its own log. It outlasts a restart."""
 
-    history: str
+    timeline: str
     mark: Mark
 
 
-class ListHistory(NamedTuple):
-    """List a history from its known tip on. Without ``known``, search all histories of the cluster."""
+class ListTimeline(NamedTuple):
+    """List a timeline from its known tip on. Without ``known``, search all timelines of the cluster."""
 
-    known: HistoryListing | None
+    known: TimelineListing | None
 
 
 class UploadChanges(NamedTuple):
-    """Upload the entries after the tip of ``known``. After a gap or in a new history, upload the newest."""
+    """Upload the entries after the tip of ``known``. After a gap or in a new timeline, upload the newest."""
 
-    known: HistoryListing | None
+    known: TimelineListing | None
     is_gap: bool = False
 
 
 class UploadSnapshot(NamedTuple):
     """Upload a full snapshot."""
 
-    history: str
+    timeline: str
 
 
 class RemoveExpired(NamedTuple):
     """Remove what only the moments before a snapshot need."""
 
-    history: str
+    timeline: str
     kept: FullSnapshot
 
 
 class RecordHash(NamedTuple):
     """Upload a hash of the member's store, with which a drill can check a restore."""
 
-    history: str
+    timeline: str
 
 
 class RecordClockStep(NamedTuple):
     """Record that the times of some entries are in doubt."""
 
-    history: str
+    timeline: str
     step: ClockStep
 
 
 Action: TypeAlias = (
-    ListHistory | UploadChanges | UploadSnapshot | RemoveExpired | RecordHash | RecordClockStep
+    ListTimeline | UploadChanges | UploadSnapshot | RemoveExpired | RecordHash | RecordClockStep
 )
 JOB_OF: Final[dict[type, Work]] = {
-    ListHistory: Work.LISTING,
+    ListTimeline: Work.LISTING,
     UploadChanges: Work.CHANGES,
     UploadSnapshot: Work.SNAPSHOT,
     RemoveExpired: Work.RETENTION,
@@ -200,7 +200,7 @@ class Planner:
     def __init__(self, schedule: Schedule, note: NotedTip | None, now: float) -> None:
         self.state = State.SEARCHING
         self.note = note
-        self.listing: HistoryListing | None = None
+        self.listing: TimelineListing | None = None
         self.unprotected_since: float | None = now
         """Since when the newest changes lack a snapshot, so that they cannot be restored."""
         self._schedule: Final = schedule
@@ -246,7 +246,7 @@ class Planner:
             pause = _LEADER_WAIT if self._jobs[Work.CHANGES].failures else 0 if is_busy else _RANK_WAIT
             self._jobs[Work.LISTING].not_before = at.now + pause * self._schedule.max_lag_seconds
         elif self._step is _Step.LIST and self._needs_round(at):
-            actions = [ListHistory(self.listing if self.is_attached else None)]
+            actions = [ListTimeline(self.listing if self.is_attached else None)]
         for action in actions:
             self._jobs[JOB_OF[type(action)]].began = at.now
         return actions
@@ -278,7 +278,7 @@ class Planner:
             )
             return [UploadChanges(self.listing)] if is_turn and self._has_due_changes(at) else []
         is_gap = self.state is State.AFTER_GAP
-        # A new history beside an old one comes last, after each member's turn for a gap.
+        # A new timeline beside an old one comes last, after each member's turn for a gap.
         turn = 1 + at.rank + (at.members if self.listing and not is_gap else 0)
         if at.members == 1 or self._has_waited(at, self._quiet_since, turn * _GAP_WAIT):
             return [UploadChanges(self.listing if is_gap else None, is_gap)]
@@ -289,14 +289,14 @@ class Planner:
             return []
         due: list[Action] = []
         if self.is_attached and self._is_snapshot_turn(at) and not self._jobs[Work.CHANGES].failures:
-            due.append(UploadSnapshot(self.listing.history))
+            due.append(UploadSnapshot(self.listing.timeline))
         may_remove = self.state is not State.FOLLOWING or not at.rank or self._jobs[Work.RETENTION].failures
         if may_remove and (kept := self._retention.due(at.now)):
-            due.append(RemoveExpired(self.listing.history, kept))
+            due.append(RemoveExpired(self.listing.timeline, kept))
         if self.is_attached and self._is_hash_due(at) and not self._jobs[Work.CHANGES].failures:
-            due.append(RecordHash(self.listing.history))
+            due.append(RecordHash(self.listing.timeline))
         if at.clock_step is not None:
-            due.append(RecordClockStep(self.listing.history, at.clock_step))
+            due.append(RecordClockStep(self.listing.timeline, at.clock_step))
         jobs = [self._jobs[JOB_OF[type(action)]] for action in due]
         return [
             one for one, job in zip(due, jobs, strict=True) if job.began is None and at.now > job.not_before
@@ -343,7 +343,7 @@ class Planner:
 
     # --- events ------------------------------------------------------------------------------------------
 
-    def listed(self, at: Situation, listing: HistoryListing | None, is_own: bool) -> None:
+    def listed(self, at: Situation, listing: TimelineListing | None, is_own: bool) -> None:
         """Take a listing. ``is_own`` says that its tip is new, and is an entry in the member's log."""
         if listing is not None:
             listing = listing._replace(
@@ -368,12 +368,12 @@ class Planner:
             self._forget(Work.CLOCK)
         self._plan_snapshot(at)
 
-    def uploaded(self, at: Situation, history: str, changes: ChangesFile) -> None:
+    def uploaded(self, at: Situation, timeline: str, changes: ChangesFile) -> None:
         """Take the changes that this member has written."""
-        snapshots = self.listing.snapshots if self.listing and self.listing.history == history else []
+        snapshots = self.listing.snapshots if self.listing and self.listing.timeline == timeline else []
         if not snapshots:
             self._retention.listed([], at.now, at.wall_ms)
-        self.state, self.listing = State.UPLOADING, HistoryListing(history, changes, snapshots)
+        self.state, self.listing = State.UPLOADING, TimelineListing(timeline, changes, snapshots)
         self._unconfirmed_since = at.now
         self._note_tip()
         self._plan_snapshot(at)
@@ -417,7 +417,7 @@ class Planner:
 
     def _note_tip(self) -> None:
         if self.is_attached and self.listing and self.listing.tip:
-            self.note = NotedTip(self.listing.history, self.listing.tip.end.mark)
+            self.note = NotedTip(self.listing.timeline, self.listing.tip.end.mark)
 
     def _detach_if_dropped(self, at: Situation) -> None:
         if self.is_attached and self.note and at.first_kept > self.note.mark.entry + 1:
@@ -427,7 +427,7 @@ class Planner:
         if self.is_attached:
             self._quiet_since = inf
         seen = self.listing
-        is_noted = seen and seen.tip and self.note == NotedTip(seen.history, seen.tip.end.mark)
+        is_noted = seen and seen.tip and self.note == NotedTip(seen.timeline, seen.tip.end.mark)
         self.state = State.AFTER_GAP if is_noted else State.DETACHED
 
     def _plan_snapshot(self, at: Situation) -> None:

@@ -19,11 +19,11 @@ _SHORTEST_SECONDS: Final = 0.25
 _LONGEST_SECONDS: Final = 60.0
 """The pause between two checks doubles from the shortest to the longest one."""
 _UNDECIDED_SECONDS: Final = 2.0
-"""The longest pause while the member has no history of its own."""
+"""The longest pause while the member has no timeline of its own."""
 
 
-def histories_in(store: ArchiveStore, candidates: Sequence[str] = ()) -> list[str]:
-    """Return the histories that have a snapshot, of the candidates if there are any. Raises ArchiveError."""
+def timelines_in(store: ArchiveStore, candidates: Sequence[str] = ()) -> list[str]:
+    """Return the timelines that have a snapshot, of the candidates if there are any. Raises ArchiveError."""
     return [
         name
         for name in candidates or store.folders()
@@ -33,11 +33,11 @@ def histories_in(store: ArchiveStore, candidates: Sequence[str] = ()) -> list[st
 
 @final
 class Precautions:
-    """Warns of an archive on the member's own disk, and of an empty start beside an archive with history.
+    """Warns of an archive on the member's own disk, and of an empty start beside an archive with data.
 
     The empty start is recorded in the file ``marker``, so the warning outlasts restarts. The file is empty
-    until the first listing, and then has the histories that were there. If there were none, it has ``=`` and
-    the member's own history, because the loss of that one means that another disk was mounted over it.
+    until the first listing, and then has the timelines that were there. If there were none, it has ``=`` and
+    the member's own timeline, because the loss of that one means that another disk was mounted over it.
     """
 
     def __init__(self, store: ArchiveStore, data_folders: Sequence[Path], marker: Path) -> None:
@@ -46,12 +46,12 @@ class Precautions:
         self._marker: Final = marker
 
     async def watch(self, problems: Problems, cluster_id: int, own: Callable[[], str | None]) -> None:
-        """Check again and again. ``own`` gives the member's history, once it has one."""
+        """Check again and again. ``own`` gives the member's timeline, once it has one."""
         pause = _SHORTEST_SECONDS
         while True:
             with suppress(ArchiveError, OSError):  # the archiver reports a store that fails
-                found = await beside_loop(partial(self._earlier_histories, history := own()))
-                if history is None:  # one of them may be the history that another founding member has begun
+                found = await beside_loop(partial(self._earlier_timelines, timeline := own()))
+                if timeline is None:  # one of them may be the timeline that another founding member has begun
                     pause = min(pause, _UNDECIDED_SECONDS)
                 else:
                     self._show_empty_start(problems, found, cluster_id)
@@ -69,8 +69,8 @@ class Precautions:
                     return f"{self._store.url} is on the same file system as {folder}"
         return ""
 
-    def _earlier_histories(self, own: str | None) -> list[str]:
-        """Return the other histories that were there at an empty start, and still have a snapshot."""
+    def _earlier_timelines(self, own: str | None) -> list[str]:
+        """Return the other timelines that were there at an empty start, and still have a snapshot."""
         try:
             recorded = self._marker.read_text(errors="replace").split()
         except FileNotFoundError:
@@ -81,17 +81,17 @@ class Precautions:
             if is_settled:
                 return []
             candidates = []
-        found = [name for name in histories_in(self._store, candidates) if name != own]
+        found = [name for name in timelines_in(self._store, candidates) if name != own]
         lines = found or (["=", own] if own else [])
         if lines != recorded:
             replace_text(self._marker, "".join(f"{line}\n" for line in lines))
         return found
 
-    def _show_empty_start(self, problems: Problems, histories: list[str], cluster_id: int) -> None:
+    def _show_empty_start(self, problems: Problems, timelines: list[str], cluster_id: int) -> None:
         kind = "archive-empty-start"
-        if not histories:
+        if not timelines:
             problems.clear(kind)
             return
-        cause = f"{self._store.url} has the timeline {max(histories)}; {self._marker} records that"
-        is_own = any(names.cluster_of(name) == cluster_id for name in histories)
+        cause = f"{self._store.url} has the timeline {max(timelines)}; {self._marker} records that"
+        is_own = any(names.cluster_of(name) == cluster_id for name in timelines)
         problems.report(kind, cause, KINDS[kind]._replace(is_urgent=is_own))

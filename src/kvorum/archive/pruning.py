@@ -1,8 +1,8 @@
-"""What ``kvorumutl archive prune`` deletes: the expired beginning of a history, or a history that is named.
+"""What ``kvorumutl archive prune`` deletes: the expired beginning of a timeline, or a timeline that is named.
 
 Every time may be wrong, both this machine's and those in the names. So a file expires only if several times
 agree. A listing cannot show whether a cluster still runs, because an idle one uploads nothing. Neither can it
-prove that a later history has the data of an earlier one. So a history never expires as a whole.
+prove that a later timeline has the data of an earlier one. So a timeline never expires as a whole.
 """
 
 from collections.abc import Iterator, Sequence
@@ -11,7 +11,7 @@ from math import inf
 from typing import Final, NamedTuple
 
 from kvorum.archive import names, snapshots
-from kvorum.archive.catalogue import ArchivedHistory
+from kvorum.archive.catalogue import ArchivedTimeline
 from kvorum.archive.errors import ArchiveError, DamagedError
 from kvorum.archive.names import FullSnapshot, Position
 from kvorum.archive.restore.replay import BeginStep, read_ahead
@@ -21,73 +21,73 @@ _DELETED_AT_ONCE: Final = 1000
 
 
 class Pruning(NamedTuple):
-    """The files of one history that are to be deleted."""
+    """The files of one timeline that are to be deleted."""
 
-    history: ArchivedHistory
+    timeline: ArchivedTimeline
     unneeded: list[str]
     problems: list[str]
     """A sentence for each damaged snapshot, because of which earlier files stay."""
 
     @property
-    def rest(self) -> ArchivedHistory:
-        """The history without these files."""
+    def rest(self) -> ArchivedTimeline:
+        """The timeline without these files."""
         unneeded = set(self.unneeded)
-        return ArchivedHistory(
-            self.history.files, [each for each in self.history.listed if each not in unneeded]
+        return ArchivedTimeline(
+            self.timeline.files, [each for each in self.timeline.listed if each not in unneeded]
         )
 
 
-def expired(history: ArchivedHistory, now_ms: int, retention_ms: int, step: BeginStep) -> Pruning:
+def expired(timeline: ArchivedTimeline, now_ms: int, retention_ms: int, step: BeginStep) -> Pruning:
     """Return what only moments before the retention period need. Raises ArchiveError.
 
     The snapshot that becomes the first is read, because a restore can no longer use an earlier one instead.
     """
     problems = []
-    for snapshot in reversed(list(_old_snapshots(history, now_ms, retention_ms))):
-        unneeded = names.ending_before(history.listed, snapshot.position.mark.entry)
+    for snapshot in reversed(list(_old_snapshots(timeline, now_ms, retention_ms))):
+        unneeded = names.ending_before(timeline.listed, snapshot.position.mark.entry)
         if not unneeded:
             break
         try:
-            _check(history, snapshot, step)
+            _check(timeline, snapshot, step)
         except DamagedError as error:
             problems.append(f"{error}, so the files before this snapshot stay")
         else:
-            return Pruning(history, unneeded, problems)
-    return Pruning(history, [], problems)
+            return Pruning(timeline, unneeded, problems)
+    return Pruning(timeline, [], problems)
 
 
-def _positions(history: ArchivedHistory) -> list[Position]:
-    found = [*(each.position for each in history.snapshots), *(each.end for each in history.changes)]
+def _positions(timeline: ArchivedTimeline) -> list[Position]:
+    found = [*(each.position for each in timeline.snapshots), *(each.end for each in timeline.changes)]
     return sorted(found, key=lambda each: each.mark.entry)
 
 
-def _old_snapshots(history: ArchivedHistory, now_ms: int, retention_ms: int) -> Iterator[FullSnapshot]:
+def _old_snapshots(timeline: ArchivedTimeline, now_ms: int, retention_ms: int) -> Iterator[FullSnapshot]:
     """Yield the snapshots from which the whole retention period can be restored, oldest first.
 
-    The period ends with the history, in case this machine's clock is ahead. A snapshot is old only if all
+    The period ends with the timeline, in case this machine's clock is ahead. A snapshot is old only if all
     files before it and the one after it are too, in case a member's clock was behind. A time in the future
     is ignored, because it would keep its file and all later ones for ever.
     """
-    positions = _positions(history)
+    positions = _positions(timeline)
     if not positions:
         return
     cutoff_ms = min(now_ms, positions[-1].time_ms) - retention_ms
     young = next((each.mark.entry for each in positions if cutoff_ms < each.time_ms <= now_ms), inf)
     old = (each.mark.entry for each in positions if each.time_ms <= cutoff_ms and each.mark.entry < young)
     last_old = max(old, default=0)
-    for snapshot in history.snapshots:
+    for snapshot in timeline.snapshots:
         entry = snapshot.position.mark.entry
-        around = (span for span in history.spans if span.start.mark.entry < entry <= span.end.mark.entry)
+        around = (span for span in timeline.spans if span.start.mark.entry < entry <= span.end.mark.entry)
         is_old = entry < last_old and snapshot.position.time_ms <= cutoff_ms
         if is_old and all(snapshot in span.snapshots for span in around):
             yield snapshot
 
 
-def _check(history: ArchivedHistory, snapshot: FullSnapshot, step: BeginStep) -> None:
-    blocks = [snapshot.block(number) for number in range(snapshots.describe(history.files, snapshot).blocks)]
+def _check(timeline: ArchivedTimeline, snapshot: FullSnapshot, step: BeginStep) -> None:
+    blocks = [snapshot.block(number) for number in range(snapshots.describe(timeline.files, snapshot).blocks)]
     with (
         step("Checking the oldest snapshot that stays", len(blocks), str) as progress,
-        closing(read_ahead(history.files.check, blocks)) as checks,
+        closing(read_ahead(timeline.files.check, blocks)) as checks,
     ):
         for check in checks:
             check.result()
@@ -95,13 +95,13 @@ def _check(history: ArchivedHistory, snapshot: FullSnapshot, step: BeginStep) ->
 
 
 def objections(
-    history: ArchivedHistory, others: Sequence[ArchivedHistory], now_ms: int, retention_ms: int
+    timeline: ArchivedTimeline, others: Sequence[ArchivedTimeline], now_ms: int, retention_ms: int
 ) -> list[str]:
-    """Return the reasons against deleting a whole history. ``others`` are the histories that stay."""
-    end = history.end
+    """Return the reasons against deleting a whole timeline. ``others`` are the timelines that stay."""
+    end = timeline.end
     if end is None:
         return []
-    last_ms = max(each.time_ms for each in _positions(history)[-2:])
+    last_ms = max(each.time_ms for each in _positions(timeline)[-2:])
     later = [each for each in others if each.end is not None and each.end.time_ms > last_ms]
     newest_ms = max((each.end.time_ms for each in later if each.end is not None), default=last_ms)
     reasons = []
@@ -110,9 +110,9 @@ def objections(
     elif last_ms > min(now_ms, newest_ms) - retention_ms:
         reasons.append("it has changes within the retention period, and its cluster may still be running")
     # A restored cluster has another ID, and begins with the revision that it was restored to.
-    cluster = names.cluster_of(history.files.name)
+    cluster = names.cluster_of(timeline.files.name)
     heirs = [each for each in later if each.is_complete and names.cluster_of(each.files.name) != cluster]
-    if history.spans and not any(each.spans[0].start.revision >= end.revision for each in heirs):
+    if timeline.spans and not any(each.spans[0].start.revision >= end.revision for each in heirs):
         reasons.append(
             f"it may be the only copy of its data: no later cluster began with revision {end.revision}"
         )
@@ -123,11 +123,11 @@ def delete(pruning: Pruning, step: BeginStep) -> None:
     """Delete the files, and check that they are gone. Raises ArchiveError.
 
     Descriptions go first and the newest changes last. So an interruption leaves no snapshot without its data,
-    and the rest of a history remains visible.
+    and the rest of a timeline remains visible.
     """
-    files = pruning.history.files
-    described = [each.name for each in pruning.history.snapshots]
-    changes = [each.name for each in pruning.history.changes]
+    files = pruning.timeline.files
+    described = [each.name for each in pruning.timeline.snapshots]
+    changes = [each.name for each in pruning.timeline.changes]
     unneeded = set(pruning.unneeded)
     groups = [
         [name for name in described if name in unneeded],

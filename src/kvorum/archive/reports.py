@@ -8,7 +8,7 @@ from kvorum.archive.planner import Work
 from kvorum.telemetry.problems import Problems
 
 _LOSS_SECONDS: Final = 3600.0
-"""How long a gap, a new history or damage counts as a problem. It cannot be undone, but deserves an alert."""
+"""How long a gap, a new timeline or damage stays a problem. It cannot be undone, but deserves an alert."""
 
 
 @final
@@ -34,13 +34,13 @@ class FailureReports:
                 self._problems.clear(kind)
 
     def gap(self, after: Position, now: float) -> None:
-        """Report that the member has continued its history after a gap."""
+        """Report that the member has continued its timeline after a gap."""
         cause = f"no member has kept the changes after {after}"
         line = "the archive has a gap: no member has kept the entries"
         self._report_loss("archive-gap", cause, now, line, after=str(after))
 
-    def new_history(self, former: str, now: float) -> None:
-        """Report that the member could not continue the history that it had written to."""
+    def new_timeline(self, former: str, now: float) -> None:
+        """Report that the member could not continue the timeline that it had written to."""
         reason = "is gone, or does not end with this cluster's entries"
         line = f"began a new timeline: the last one {reason}"
         self._report_loss("archive-history", f"{former} {reason}", now, line)

@@ -14,7 +14,7 @@ from kvorum.archive.names import FullSnapshot
 
 @final
 class Retention:
-    """The snapshots of one history, with the monotonic times at which they expire."""
+    """The snapshots of one timeline, with the monotonic times at which they expire."""
 
     def __init__(self, retention_seconds: float, snapshot_seconds: float) -> None:
         self._seconds: Final = retention_seconds or inf
@@ -26,7 +26,7 @@ class Retention:
         """The snapshot before which this member has removed everything."""
 
     def listed(self, snapshots: Sequence[FullSnapshot], now: float, wall_ms: int) -> None:
-        """Take the history's snapshots, in the order of the log."""
+        """Take the timeline's snapshots, in the order of the log."""
         made_by: dict[FullSnapshot, float] = {}
         bound, later_ms = now, None
         for snapshot in reversed(snapshots):

@@ -9,7 +9,7 @@ from typing import IO, Final, NamedTuple
 
 from kvorum.archive import names
 from kvorum.archive.errors import ArchiveError, DamagedError, StoreUnavailableError
-from kvorum.archive.files import HistoryFiles
+from kvorum.archive.files import TimelineFiles
 from kvorum.archive.names import FullSnapshot
 from kvorum.archive.surroundings import BesideLoop
 from kvorum.base import limits
@@ -38,7 +38,7 @@ class Description(NamedTuple):
 
 
 async def upload(
-    files: HistoryFiles, exported: ExportedSnapshot, snapshot: FullSnapshot, beside_loop: BesideLoop
+    files: TimelineFiles, exported: ExportedSnapshot, snapshot: FullSnapshot, beside_loop: BesideLoop
 ) -> int:
     """Write a snapshot, one block at a time. Returns the size of its files. Raises ArchiveError."""
     count = size = 0
@@ -83,13 +83,13 @@ async def _write_block(beside_loop: BesideLoop, write: Callable[[], int]) -> int
     return await beside_loop(write)
 
 
-def describe(files: HistoryFiles, snapshot: FullSnapshot) -> Description:
+def describe(files: TimelineFiles, snapshot: FullSnapshot) -> Description:
     """Read the description of a snapshot. Raises ArchiveError."""
     return Description(**json.loads(files.read(snapshot.name)))
 
 
 def download(
-    files: HistoryFiles,
+    files: TimelineFiles,
     snapshot: FullSnapshot,
     described: Description,
     out: IO[bytes],
@@ -105,7 +105,7 @@ def download(
     return bytes(v2)
 
 
-def check(files: HistoryFiles, snapshot: FullSnapshot) -> None:
+def check(files: TimelineFiles, snapshot: FullSnapshot) -> None:
     """Read a snapshot's files, if the store permits that. It needs no secret key.
 
     Raises:
@@ -121,7 +121,7 @@ def check(files: HistoryFiles, snapshot: FullSnapshot) -> None:
         pass  # a member may have only the permissions to list, write and delete
 
 
-def remove_before(files: HistoryFiles, kept: FullSnapshot) -> int:
+def remove_before(files: TimelineFiles, kept: FullSnapshot) -> int:
     """Delete what only moments before a snapshot need. Returns the number of files. Raises ArchiveError.
 
     Descriptions go first, so that an interruption leaves no snapshot without its data.

@@ -9,7 +9,7 @@ from kvorum.archive.encryption import Recipients
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.names import cluster_of
 from kvorum.archive.planner import Schedule
-from kvorum.archive.precautions import Precautions, histories_in
+from kvorum.archive.precautions import Precautions, timelines_in
 from kvorum.archive.stores import open_store
 from kvorum.archive.surroundings import Surroundings, beside_loop
 from kvorum.config.flags import FlagError
@@ -18,7 +18,7 @@ from kvorum.raft.rawnode import RawNode
 from kvorum.server.node import Node
 from kvorum.server.observe.revision_clock import RevisionClock
 from kvorum.server.snapshots.transfer import SnapshotSource
-from kvorum.storage.layout import ARCHIVE_EMPTY_START_FILE, ARCHIVE_HISTORY_FILE
+from kvorum.storage.layout import ARCHIVE_EMPTY_START_FILE, ARCHIVE_TIMELINE_FILE
 from kvorum.telemetry.logging import Logger
 
 _LEAST_LAG_SECONDS: Final = 0.1
@@ -64,16 +64,16 @@ class Archiving:
         """Return why an empty cluster must not begin beside this archive, or an empty text."""
         store = self._store
         try:
-            histories = await beside_loop(partial(histories_in, store))
-            if not histories:
+            timelines = await beside_loop(partial(timelines_in, store))
+            if not timelines:
                 await beside_loop(store.create)  # this fails below the mount point of a missing disk
-                histories = await beside_loop(partial(histories_in, store))  # it may be mounted by now
+                timelines = await beside_loop(partial(timelines_in, store))  # it may be mounted by now
         except (ArchiveError, OSError) as error:
             return f"the archive may have the cluster's data, but is not mounted or not accessible: {error}"
-        if not histories:
+        if not timelines:
             return ""
         return (
-            f"no member has data, but the archive {store.url} has the timeline {max(histories)}: restore"
+            f"no member has data, but the archive {store.url} has the timeline {max(timelines)}: restore"
             " it with `kvorumutl archive restore`, or give an empty cluster another --archive-url"
         )
 
@@ -93,7 +93,7 @@ class Archiving:
         return Archiver(
             self._store,
             ArchiveOptions(
-                schedule, config.member_path / ARCHIVE_HISTORY_FILE, self._log_written_ms, self._recipients
+                schedule, config.member_path / ARCHIVE_TIMELINE_FILE, self._log_written_ms, self._recipients
             ),
             log,
             node=node,

@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Final, final
 
 from kvorum.archive import names
 from kvorum.archive.archiver import ArchiveOptions, Archiver
-from kvorum.archive.catalogue import ArchivedHistory, Target
+from kvorum.archive.catalogue import ArchivedTimeline, Target
 from kvorum.archive.errors import ArchiveError
-from kvorum.archive.files import HistoryFiles
+from kvorum.archive.files import TimelineFiles
 from kvorum.archive.planner import Schedule, Work
 from kvorum.archive.restore import moments, replay
 from kvorum.archive.surroundings import Surroundings
@@ -151,10 +151,10 @@ class SimulatedArchive:
     # --- the checks ---------------------------------------------------------------------------------------
 
     def _check_removal(self, removed: Sequence[str]) -> None:
-        """Check that a history keeps a snapshot from before the retention, or at most an interval later."""
-        history = removed[0].partition("/")[0] if removed else ""
+        """Check that a timeline keeps a snapshot from before the retention, or at most an interval later."""
+        timeline = removed[0].partition("/")[0] if removed else ""
         if any(f"/{names.SNAPSHOTS}/" in name for name in removed):
-            left = [name.partition("/")[2] for name in self.store.files.keys() - removed if history in name]
+            left = [name.partition("/")[2] for name in self.store.files.keys() - removed if timeline in name]
             oldest = [self._times[each.position.mark.entry] for each in names.snapshots_in(left)[:1]]
             age = self._cluster.loop.now - oldest[0] if oldest else 0.0
             if age < SCHEDULE.retention_seconds - 2 * SCHEDULE.snapshot_seconds:
@@ -167,14 +167,14 @@ class SimulatedArchive:
         """Search for times, and check the reaction to a lasting fault. The cluster must have settled."""
         await self._calm.wait()
         await self._until(self._is_up_to_date, "the archive does not recover from the storm")
-        self._check_times(self._history())
-        snapshots = self._history().snapshots
+        self._check_times(self._timeline())
+        snapshots = self._timeline().snapshots
         self._break_store(fault := self._dice.choice(("put", "blocks", "list", "full")))
         if fault == "full":
             self.store.capacity_bytes = 0
         await self._until(lambda: bool(self._problems()), f"no member reports the fault {fault}", put)
         if fault == "full" and len({each.position.mark for each in snapshots}) > 1:
-            oldest = f"{self._history().files.name}/{snapshots[0].name}"
+            oldest = f"{self._timeline().files.name}/{snapshots[0].name}"
             if not self._cluster.profile.clock_steps:  # a clock that is behind delays each removal
                 await self._until(lambda: oldest not in self.store.files, "a full store keeps expired files")
         self.store.repair()
@@ -201,22 +201,22 @@ class SimulatedArchive:
         lags = [self._archivers[member.name].lag_seconds for member in self._cluster.up]
         return not self._problems() and min(lags, default=1) == 0
 
-    def _history(self) -> ArchivedHistory:
+    def _timeline(self) -> ArchivedTimeline:
         archivers = (self._archivers[member.name] for member in self._cluster.up)
         note = min(archivers, key=lambda archiver: archiver.lag_seconds).planner.note
-        assert note is not None, "a member without a lag has a history"
-        files = HistoryFiles(self.store, note.history)
-        return ArchivedHistory(files, files.names())
+        assert note is not None, "a member without a lag has a timeline"
+        files = TimelineFiles(self.store, note.timeline)
+        return ArchivedTimeline(files, files.names())
 
     async def check_restores(self, directory: str) -> None:
         """Restore the last state."""
         await self._until(self._is_up_to_date, "the archive lacks the last changes")
-        history, path = self._history(), os.path.join(directory, "restored")
-        span = history.span_at(Target())
-        if span is None or history.missing:
-            raise ViolationError(CHECKER, f"{history.why_not(Target())} {history.missing}")
+        timeline, path = self._timeline(), os.path.join(directory, "restored")
+        span = timeline.span_at(Target())
+        if span is None or timeline.missing:
+            raise ViolationError(CHECKER, f"{timeline.why_not(Target())} {timeline.missing}")
         try:
-            replay.restore(history.files, span, Target(), Path(path), _silent_step, _fail)
+            replay.restore(timeline.files, span, Target(), Path(path), _silent_step, _fail)
         except ArchiveError as error:
             raise ViolationError(CHECKER, str(error)) from error
         store, live = Store.open(path, clock=lambda: 0.0), self._cluster.up[0].require().node.store
@@ -227,14 +227,14 @@ class SimulatedArchive:
         finally:
             store.backend.abandon()
 
-    def _check_times(self, history: ArchivedHistory) -> None:
+    def _check_times(self, timeline: ArchivedTimeline) -> None:
         if self._cluster.profile.clock_steps:  # those clocks are wrong for a whole run of a member
             return
-        first, answered = self._times[history.spans[0].start.mark.entry], 0
+        first, answered = self._times[timeline.spans[0].start.mark.entry], 0
         for _ in range(_SEARCHES):
             now = self._dice.uniform(first - 5, self._cluster.loop.now)
             try:
-                _, target = moments.find(history, Target(time_ms=int(1000 * (START_OF_TIME + now))))
+                _, target = moments.find(timeline, Target(time_ms=int(1000 * (START_OF_TIME + now))))
             except ArchiveError:
                 continue
             low, high = (

@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from kvorum.archive.precautions import histories_in
+from kvorum.archive.precautions import timelines_in
 from kvorum.archive.stores import open_store
 from kvorum.cluster.request_ids import is_self_chosen
 from tests.support import process
@@ -228,7 +228,7 @@ def test_no_empty_cluster_begins_beside_an_archive_with_history(unformed, tmp_pa
     archive = tmp_path / "archive"
     member = add(unformed, [f"--archive-url={archive}"]).start()
     unformed.client(member).put(b"account", b"amount=1000")
-    wait_until(lambda: histories_in(open_store(str(archive))) or None, "a snapshot")
+    wait_until(lambda: timelines_in(open_store(str(archive))) or None, "a snapshot")
     wipe(member)
     assert "kvorumutl archive restore" in member.start(wait=False).wait_log("has the timeline")
     assert not (member.data_dir / "member").exists()

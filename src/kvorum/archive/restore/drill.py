@@ -1,4 +1,4 @@
-"""A drill: restores the end of a history into a temporary directory, and compares it with a recorded hash."""
+"""A drill: restores a timeline's end into a temporary directory, and compares it with a recorded hash."""
 
 import shutil
 import struct
@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from kvorum.archive import hashes, names, snapshots
-from kvorum.archive.catalogue import ArchivedHistory, Span, Target
+from kvorum.archive.catalogue import ArchivedTimeline, Span, Target
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.names import FullSnapshot, Position
 from kvorum.archive.restore import replay
@@ -47,17 +47,17 @@ class Drill(NamedTuple):
     comparison: Comparison | None
 
 
-def drill(history: ArchivedHistory, step: BeginStep, warn: Callable[[str], None]) -> Drill:
-    """Restore the last span of a history from its newest snapshot that a hash follows.
+def drill(timeline: ArchivedTimeline, step: BeginStep, warn: Callable[[str], None]) -> Drill:
+    """Restore the last span of a timeline from its newest snapshot that a hash follows.
 
     The replay stops for the comparison at the newest hash, and then continues to the last change.
 
     Raises:
         ArchiveError: the restore has failed.
     """
-    files, span = history.files, history.spans[-1]
+    files, span = timeline.files, timeline.spans[-1]
     inside = range(span.start.mark.entry, span.end.mark.entry + 1)
-    known = [each for each in names.hashes_in(history.listed) if each.position.mark.entry in inside]
+    known = [each for each in names.hashes_in(timeline.listed) if each.position.mark.entry in inside]
     at = known[-1].position if known else span.end
     recorded = hashes.read(files, known[-1]) if known else None
     snapshot = [each for each in span.snapshots if each.position.mark.entry <= at.mark.entry][-1]

@@ -11,7 +11,7 @@ from contextlib import closing
 from typing import Final, NamedTuple, final
 
 from kvorum.archive.batches import batches_in
-from kvorum.archive.catalogue import ArchivedHistory, Span, Target
+from kvorum.archive.catalogue import ArchivedTimeline, Span, Target
 from kvorum.archive.errors import ArchiveError, DamagedError
 from kvorum.archive.names import ChangesFile, clock_steps_in
 from kvorum.archive.restore.replay import read_ahead
@@ -38,21 +38,21 @@ class _State(NamedTuple):
         return f"revision {self.revision} at {time_text(self.latest_ms)}"
 
 
-def find(history: ArchivedHistory, target: Target) -> tuple[Span, Target]:
+def find(timeline: ArchivedTimeline, target: Target) -> tuple[Span, Target]:
     """Return the span that has a moment, and the target, with its entry for a time. Raises ArchiveError."""
-    by_names = history.span_at(target)
-    if not target.time_ms or not history.spans:
+    by_names = timeline.span_at(target)
+    if not target.time_ms or not timeline.spans:
         if by_names is None:
-            raise ArchiveError(history.why_not(target))
+            raise ArchiveError(timeline.why_not(target))
         return by_names, target
-    search = _Search(history)
+    search = _Search(timeline)
     states, first, last = search.around(target.time_ms)
     later = [state for state in states[first + 1 : last + 1] if state.is_change]
     is_outside = first < 0 or any(state.file < 0 for state in later)
     is_after_end = not later and last == len(states) - 1 and target.time_ms > states[last].latest_ms
     if by_names is None and (is_outside or is_after_end):
-        raise ArchiveError(history.why_not(target))
-    refusal = f"cannot restore {target} from {history.files.url}"
+        raise ArchiveError(timeline.why_not(target))
+    refusal = f"cannot restore {target} from {timeline.files.url}"
     if first < 0:
         raise ArchiveError(f"{refusal}: a clock was wrong, and its first moment, {states[0]}, may be later")
     found = states[first]
@@ -68,7 +68,7 @@ def find(history: ArchivedHistory, target: Target) -> tuple[Span, Target]:
         )
     if is_after_end:
         raise ArchiveError(f"{refusal}: its last change is {found}; without a target, that is restored")
-    span = next(span for span in reversed(history.spans) if span.start.mark.entry <= found.entry)
+    span = next(span for span in reversed(timeline.spans) if span.start.mark.entry <= found.entry)
     return span, target._replace(entry=found.entry)
 
 
@@ -76,17 +76,17 @@ def find(history: ArchivedHistory, target: Target) -> tuple[Span, Target]:
 class _Search:
     """The files of all spans in the order of the log, and the states of those that were read."""
 
-    def __init__(self, history: ArchivedHistory) -> None:
-        self._history: Final = history
+    def __init__(self, timeline: ArchivedTimeline) -> None:
+        self._timeline: Final = timeline
         self._files: Final[list[ChangesFile]] = []
         self._numbers: Final[list[range]] = []
         """The files of each span. The first may end at the snapshot, and then only gives its time."""
-        ends = {each.end.mark: each for each in history.changes}
-        for span in history.spans:
+        ends = {each.end.mark: each for each in timeline.changes}
+        for span in timeline.spans:
             start = len(self._files)
             self._files.extend([*filter(None, [ends.get(span.start.mark)]), *span.changes])
             self._numbers.append(range(start, len(self._files)))
-        self._steps: Final = clock_steps_in(history.listed)
+        self._steps: Final = clock_steps_in(timeline.listed)
         self._read: Final[dict[int, list[_State]]] = {}
         self.damaged: Final[dict[int, str]] = {}
 
@@ -116,12 +116,14 @@ class _Search:
 
     def _spans_at(self, state: _State) -> list[int]:
         """Return the number of the span that begins with a state, if there is one."""
-        spans = enumerate(self._history.spans)
+        spans = enumerate(self._timeline.spans)
         return [at for at, span in spans if state.file < 0 and span.start.mark.entry == state.entry]
 
     def _load(self, numbers: Iterable[int]) -> None:
         wanted = sorted({*numbers} - self._read.keys())
-        with closing(read_ahead(self._history.files.read, [self._files[at].name for at in wanted])) as bodies:
+        with closing(
+            read_ahead(self._timeline.files.read, [self._files[at].name for at in wanted])
+        ) as bodies:
             for at, body in zip(wanted, bodies, strict=True):
                 try:
                     self._read[at] = list(_states_in(body.result(), at))
@@ -134,7 +136,7 @@ class _Search:
         return _State(end.time_ms, end.time_ms, end.mark.entry, end.revision, file=at)
 
     def _states(self) -> Iterator[_State]:
-        for span, numbers in zip(self._history.spans, self._numbers, strict=True):
+        for span, numbers in zip(self._timeline.spans, self._numbers, strict=True):
             time_ms, revision, (entry, _) = span.start
             own = [one for at in numbers[:1] for one in self._read.get(at, ()) if one.entry == entry]
             yield _State(0, max([time_ms, *(one.latest_ms for one in own)]), entry, revision)

@@ -16,7 +16,7 @@ from kvorum.archive import snapshots
 from kvorum.archive.batches import AppliedBatch, batches_in
 from kvorum.archive.catalogue import Span, Target, changes_after
 from kvorum.archive.errors import ArchiveError, DamagedError
-from kvorum.archive.files import HistoryFiles
+from kvorum.archive.files import TimelineFiles
 from kvorum.archive.names import ChangesFile, FullSnapshot, Position
 from kvorum.base.golang import human_bytes
 from kvorum.raft.types import Entry
@@ -63,7 +63,7 @@ class Inspection(NamedTuple):
 
 
 def restore(
-    files: HistoryFiles,
+    files: TimelineFiles,
     span: Span,
     target: Target,
     path: Path,
@@ -109,7 +109,7 @@ def restore(
     return restored
 
 
-def _load(files: HistoryFiles, snapshot: FullSnapshot, path: Path, step: BeginStep) -> None:
+def _load(files: TimelineFiles, snapshot: FullSnapshot, path: Path, step: BeginStep) -> None:
     described = snapshots.describe(files, snapshot)
     with tempfile.NamedTemporaryFile(dir=path.parent) as file:
         with step("Reading the snapshot", described.size, human_bytes) as progress:
@@ -182,7 +182,7 @@ def _apply_to_end_of(revision: int, replica: Replica, entries: Sequence[Entry]) 
 
 
 def _batches(
-    files: HistoryFiles, start: Position, changes: Sequence[ChangesFile], target: Target
+    files: TimelineFiles, start: Position, changes: Sequence[ChangesFile], target: Target
 ) -> Generator[AppliedBatch, None, None]:
     """Yield the batches of the files after a snapshot. A damaged file matters only if the target needs it."""
     reached = start

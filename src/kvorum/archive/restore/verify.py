@@ -1,22 +1,22 @@
-"""Reads all files of a history, and finds those that are damaged or missing."""
+"""Reads all files of a timeline, and finds those that are damaged or missing."""
 
 from collections import Counter
 from contextlib import closing
 from typing import NamedTuple
 
 from kvorum.archive import names, snapshots
-from kvorum.archive.catalogue import ArchivedHistory
+from kvorum.archive.catalogue import ArchivedTimeline
 from kvorum.archive.errors import DamagedError
 from kvorum.archive.restore.replay import BeginStep, read_ahead
 
 
 class Verified(NamedTuple):
-    """What reading a history has shown."""
+    """What reading a timeline has shown."""
 
     problems: list[str]
     """A sentence for each damaged or missing file."""
-    intact: ArchivedHistory
-    """The history without these files."""
+    intact: ArchivedTimeline
+    """The timeline without these files."""
     recipients: Counter[tuple[str, ...]]
     """The number of intact files with data, by the public keys that they are encrypted for, if any."""
 
@@ -27,14 +27,14 @@ class Verified(NamedTuple):
         return sum(count for keys, count in self.recipients.items() if keys and not can_decrypt(keys))
 
 
-def verify(history: ArchivedHistory, step: BeginStep) -> Verified:
+def verify(timeline: ArchivedTimeline, step: BeginStep) -> Verified:
     """Read all files. A missing secret key is not a problem of a file. Raises ArchiveError."""
     recipients: Counter[tuple[str, ...]] = Counter()
-    files = history.files
+    files = timeline.files
     problems: dict[str, str] = {}
-    owners = {each.name: each.name for each in history.changes}
-    owners.update((each.name, each.name) for each in names.hashes_in(history.listed))
-    for snapshot in history.snapshots:
+    owners = {each.name: each.name for each in timeline.changes}
+    owners.update((each.name, each.name) for each in names.hashes_in(timeline.listed))
+    for snapshot in timeline.snapshots:
         try:
             blocks = range(snapshots.describe(files, snapshot).blocks)
         except DamagedError as error:
@@ -52,10 +52,10 @@ def verify(history: ArchivedHistory, step: BeginStep) -> Verified:
                 problems.setdefault(owner, str(error))
             progress.add()
     left = (
-        set(files.names()) if problems else set(history.listed)
+        set(files.names()) if problems else set(timeline.listed)
     )  # the cluster may have removed expired files
-    intact = ArchivedHistory(
-        files, [name for name in history.listed if name in left and name not in problems]
+    intact = ArchivedTimeline(
+        files, [name for name in timeline.listed if name in left and name not in problems]
     )
     damage = [text for name, text in problems.items() if name in left]
-    return Verified([*history.missing, *damage], intact, recipients)
+    return Verified([*timeline.missing, *damage], intact, recipients)

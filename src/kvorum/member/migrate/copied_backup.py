@@ -40,7 +40,7 @@ _OF_FORMER_MEMBER: Final = (
     "snap/*.snap.db",
     layout.REVISION_TIMES_FILE,
     layout.ARCHIVE_BEHIND_FILE,
-    layout.ARCHIVE_HISTORY_FILE,
+    layout.ARCHIVE_TIMELINE_FILE,
     layout.ARCHIVE_EMPTY_START_FILE,
 )
 """The files that describe the history of a member that has used the directory before."""

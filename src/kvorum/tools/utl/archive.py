@@ -11,7 +11,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple, final
 
-from kvorum.archive.catalogue import ArchivedHistory, Target, choose, parse_time, read_histories
+from kvorum.archive.catalogue import ArchivedTimeline, Target, choose, parse_time, read_timelines
 from kvorum.archive.encryption import Identities
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.names import Position, cluster_of
@@ -34,21 +34,21 @@ from kvorum.tools.utl.backup import warn
 from kvorum.tools.utl.drill import run_drill
 
 
-def open_histories(
+def open_timelines(
     url: str, identity_files: Sequence[str] = (), cluster_id: int = 0
-) -> list[ArchivedHistory]:
-    """Return the histories as a tool reads them: with its secret keys, and with retries."""
-    return read_histories(url, cluster_id, identities=Identities(identity_files), warn=warn)
+) -> list[ArchivedTimeline]:
+    """Return the timelines as a tool reads them: with its secret keys, and with retries."""
+    return read_timelines(url, cluster_id, identities=Identities(identity_files), warn=warn)
 
 
 def print_list(url: str, *, as_json: bool) -> None:
-    """Print what each history can restore. Raises ArchiveError."""
-    histories = open_histories(url)
+    """Print what each timeline can restore. Raises ArchiveError."""
+    timelines = open_timelines(url)
     if as_json:
-        print(json.dumps({"histories": [history_json(each, each.missing) for each in histories]}))
+        print(json.dumps({"histories": [timeline_json(each, each.missing) for each in timelines]}))
         return
-    for history in histories:
-        _print(history, history.missing)
+    for timeline in timelines:
+        _print(timeline, timeline.missing)
 
 
 def print_check(
@@ -56,14 +56,14 @@ def print_check(
 ) -> bool:
     """Read all files, print what is damaged and what can be restored. Returns whether all is well.
 
-    With ``restores``, also restore each history, and compare the result with the cluster's hash.
+    With ``restores``, also restore each timeline, and compare the result with the cluster's hash.
     """
-    histories = open_histories(url, identity_files)
-    checked = [verify(history, ProgressLine) for history in histories]
-    for history, each in zip(histories, checked, strict=True):
+    timelines = open_timelines(url, identity_files)
+    checked = [verify(timeline, ProgressLine) for timeline in timelines]
+    for timeline, each in zip(timelines, checked, strict=True):
         if not each.problems and not each.intact.is_complete:
             each.problems.append(
-                f"no full snapshot leads to the last change, {history.end}; one may be on its way"
+                f"no full snapshot leads to the last change, {timeline.end}; one may be on its way"
             )
         if identity_files and each.undecrypted:
             each.problems.append(
@@ -74,7 +74,7 @@ def print_check(
         each.problems.extend(drills[each.intact].problems if restores else ())
     is_well = not any(each.problems for each in checked)
     if as_json:
-        found = [history_json(each.intact, each.problems) | _encryption_json(each) for each in checked]
+        found = [timeline_json(each.intact, each.problems) | _encryption_json(each) for each in checked]
         for fields, drill in zip(found, drills.values(), strict=False):
             fields["restore"] = drill.as_json
         print(json.dumps({"histories": found}))
@@ -87,7 +87,7 @@ def print_check(
                     f"  {count} files are {'encrypted for ' + ' or '.join(keys) if keys else 'not encrypted'}"
                 )
     files, undecrypted = (
-        sum(len(each.listed) for each in histories),
+        sum(len(each.listed) for each in timelines),
         sum(each.undecrypted for each in checked),
     )
     if is_well and undecrypted:
@@ -105,31 +105,31 @@ def _encryption_json(checked: Verified) -> dict[str, object]:
     return {"encryption": groups, "undecrypted_files": checked.undecrypted}
 
 
-def _print(history: ArchivedHistory, problems: list[str], notes: Sequence[str] = ()) -> None:
-    print(history.files.url)
-    for number, span in enumerate(history.spans):
+def _print(timeline: ArchivedTimeline, problems: list[str], notes: Sequence[str] = ()) -> None:
+    print(timeline.files.url)
+    for number, span in enumerate(timeline.spans):
         if number:
             print("  gap")
         print(f"  {span.start}  to  {span.end}  (full snapshots: {len(span.snapshots)})")
-    if history.end and not history.is_complete:
-        print(f"  gap, up to {history.end}")
+    if timeline.end and not timeline.is_complete:
+        print(f"  gap, up to {timeline.end}")
     for note in notes:
         print(f"  {note}")
     for problem in problems:
         print(f"  {coloured(problem, 'red', sys.stdout)}")
 
 
-def history_json(history: ArchivedHistory, problems: list[str]) -> dict[str, object]:
-    """Return what a history can restore, for the output in JSON."""
+def timeline_json(timeline: ArchivedTimeline, problems: list[str]) -> dict[str, object]:
+    """Return what a timeline can restore, for the output in JSON."""
 
     def moment(position: Position) -> dict[str, object]:
         return {"revision": position.revision, "time": time_text(position.time_ms)}
 
     spans = [
         {"from": moment(span.start), "to": moment(span.end), "snapshots": len(span.snapshots)}
-        for span in history.spans
+        for span in timeline.spans
     ]
-    return {"url": history.files.url, "spans": spans, "complete": history.is_complete, "problems": problems}
+    return {"url": timeline.files.url, "spans": spans, "complete": timeline.is_complete, "problems": problems}
 
 
 @final
@@ -147,14 +147,14 @@ class PastMoment:
         if revision and time_flag is not None:
             raise ArchiveError("give either --to-revision or --to-time")
         target = Target(revision, 0 if time_flag is None else parse_time(time_flag))
-        self._history = choose(open_histories(url, identity_files, cluster_id), target)
-        self._span, self._target = moments.find(self._history, target)
+        self._timeline = choose(open_timelines(url, identity_files, cluster_id), target)
+        self._span, self._target = moments.find(self._timeline, target)
         self.description = ""
         """What was restored."""
 
     def rebuild(self, path: Path) -> replay.Restored:
         """Create the database as the old members had it."""
-        files = self._history.files
+        files = self._timeline.files
         done = replay.restore(files, self._span, self._target, path, ProgressLine, warn)
         self.description = f"revision {done.revision} at {time_text(done.time_ms)} of {files.url}"
         return done
@@ -167,13 +167,13 @@ class PastMoment:
         with self._for_new_cluster(path) as store, ProgressLine("Hashing the restored data"):
             v2_index = old_members.remove_traces(store, warn)
             return (
-                f" {cluster_of(self._history.files.name)} {v2_index} {json.dumps(finish(hash_state(store)))}"
+                f" {cluster_of(self._timeline.files.name)} {v2_index} {json.dumps(finish(hash_state(store)))}"
             )
 
     @contextmanager
     def _for_new_cluster(self, path: Path) -> Iterator[Store]:
         """Create the database without the old members' alarms and checkpoints, and open it."""
-        done, end = self.rebuild(path), self._history.end
+        done, end = self.rebuild(path), self._timeline.end
         if self._target.revision and not done.is_superseded and end and done.entry < end.mark.entry:
             warn(
                 f"the archive has a gap or a damaged file before the end of revision {done.revision}. The v3"

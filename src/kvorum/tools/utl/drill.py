@@ -1,8 +1,8 @@
-"""``archive verify --restore``: runs the drill of a history, and describes its result."""
+"""``archive verify --restore``: runs the drill of a timeline, and describes its result."""
 
 from typing import NamedTuple
 
-from kvorum.archive.catalogue import ArchivedHistory
+from kvorum.archive.catalogue import ArchivedTimeline
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.restore.drill import Comparison, Drill, drill
 from kvorum.archive.state_hash import V2_KEYS
@@ -19,12 +19,12 @@ class DrillReport(NamedTuple):
     as_json: dict[str, object] | None
 
 
-def run_drill(history: ArchivedHistory) -> DrillReport:
-    """Restore a history and check the result. A restore that no hash confirms does not pass."""
-    if not history.spans:
+def run_drill(timeline: ArchivedTimeline) -> DrillReport:
+    """Restore a timeline and check the result. A restore that no hash confirms does not pass."""
+    if not timeline.spans:
         return DrillReport([], ["the restore failed: there is no full snapshot"], None)
     try:
-        done = drill(history, ProgressLine, warn)
+        done = drill(timeline, ProgressLine, warn)
     except ArchiveError as error:
         return DrillReport([], [f"the restore failed: {error}"], None)
     start, compared = done.snapshot.position, done.comparison

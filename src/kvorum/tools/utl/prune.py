@@ -7,14 +7,14 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from kvorum.archive import pruning
-from kvorum.archive.catalogue import ArchivedHistory, read_histories, split_url
+from kvorum.archive.catalogue import ArchivedTimeline, read_timelines, split_url
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.pruning import Pruning
 from kvorum.base.duration import parse_duration
 from kvorum.config.flags import BOOL, DURATION, LIST, Flag
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, CtlError
 from kvorum.tools.cli.terminal import ProgressLine, coloured
-from kvorum.tools.utl.archive import history_json
+from kvorum.tools.utl.archive import timeline_json
 from kvorum.tools.utl.backup import warn
 
 _USUAL_RETENTION: Final = "168h"
@@ -44,12 +44,12 @@ def run_prune(url: str, params: Mapping[str, Any], *, as_json: bool) -> int:
     """Show what can be deleted, and delete it with ``--yes``. Returns the exit status."""
     retention_ms, now_ms = _retention_ms(params), time.time_ns() // 1_000_000
     archive, only = split_url(url)
-    histories = read_histories(archive, warn=warn, with_leftovers=True)
-    chosen = [each for each in histories if only in ("", each.files.name)]
+    timelines = read_timelines(archive, warn=warn, with_leftovers=True)
+    chosen = [each for each in timelines if only in ("", each.files.name)]
     if not chosen:
         raise ArchiveError(f"there is no archive at {archive}/{only}")
     if params["delete_history"]:
-        plans = _whole(_named(chosen, params["delete_history"]), histories, now_ms, retention_ms)
+        plans = _whole(_named(chosen, params["delete_history"]), timelines, now_ms, retention_ms)
     else:
         plans = [pruning.expired(each, now_ms, retention_ms, ProgressLine) for each in chosen]
     has_problems = any(plan.problems for plan in plans)
@@ -82,19 +82,19 @@ def _retention_ms(params: Mapping[str, Any]) -> int:
     return max(1, round(1000 * float(retention.seconds)))
 
 
-def _named(histories: Sequence[ArchivedHistory], wanted: Sequence[str]) -> list[ArchivedHistory]:
-    known = {key: each for each in histories for key in (each.files.name, each.files.url)}
+def _named(timelines: Sequence[ArchivedTimeline], wanted: Sequence[str]) -> list[ArchivedTimeline]:
+    known = {key: each for each in timelines for key in (each.files.name, each.files.url)}
     for name in wanted:
         if name.rstrip("/") not in known:
-            listed = ", ".join(each.files.name for each in histories)
+            listed = ", ".join(each.files.name for each in timelines)
             raise ArchiveError(f"there is no timeline {name!r} at this URL, only {listed}")
     return list(dict.fromkeys(known[name.rstrip("/")] for name in wanted))
 
 
 def _whole(
-    named: Sequence[ArchivedHistory], histories: Sequence[ArchivedHistory], now_ms: int, retention_ms: int
+    named: Sequence[ArchivedTimeline], timelines: Sequence[ArchivedTimeline], now_ms: int, retention_ms: int
 ) -> list[Pruning]:
-    others = [each for each in histories if each not in named]
+    others = [each for each in timelines if each not in named]
     return [
         Pruning(each, each.listed, pruning.objections(each, others, now_ms, retention_ms)) for each in named
     ]
@@ -102,10 +102,10 @@ def _whole(
 
 def _print(plans: Sequence[Pruning]) -> None:
     for plan in plans:
-        history, rest = plan.history, plan.rest
-        print(history.files.url)
+        timeline, rest = plan.timeline, plan.rest
+        print(timeline.files.url)
         if not rest.listed:
-            lost = f", with all moments up to {history.end}" if history.end else ""
+            lost = f", with all moments up to {timeline.end}" if timeline.end else ""
             print(f"  delete all {len(plan.unneeded)} files{lost}")
         elif plan.unneeded:
             print(
@@ -121,7 +121,7 @@ def _print(plans: Sequence[Pruning]) -> None:
 
 
 def _as_json(plan: Pruning) -> dict[str, object]:
-    return {**history_json(plan.rest, plan.problems), "files_to_delete": len(plan.unneeded)}
+    return {**timeline_json(plan.rest, plan.problems), "files_to_delete": len(plan.unneeded)}
 
 
 def _delete(plans: Sequence[Pruning]) -> None:
@@ -130,9 +130,9 @@ def _delete(plans: Sequence[Pruning]) -> None:
         try:
             pruning.delete(plan, ProgressLine)
         except ArchiveError as error:
-            raise ArchiveError(f"{error}; {plan.history.files.name} is not fully pruned: {advice}") from None
+            raise ArchiveError(f"{error}; {plan.timeline.files.name} is not fully pruned: {advice}") from None
         except KeyboardInterrupt:
-            warn(f"interrupted; {plan.history.files.name} is not fully pruned: {advice}")
+            warn(f"interrupted; {plan.timeline.files.name} is not fully pruned: {advice}")
             raise
 
 
@@ -142,7 +142,7 @@ def _print_result(plans: Sequence[Pruning], params: Mapping[str, Any]) -> None:
         print("No files have expired.")
     elif params["yes"]:
         print(f"Deleted {count} files.")
-        if plans[0].history.files.url.startswith("s3:"):
+        if plans[0].timeline.files.url.startswith("s3:"):
             print("A bucket with versioning frees their space only when their noncurrent versions expire.")
     else:
         retention = "" if is_whole or params["retention"] else f"--retention {_USUAL_RETENTION} "

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from kvorum.archive.catalogue import read_histories
+from kvorum.archive.catalogue import read_timelines
 from tests.archive.support import archiving, wait_archived
 from tests.support import process
 from tests.support.client import Client
@@ -125,7 +125,7 @@ def test_the_member_starts_with_its_ids_and_continues_its_archive(whole, repair,
         assert (header.member_id, header.cluster_id) == (report["member_id"], report["cluster_id"])
         assert header.revision == sample.contents.revision + 1
         assert len(wait_archived(archive, header.revision).spans) == 1
-    assert [each.files.name for each in read_histories(str(archive))] == os.listdir(sample.archive)
+    assert [each.files.name for each in read_timelines(str(archive))] == os.listdir(sample.archive)
     assert f"-{header.cluster_id:x}-" in os.listdir(sample.archive)[0]
 
 

@@ -82,7 +82,7 @@ def test_an_older_value_does_not_reappear_and_clients_must_list_again(purged, re
             client.get(b"old/38", revision=sample.contents.revision)
         revision = client.put(b"after", b"the repair").header.revision
         assert revision > sample.contents.revision + BUMP
-        wait_archived(archive, revision, histories=2)
+        wait_archived(archive, revision, timelines=2)
 
 
 def test_a_key_whose_deletion_is_destroyed_is_listed(purged, repair, out, sample):

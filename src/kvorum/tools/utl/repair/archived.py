@@ -1,7 +1,7 @@
 """The part of an archive that is provably the history of a member.
 
 The cluster ID proves nothing, because a restored cluster and one that has started empty may have the same. A
-mark does: it identifies an entry and all entries before it (``archive/names.py``). So a history counts if the
+mark does: it identifies an entry and all entries before it (``archive/names.py``). A timeline counts if the
 member's log has one of its marks, or if the member's note of its last upload names it. It counts only up to
 the last shared mark if the log contradicts a later one.
 """
@@ -12,27 +12,27 @@ from pathlib import Path
 from typing import final
 
 from kvorum.archive.batches import batches_in
-from kvorum.archive.catalogue import ArchivedHistory, Span, Target
+from kvorum.archive.catalogue import ArchivedTimeline, Span, Target
 from kvorum.archive.errors import ArchiveError, DamagedError
 from kvorum.archive.names import Mark, mark_of
 from kvorum.archive.restore import replay
 from kvorum.raft.types import Entry
 from kvorum.tools.cli.terminal import ProgressLine
-from kvorum.tools.utl.archive import open_histories
+from kvorum.tools.utl.archive import open_timelines
 from kvorum.tools.utl.backup import warn
 from kvorum.tools.utl.repair.database import remove_database
 from kvorum.tools.utl.repair.log import SalvagedLog
 
 
 @final
-class OwnHistory:
-    """The snapshots and the changes of a history, up to the entry ``last_index``."""
+class OwnTimeline:
+    """The snapshots and the changes of a timeline, up to the entry ``last_index``."""
 
-    def __init__(self, history: ArchivedHistory, last_index: int) -> None:
-        self.files = history.files
+    def __init__(self, timeline: ArchivedTimeline, last_index: int) -> None:
+        self.files = timeline.files
         self.last_index = last_index
-        self.snapshots = [each for each in history.snapshots if each.position.mark.entry <= last_index]
-        chained = [each for span in history.spans for each in span.changes]
+        self.snapshots = [each for each in timeline.snapshots if each.position.mark.entry <= last_index]
+        chained = [each for span in timeline.spans for each in span.changes]
         self._changes = [each for each in chained if each.end.mark.entry <= last_index]
         self.last_revision = max((each.end.revision for each in self._changes), default=0)
 
@@ -67,20 +67,20 @@ class OwnHistory:
                         yield entry
 
 
-def find_own_history(
+def find_own_timeline(
     url: str, identity_files: Sequence[str], cluster_id: int, log: SalvagedLog, note_file: Path
-) -> OwnHistory:
-    """Return the history that has the member's newest entries. Raises ArchiveError if it has no history."""
+) -> OwnTimeline:
+    """Return the timeline that has the member's newest entries. Raises ArchiveError if it has no timeline."""
     noted, noted_url = Mark(0, ""), ""
     with suppress(OSError, ValueError):
         noted_url, entry, digest = note_file.read_text().rsplit(maxsplit=2)
         noted = Mark(int(entry), digest)
-    found: list[tuple[int, OwnHistory]] = []
-    for history in open_histories(url, identity_files, cluster_id):
-        marks = {each.end.mark for each in history.changes} | {
-            each.position.mark for each in history.snapshots
+    found: list[tuple[int, OwnTimeline]] = []
+    for timeline in open_timelines(url, identity_files, cluster_id):
+        marks = {each.end.mark for each in timeline.changes} | {
+            each.position.mark for each in timeline.snapshots
         }
-        shared, end, is_noted = 0, 0, noted_url.endswith(f"/{history.files.name}")
+        shared, end, is_noted = 0, 0, noted_url.endswith(f"/{timeline.files.name}")
         for mark in sorted(marks):
             own = log.get(mark.entry)
             if own is not None and mark_of(own.index, own.data) != mark:
@@ -90,7 +90,7 @@ def find_own_history(
                 shared = mark.entry
             end = mark.entry
         if shared:
-            found.append((shared, OwnHistory(history, end)))
+            found.append((shared, OwnTimeline(timeline, end)))
     if not found:
         raise ArchiveError(
             f"no timeline in {url} shares an entry with this member's log, so it may be another cluster's: "

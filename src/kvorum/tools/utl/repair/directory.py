@@ -41,7 +41,7 @@ from kvorum.tools.utl.backup import warn
 from kvorum.tools.utl.convert import new_directory
 from kvorum.tools.utl.datadir import DataDir, DataDirError
 from kvorum.tools.utl.repair import losses, remains
-from kvorum.tools.utl.repair.archived import find_own_history
+from kvorum.tools.utl.repair.archived import find_own_timeline
 from kvorum.tools.utl.repair.database import opened, remove_database
 from kvorum.tools.utl.repair.files import copy_readable, stopped
 from kvorum.tools.utl.repair.log import SalvagedLog
@@ -80,7 +80,7 @@ class RepairOutcome:
     removed_members: list[int] = field(default_factory=list)
     losses: list[Loss] = field(default_factory=list)
     noted_archive: str = ""
-    """The history to which the member has uploaded."""
+    """The timeline to which the member has uploaded."""
 
 
 class _UndamagedError(Exception):
@@ -213,13 +213,13 @@ class Repair:
         return database
 
     def _sources(self, log: SalvagedLog, doubts: Doubts) -> Sources:
-        options, report, note = self._options, self._report, self._data.member / layout.ARCHIVE_HISTORY_FILE
+        options, report, note = self._options, self._report, self._data.member / layout.ARCHIVE_TIMELINE_FILE
         with suppress(OSError, ValueError):
             report.noted_archive = note.read_text().rsplit(maxsplit=2)[0]
         ids = self._ids(log, doubts)
         report.member_id, report.cluster_id, archive = ids.NodeID, ids.ClusterID, None
         if options.archive_url:
-            archive = find_own_history(
+            archive = find_own_timeline(
                 options.archive_url, options.archive_identity, ids.ClusterID, log, note
             )
             if archive.last_index > log.last_index:
@@ -323,7 +323,7 @@ class Repair:
             wal.close()
 
     def _write_notes(self, folders: MemberFolders, password: str) -> None:
-        """Write the list of losses, or else keep the member's notes. Without them, a new history begins."""
+        """Write the list of losses, or else keep the member's notes. Without them, a new timeline begins."""
         if self._report.losses:
             _write_private(folders.member / LOSSES_FILE, (loss.line for loss in self._report.losses))
             if password:
@@ -331,7 +331,7 @@ class Repair:
             return
         for name in (
             layout.ARCHIVE_BEHIND_FILE,
-            layout.ARCHIVE_HISTORY_FILE,
+            layout.ARCHIVE_TIMELINE_FILE,
             layout.ARCHIVE_EMPTY_START_FILE,
             layout.REVISION_TIMES_FILE,
         ):

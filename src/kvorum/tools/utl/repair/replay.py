@@ -28,7 +28,7 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.utl.repair import losses
-from kvorum.tools.utl.repair.archived import OwnHistory
+from kvorum.tools.utl.repair.archived import OwnTimeline
 from kvorum.tools.utl.repair.log import SalvagedLog
 from kvorum.tools.utl.repair.losses import Loss
 from kvorum.tools.utl.repair.requests import request_of, writes_of
@@ -52,7 +52,7 @@ class Sources:
 
     ids: Metadata
     log: SalvagedLog
-    archive: OwnHistory | None
+    archive: OwnTimeline | None
 
     @property
     def last_index(self) -> int:
