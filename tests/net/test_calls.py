@@ -89,8 +89,8 @@ def test_a_handler_gets_the_request_that_an_interceptor_has_decoded():
             return True
 
     def put(call, body):
-        seen.extend(requests.put(call, body))
-        seen.append(call.log_form)
+        request = requests.put(call, body)
+        seen.extend((request, request.take_body(), call.parsed.body))
 
     run([Decoding()], put, known + b"\x78\x01")  # with an unknown field, which must not enter the log
     assert seen[0].key == b"k"

@@ -56,7 +56,8 @@ def contents(typed):
         return [contents(one) for one in typed]
     if isinstance(typed, bytes | int):
         return typed
-    names = [name for name in dir(typed) if not name.startswith("_") and not callable(getattr(typed, name))]
+    public = {name for name in dir(typed) if not name.startswith("_")} - {"body"}  # only a call sets that
+    names = [name for name in public if not callable(getattr(typed, name))]
     return type(typed), {name: contents(getattr(typed, name)) for name in names}
 
 

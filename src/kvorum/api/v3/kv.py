@@ -22,6 +22,7 @@ from kvorum.base.steps import Steps
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import UnaryCall
+from kvorum.proto.parsed_request import ParsedRequest
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.propose import Done
@@ -89,7 +90,8 @@ class KvService:
 
     def put(self, call: UnaryCall, body: bytes) -> None:
         """Write a key."""
-        request, body = self._requests.put(call, body)
+        request = self._requests.put(call, body)
+        body = request.take_body()
         kv_checks.check_put(request)
         if not self._writes.quota.has_room_for(request.cost_bytes):
             raise errors.ERR_NO_SPACE
@@ -100,7 +102,8 @@ class KvService:
 
     def delete_range(self, call: UnaryCall, body: bytes) -> None:
         """Delete the keys of a range."""
-        request, body = self._requests.delete(call, body)
+        request = self._requests.delete(call, body)
+        body = request.take_body()
         kv_checks.check_delete(request)
         through = self._with_space(call, request, None) if request.prev_kv and request.range_end else None
         self._writes.propose_body(
@@ -109,7 +112,8 @@ class KvService:
 
     def txn(self, call: UnaryCall, body: bytes) -> None:
         """Run a transaction. One that only reads needs no log entry."""
-        request, body = self._requests.txn(call, body)
+        request = self._requests.txn(call, body)
+        body = request.take_body()
         kept_values = kv_checks.check_txn(request, self._max_txn_ops)
         if request.is_read_only:
             self._read(call, request, len(body) + request.memory_bytes)
@@ -120,7 +124,7 @@ class KvService:
             kv_checks.refuse_lost_keys(request)  # in any cluster: a member of etcd may join and get the log
         parsed: object = request
         if not self._writes.proposer.position.leader:
-            parsed = call.parsed = body  # thousands may wait for one, so they are decoded again later
+            parsed, call.parsed = body, ParsedRequest(body)  # thousands may wait for one
         if self._cluster.version in LENIENT_VERSIONS:
             body = for_lenient_members(body, request)
         through: Propose | None = partial(self._kept_values.propose, kept_values) if kept_values else None

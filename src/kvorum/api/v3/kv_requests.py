@@ -1,7 +1,4 @@
-"""Decodes the request of a KV call, once: the result stays in ``call.parsed`` for all who need it.
-
-A call that may wait for long, and whose typed request no pool would count, has its bytes there instead.
-"""
+"""Decodes the request of a KV call, once: the result stays in ``call.parsed`` for all who need it."""
 
 from typing import Final, final
 
@@ -25,8 +22,8 @@ PATHS: Final = frozenset((RANGE, PUT, DELETE_RANGE, TXN))
 class KvRequests:
     """The decoders of one member.
 
-    Those for handlers raise EtcdError as ``service.parse`` does. The decoders of writes also return the
-    request as it enters the log (``service.known_fields``).
+    Those for handlers raise EtcdError as ``service.parse`` does. The decoders of writes leave the
+    request as it enters the log (``service.known_fields``) for ``take_body``.
     """
 
     __slots__ = ("_max_total",)
@@ -36,30 +33,28 @@ class KvRequests:
 
     def before_handler(self, call: UnaryCall, body: bytes) -> KvOp | None:
         """Return the request to an interceptor, or None if it is malformed, or its method is not in PATHS."""
-        if isinstance(call.parsed, KvOp):
-            return call.parsed
         path = call.request.path
         try:
             if path == PUT:
-                call.log_form = self.put(call, body)[1]
-            elif path == TXN:
-                call.log_form = self.txn(call, body)[1]
-            elif path == DELETE_RANGE:
-                call.log_form = self.delete(call, body)[1]
-            elif path == RANGE:
-                self.range(call, body)
+                return self.put(call, body)
+            if path == TXN:
+                return self.txn(call, body)
+            if path == DELETE_RANGE:
+                return self.delete(call, body)
+            if path == RANGE:
+                return self.range(call, body)
         except EtcdError as error:  # the handler will refuse the call
             errors.drop_frames(error)
-        return call.parsed if isinstance(call.parsed, KvOp) else None
+        return None
 
     def of(self, call: UnaryCall) -> KvOp | None:
         """Return the same for a call that has ended, or None if its request was too long to keep."""
         kept = call.parsed
         if isinstance(kept, KvOp):
             return kept
-        body = kept if isinstance(kept, bytes) else call.message
+        body = kept.body or call.message
         request = self.before_handler(call, body) if body else None
-        call.parsed, call.log_form = kept, b""  # a cancelled call may stay in a queue
+        call.parsed = kept  # a cancelled call may stay in a queue
         return request
 
     @staticmethod
@@ -71,42 +66,37 @@ class KvRequests:
         call.parsed = request
         return request
 
-    def put(self, call: UnaryCall, body: bytes) -> tuple[PutOp, bytes]:
+    def put(self, call: UnaryCall, body: bytes) -> PutOp:
         """Decode a PutRequest."""
         if isinstance(call.parsed, PutOp):
-            return call.parsed, _take_log_form(call)
+            return call.parsed
         request = quick_decode.read_put(body, 0, len(body))
         if request is None:
             message = parse(PutRequest, body)
             request, body = decode.put_of(message), known_fields(message)
-        call.parsed = request
-        return request, body
+        call.parsed, request.body = request, body
+        return request
 
-    def delete(self, call: UnaryCall, body: bytes) -> tuple[DeleteOp, bytes]:
+    def delete(self, call: UnaryCall, body: bytes) -> DeleteOp:
         """Decode a DeleteRangeRequest."""
         if isinstance(call.parsed, DeleteOp):
-            return call.parsed, _take_log_form(call)
+            return call.parsed
         request = quick_decode.read_delete(body, 0, len(body))
         if request is None:
             message = parse(DeleteRangeRequest, body)
             request, body = decode.delete_of(message), known_fields(message)
-        call.parsed = request
-        return request, body
+        call.parsed, request.body = request, body
+        return request
 
-    def txn(self, call: UnaryCall, body: bytes) -> tuple[TxnOp, bytes]:
+    def txn(self, call: UnaryCall, body: bytes) -> TxnOp:
         """Decode a TxnRequest. Raises ERR_TOO_MANY_OPS, too."""
         if isinstance(call.parsed, TxnOp):
-            return call.parsed, _take_log_form(call)
+            return call.parsed
         request = quick_decode.read_txn(body)
         if request is None:
             max_elements = self._max_total * limits.MAX_ELEMENTS_PER_OPERATION
             message = parse(TxnRequest, body, max_elements, errors.ERR_TOO_MANY_OPS)
             request = decode.txn_of(message, self._max_total)
             body = known_fields(message)
-        call.parsed = request
-        return request, body
-
-
-def _take_log_form(call: UnaryCall) -> bytes:
-    body, call.log_form = call.log_form, b""
-    return body
+        call.parsed, request.body = request, body
+        return request

@@ -45,6 +45,7 @@ from kvorum.net.http2.frames import DEFAULT_MAX_FRAME_SIZE, DEFAULT_WINDOW
 from kvorum.net.http2.requests import Request
 from kvorum.net.http2.streams import OPEN
 from kvorum.net.metering import LARGE_BYTES
+from kvorum.proto.parsed_request import NOT_PARSED
 
 REPORTED_REQUEST_BYTES: Final = 16 * 1024
 """Longest request that is kept until its call ends, to describe it in the log if the call is slow."""
@@ -60,17 +61,15 @@ class UnaryCall(GrpcCall):
     """A call with one request message and one answer.
 
     The handler is called synchronously with the complete, decompressed message. It answers exactly once, then
-    or later, with ``reply`` or ``fail``. ``message`` is the request, unless it is long. ``parsed`` and
-    ``log_form`` belong to ``api/v3/kv_requests.py``, which keeps the typed request of a KV call in them.
+    or later, with ``reply`` or ``fail``. ``message`` is the request, unless it is long. ``parsed`` is the
+    request of a KV call, once ``api/v3/kv_requests.py`` has decoded it.
     ``steps_began`` is when the handler began a read that is too long to answer at once, or 0.
 
     When the call is cancelled (reset, disconnect, deadline), ``cancelled`` becomes true and ``on_cancel`` is
     called. Answers have no effect afterwards.
     """
 
-    __slots__ = ("incomplete", "log_form", "message", "parsed", "steps_began")
-
-    log_form: bytes
+    __slots__ = ("incomplete", "message", "parsed", "steps_began")
 
     def __init__(
         self, stream_id: int, request: Request, send_window: int, connection: CallConnection
@@ -86,7 +85,7 @@ class UnaryCall(GrpcCall):
         self.deadline = None
         self.on_cancel = None
         self.phase = RECEIVING
-        self.parsed: object = None
+        self.parsed = NOT_PARSED
         self.incomplete: IncompleteMessage | None = None
         self.started = connection.engine.now
         self.steps_began = 0.0
@@ -116,7 +115,7 @@ class UnaryCall(GrpcCall):
             self.pass_end(chain.all, OK, "", [message], size)
         elif chain.at_end:
             self.pass_end(chain.at_end, OK, "", [message], size)
-        self.message, self.parsed = b"", None  # the answer may wait for long
+        self.message, self.parsed = b"", NOT_PARSED  # the answer may wait for long
         if not connection.flush_pending:
             connection.flush_soon()
 
@@ -139,7 +138,7 @@ class UnaryCall(GrpcCall):
             self.connection.call_counters.sent_bytes += length
             self.connection.engine.respond_in_pieces(self, pieces, length)
             self._end(ANSWERED, OK, "", in_memory(pieces), length)
-            self.message, self.parsed = b"", None
+            self.message, self.parsed = b"", NOT_PARSED
             self.connection.flush_soon()
 
     def fail(self, code: int, message: str) -> None:

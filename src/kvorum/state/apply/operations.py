@@ -7,6 +7,7 @@ about as long as the operation on the key, so a request is converted once (``dec
 from collections.abc import Iterator
 from typing import Final, final
 
+from kvorum.proto.parsed_request import ParsedRequest
 from kvorum.state.apply.alarms import KEY_OVERHEAD_BYTES
 
 MANY_KEYS: Final = 8
@@ -16,7 +17,7 @@ _OPERATION_MEMORY_BYTES: Final = 400
 """What a decoded operation needs, at most. In a request it may have seven bytes."""
 
 
-class KvOp:
+class KvOp(ParsedRequest):
     """A request, or an operation of a transaction. An object of this class itself is an empty RequestOp."""
 
     __slots__ = ()

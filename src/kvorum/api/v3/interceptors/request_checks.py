@@ -31,6 +31,7 @@ from kvorum.cluster.membership import Cluster
 from kvorum.errors import DATA_LOSS, ERR_NO_LEADER, ERR_NOT_SUPPORTED_FOR_LEARNER, EtcdError
 from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.proto.parsed_request import ParsedRequest
 from kvorum.server.position import WRONG_DATA, MemberPosition
 
 STATUS: Final = "/etcdserverpb.Maintenance/Status"
@@ -76,7 +77,7 @@ class RequestChecks(Interceptor):
             try:
                 self._check(call, False)
             except TokenNotAppliedError as early:  # the handler runs after the token's entry is applied
-                call.parsed, call.log_form = message, b""  # only the bytes are counted meanwhile
+                call.parsed = ParsedRequest(message)  # only the bytes are counted meanwhile
                 again = partial(self._check_again, call, message)
                 self._gate.when_applied(early.index, partial(call.run_deferred, again), len(message))
                 return False
