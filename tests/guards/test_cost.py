@@ -152,9 +152,9 @@ async def start_cluster(stack, folder, size):
         members[port] = Member(load(flags, {}, log, default_host=lambda: ""), log)
         stack.push_async_callback(members[port].stop)
     await asyncio.gather(*(member.start() for member in members.values()))
-    while not all(member.node.cluster.version for member in members.values()):  # noqa: ASYNC110 - no event
+    while not all(one.running.node.cluster.version for one in members.values()):  # noqa: ASYNC110 - no event
         await asyncio.sleep(0.05)
-    return next(port for port, member in members.items() if member.node.position.is_leader)
+    return next(port for port, member in members.items() if member.running.node.position.is_leader)
 
 
 async def count_calls(batch):

@@ -26,7 +26,7 @@ def snapshot(inside: Inside, index: int, term: int) -> Message:
 
 async def send(inside: Inside, message: Message) -> None:
     """Send the member its own database as that of a snapshot."""
-    callbacks = inside.member._transport.callbacks
+    callbacks = inside.member.running._transport.callbacks
     outgoing = await callbacks.source.open_for_member()
 
     async def pieces() -> AsyncIterator[bytes]:
@@ -44,7 +44,7 @@ def test_outdated_snapshots_do_not_block_the_next(tmp_path: Path) -> None:
         client.put(b"key", b"value")
         for index in (1000, 1010, 1020, 1030):
             inside.run(send(inside, snapshot(inside, index, term=1)))
-            assert not inside.member._transport.callbacks.sink.has(index)
+            assert not inside.member.running._transport.callbacks.sink.has(index)
         assert client.get(b"key") == b"value"
 
 
@@ -89,7 +89,7 @@ def test_messages_for_another_member_do_not_block_the_loop(tmp_path: Path) -> No
 
 def test_unknown_senders_are_not_recorded(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside:
-        member, transport = inside.node.position.member_id, inside.member._transport
+        member, transport = inside.node.position.member_id, inside.member.running._transport
 
         def receive() -> list[int]:
             for sender in (member, *range(1000, 2000)):

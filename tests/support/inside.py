@@ -51,7 +51,7 @@ class Inside:
 
     @property
     def node(self) -> Node:
-        return self.member.node
+        return self.member.running.node
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(WAIT_SECONDS)

@@ -280,7 +280,7 @@ def test_a_member_in_a_program_leaves_no_defragmentation_behind(tmp_path: Path) 
     async def run() -> None:
         async with embed.LoopMember(data_dir=tmp_path) as member:
             assert member._member is not None
-            defragmenter = member._member.node.background_jobs.defragmenter
+            defragmenter = member._member.running.node.background_jobs.defragmenter
             waiting = asyncio.create_task(defragmenter.run())
             while not copies():  # noqa: ASYNC110 - in every turn
                 await asyncio.sleep(0)

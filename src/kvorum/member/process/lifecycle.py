@@ -147,16 +147,15 @@ async def _run(
 def _announce(member: Member, ready: Callable[[Config], None] | None) -> None:
     """Tell the supervisor, the caller or the user that the member serves clients."""
     notify_ready()
-    answer_health_checks(member.find_fault)
+    running = member.running
+    console = running.console_command or running.console_address
+    answer_health_checks(running.find_fault)
     if ready is not None:
         ready(member.config)
-    elif (member.console_command or member.console_address) and _may_print_text(member.config):
-        how = "with your client certificate" if member.console_command else "in a browser"
+    elif console and _may_print_text(member.config):
+        how = "with your client certificate" if running.console_command else "in a browser"
         with suppress(OSError):  # the address is easy to miss in the log
-            os.write(
-                2,
-                f"\nOpen the console {how}: {member.console_command or member.console_address}\n\n".encode(),
-            )
+            os.write(2, f"\nOpen the console {how}: {console}\n\n".encode())
 
 
 async def _stop_to_rejoin(

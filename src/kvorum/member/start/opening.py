@@ -7,10 +7,7 @@ from typing import Final, final
 
 from kvorum.cluster.discovery import resolve_cluster
 from kvorum.config.settings import Config
-from kvorum.member.archiving import Archiving
 from kvorum.member.migrate import import_etcd_member
-from kvorum.member.ports import Ports
-from kvorum.member.security import Security
 from kvorum.member.self_repair.records import FileSystem
 from kvorum.member.self_repair.report import RepairReporter
 from kvorum.member.self_repair.shell import RepairHost, SelfRepair
@@ -18,6 +15,7 @@ from kvorum.member.self_repair.waiting import Waiting
 from kvorum.member.start.bootstrap import Bootstrap, JoinedCluster, MemberParts
 from kvorum.member.start.files import make_private
 from kvorum.member.start.joining import find_cluster
+from kvorum.member.starting import StartingMember
 from kvorum.net.http1.client import HttpClient
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.storage.wal.disk import OsDisk
@@ -29,21 +27,15 @@ class Opening:
     """The way of one member to its files. ``RepairHost`` describes ``fail`` and ``stay_out``."""
 
     def __init__(
-        self,
-        config: Config,
-        log: Logger,
-        security: Security,
-        local_host: str,
-        archiving: Archiving | None,
-        fail: Callable[[BaseException], None],
-        stay_out: Callable[[], None],
+        self, starting: StartingMember, fail: Callable[[BaseException], None], stay_out: Callable[[], None]
     ) -> None:
+        config, log, tls = starting.config, starting.log, starting.security.to_peers
+        self.starting: Final = starting
+        self.fail: Final = fail
         self._config: Final = config
         self._log: Final = log
-        self._security: Final = security
-        self._local_host: Final = local_host
-        self._archiving: Final = archiving
-        self._client: Final = HttpClient(tls=security.to_peers, local_host=local_host, keeps_dialing=True)
+        self._archiving: Final = starting.archiving
+        self._client: Final = HttpClient(tls=tls, local_host=starting.local_host, keeps_dialing=True)
         host = RepairHost(
             client=self._client,
             files=FileSystem(OsDisk(synced=not config.unsafe_no_fsync)),
@@ -60,9 +52,9 @@ class Opening:
         self.had_data = False
         self.bootstrap: Bootstrap
 
-    async def open(self, ports: Ports) -> MemberParts:
+    async def open(self) -> MemberParts:
         """Return the opened files. With self-repair, that may have to wait for other members."""
-        config = self._config
+        config, ports, tls = self._config, self.starting.ports, self.starting.security.to_peers
         if config.manages_membership:
             self._waiting = Waiting(ports, self.report)
         if self.repair.decides_start:
@@ -74,7 +66,7 @@ class Opening:
         await self._convert()
         joined = None
         if not self.repair.records.has_log:
-            config, joined = await find_cluster(config, self._security.to_peers, self._log, self._local_host)
+            config, joined = await find_cluster(config, tls, self._log, self.starting.local_host)
         parts = self._begin(config, joined)
         self.repair.adopt(ports.peer_http, parts)
         return parts
