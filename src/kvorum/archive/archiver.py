@@ -213,9 +213,8 @@ class Archiver:
             async with asyncio.timeout(limits.ARCHIVE_STOP_SECONDS):
                 await self._record_steps()
                 while planner.is_attached and self._backlog.waiting_since is not None:
-                    if not await self._list(planner.listing) or not await self._upload_changes(
-                        planner.listing
-                    ):
+                    is_attached = await self._list(planner.listing)
+                    if not is_attached or not await self._upload_changes(planner.listing):
                         break
                     await self._record_steps()
         except (ArchiveError, EtcdError, OSError) as error:
@@ -366,6 +365,7 @@ class Archiver:
         if tip is not None:  # listings need times that increase, whatever the clocks do
             end = end._replace(time_ms=max(end.time_ms, tip.end.time_ms + 1))
         files = self._files(known.timeline if known else self._new_timeline())
+        assert after.entry < end.mark.entry, "each file advances its timeline"
         changes = ChangesFile(end, after, base)
         self._bytes_total += await self._beside(partial(files.write, changes.name, pieces))
         self._backlog.release(end.mark.entry)
@@ -424,9 +424,8 @@ class Archiver:
             try:
                 await self._beside(partial(snapshots.check, files, kept))
             except DamagedError as error:
-                if kept.name in await self._beside(
-                    partial(files.names, names.SNAPSHOTS)
-                ):  # or it has expired
+                present = await self._beside(partial(files.names, names.SNAPSHOTS))
+                if kept.name in present:  # otherwise it has expired
                     self._reports.damage(error, self._node.timers.time())
                 self.planner.found_damaged(kept)
                 return

@@ -56,12 +56,14 @@ class Backlog:
             self.newest = None
             self._drop_through(self.last)
         self.last = batch.entries[-1].index
+        assert self.last - first + 1 == len(batch.entries), "a stored batch has only its first index"
         if (mark := batch.last_mark()) is not None:
             self.newest = Position(name_ms, batch.revision, mark)
             self.missing_since = min(self.missing_since, now - age_seconds)
             if self.waiting_since is None:
                 self.waiting_since = now
         kept = Kept(first, self.last, self.newest, batch.encode(), now, now - age_seconds)
+        assert not self._kept or self._kept[-1].last + 1 == first, "the backlog has no gap"
         self._kept.append(kept)
         self._pool.used += len(kept.data) + _OVERHEAD_BYTES
         while self._pool.is_full and len(self._kept) > 1:
@@ -76,6 +78,7 @@ class Backlog:
 
     def release(self, index: int) -> None:
         """Drop the batches before an entry that the archive has. Its own batch can begin a new timeline."""
+        assert index <= self.last, "only applied entries are released"
         self._drop_through(index - 1)
         if self._kept and (large := self._kept[0]).first < index and len(large.data) > _LARGE_BYTES:
             batch = next(batches_in(large.data))

@@ -41,6 +41,7 @@ async def upload(
     files: TimelineFiles, exported: ExportedSnapshot, snapshot: FullSnapshot, beside_loop: BesideLoop
 ) -> int:
     """Write a snapshot, one block at a time. Returns the size of its files. Raises ArchiveError."""
+    assert not exported.is_direct, "a restore reads only bbolt files"
     count = size = 0
     try:
         async for pieces in _blocks(exported):
@@ -127,6 +128,7 @@ def remove_before(files: TimelineFiles, kept: FullSnapshot) -> int:
     Descriptions go first, so that an interruption leaves no snapshot without its data.
     """
     expired = names.ending_before(files.names(), kept.position.mark.entry)
+    assert kept.name not in expired, "the kept snapshot stays"
     files.delete([name for name in expired if name.startswith(names.SNAPSHOTS)])
     files.delete([name for name in expired if not name.startswith(names.SNAPSHOTS)])
     return len(expired)

@@ -139,19 +139,19 @@ def _replay(
             raise ArchiveError(f"the changes lack the log entry {store.consistent_index + 1}")
         if 0 < target.entry <= store.consistent_index:
             break
+        assert not store.compacting, "a restore leaves no compaction unfinished"
         entries = batch.entries[known:]
         if 0 < target.revision < batch.revision:
             last = _apply_to_end_of(target.revision, replica, entries)
             return Restored(
                 target.revision, time_ms if last < entries[0].index else batch.time_ms, last, True
             )
-        if inspection is not None and 0 < (count := inspection.entry - store.consistent_index) <= len(
-            entries
-        ):
+        if inspection and 0 < (count := inspection.entry - store.consistent_index) <= len(entries):
             replica.apply(entries[:count])
             inspection.look(store)
             entries = entries[count:]
         replica.apply(entries)
+        assert store.consistent_index == batch.entries[-1].index, "the whole batch is applied"
         time_ms = batch.time_ms
         if store.revision != batch.revision:
             raise ArchiveError(f"the changes lead to revision {store.revision} in place of {batch.revision}")

@@ -105,22 +105,19 @@ class PeerComparison:
         # This member has now applied everything that the others had applied when they answered.
         latest = node.store.revision, node.auth.store.revision
         found: dict[int, _Difference | str] = {}
+        other_users: set[int] = set()
         for member, answer in zip(others, answers, strict=True):
             if isinstance(answer, Digest):
                 found[member.id] = _compare(own, answer, *latest)
+                if _has_other_users(own, answer, latest[1]):
+                    other_users.add(member.id)
             elif isinstance(answer, PeerHash):
                 found[member.id] = await self._compare_keys(own, answer, latest[0])
             else:
                 found[member.id] = answer.reason
-        self._suspects = {member for member, result in found.items() if result and isinstance(result, tuple)}
-        self._has_other_v2_keys = any(
-            isinstance(one, tuple) and V2_KEYS in dict(one) for one in found.values()
-        )
-        other_users = {
-            member.id
-            for member, answer in zip(others, answers, strict=True)
-            if isinstance(answer, Digest) and _has_other_users(own, answer, latest[1])
-        }
+        differences = {member: dict(one) for member, one in found.items() if one and isinstance(one, tuple)}
+        self._suspects = set(differences)
+        self._has_other_v2_keys = any(V2_KEYS in parts for parts in differences.values())
         return self._judge(found, other_users)
 
     async def _catch_up(self) -> None:
@@ -132,6 +129,7 @@ class PeerComparison:
     async def _hash_everywhere(self, others: Sequence[MemberInfo]) -> tuple[Digest, list[_Answer]]:
         """Begin all hashes at once, so that they mostly cover the same compactions."""
         store, now = self._node.store, self._node.timers.time
+        assert not store.must_wait(), "a comparison begins between two entries"
         revision, index, began = store.revision, store.consistent_index, now()
         asking = {asyncio.create_task(self._ask(member, revision, index)): member for member in others}
         try:
@@ -184,6 +182,7 @@ class PeerComparison:
     def _judge(self, found: dict[int, _Difference | str], other_users: set[int]) -> Agreement:
         """Count only voters. A learner has a copy of one voter's data, so it confirms nothing."""
         cluster = self._node.cluster
+        assert cluster.local_id not in found, "a member counts once toward a majority"
         voters = {voter.id for voter in cluster.voters()}
         groups: dict[_Difference, list[int]] = {(): [cluster.local_id]}
         missing = []

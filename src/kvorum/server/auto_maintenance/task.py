@@ -24,6 +24,7 @@ class MaintenanceTask(ABC):
         self._id: Final = node.position.member_id
         self._peers: Final = peers
         self._log: Final = log
+        self._kind: Final = self.action.replace("_", "-")
         self.done_total = self.failed_total = 0
         self._steady_checks = 0
         self._obstacles: Final[set[str]] = set()
@@ -42,10 +43,6 @@ class MaintenanceTask(ABC):
                 self._failed(repr(error))
             if not self._is_needed():
                 self._node.problems.clear(self._kind)
-
-    @property
-    def _kind(self) -> str:
-        return self.action.replace("_", "-")
 
     @abstractmethod
     def _is_needed(self) -> bool:

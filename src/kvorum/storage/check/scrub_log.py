@@ -89,6 +89,7 @@ class _Scan:
         except OSError as error:
             self._unreadable(segment.path, error)
             return None
+        assert not self.paths or self.paths[-1] < segment.path, "the CRC continues in the order of the log"
         self.paths.append(segment.path)
         self._last_entry = b""
         try:
