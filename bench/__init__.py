@@ -6,7 +6,7 @@ Each round has new members. The table shows the medians of the rounds, and the r
 
 Read ratios, not absolute numbers: on two cores the load generator takes its share from the server that it
 loads. Other work on the machine costs etcd, which uses every core, more than Kvorum. So run the benchmark on
-a quiet machine. ``RESULTS.md`` describes each load, and ``rows.py`` lists the rows.
+a quiet machine. ``README.md`` describes each load, and ``rows.py`` lists the rows.
 
 The rows check their results:
 

@@ -29,6 +29,8 @@ from bench.parts.large import anonymous_bytes
 from kvorum.proto import rpc_pb2 as pb
 
 MIB: Final = 1 << 20
+GAUGE: Final = "highest gauge of"
+"""The beginning of the rows that help to explain a failure, and are not recorded."""
 WATCHERS: Final = 100
 READERS: Final = 20
 WRITERS: Final = 8
@@ -138,7 +140,7 @@ def measure(folder: Path, budget: int, size: int, seconds: float) -> tuple[list[
         ("of these, lost after `kill -9`", str(lost)),
         *((f"puts that failed with `{text}`", str(n)) for text, n in Counter(load.errors).items()),
         *((f"connections closed by `{pool}`", str(n)) for pool, n in closed.items() if n),
-        *((f"highest gauge of `{pool}`", f"{n // MIB} MiB") for pool, n in load.pools.items() if n >= MIB),
+        *((f"{GAUGE} `{pool}`", f"{n // MIB} MiB") for pool, n in load.pools.items() if n >= MIB),
     ]
     return rows, max(peaks) <= bound and bool(load.acknowledged) and not lost
 
@@ -156,7 +158,8 @@ def main() -> int:
     for name, text in rows:
         print(f"{name}: {text}")
     if options == parser.parse_args([]):
-        results.record("The memory budget", ("", "result"), rows, about)
+        kept = [row for row in rows if not row[0].startswith(GAUGE)]
+        results.record("The memory budget", ("", "result"), kept, about)
     return 0 if holds else 1
 
 

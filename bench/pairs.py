@@ -24,7 +24,7 @@ from bench import report, results, servers
 from bench.load import generator, h2load, messages
 from bench.parts import large
 
-SECTION: Final = "The cost of checksums"
+SECTION: Final = "Two builds in pairs"
 ROUNDS: Final = 12
 PUTS: Final = 100_000
 RANGE_KEYS: Final = 10_000
@@ -113,7 +113,7 @@ def main() -> int:
         rows.append(row(name, _in_pairs(load, old, second, options.pairs)))
         print(" | ".join(rows[-1]), flush=True)
     if options.record:
-        results.record(SECTION, ("", "CPU time without", "with", "relative throughput"), rows, about)
+        results.record(SECTION, ("", "CPU time before", "after", "relative throughput"), rows, about)
     return 0
 
 

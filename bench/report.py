@@ -57,10 +57,11 @@ class Line:
         return value >= self.row.target if self.row.kind == RATE else value <= self.row.target
 
     def cells(self, servers: Sequence[str]) -> list[str]:
-        """Return the texts of the line's cells."""
+        """Return the texts of the line's cells. Latencies say nothing about a CPU time, so it has none."""
         cells = [self.row.title]
         for server in servers:
-            cells.append(cell(self.row, self.medians.get(server)))
+            text = cell(self.row, self.medians.get(server))
+            cells.append(results.bare(text) if self.row.title.startswith("CPU time") else text)
             if server != ETCD:
                 cells.append(ratio_text(self.ratio(server)))
         return cells
@@ -212,7 +213,7 @@ def about(module: str, *conditions: str, build: str = "") -> dict[str, str]:
         f"{os.cpu_count()} cores",
         cpu[0].split(": ")[1] if cpu else platform.machine(),
         f"{int(memory[1]) / 2**20:.0f} GiB" if memory else "unknown memory",
-        f"{platform.system()} {platform.release()}",
+        f"{platform.system()} {platform.release().partition('-')[0]}",
     )
     load = os.getloadavg()[0]
     conditions += (f"load {load:.1f} at the start{' (busy)' if load > _BUSY_LOAD else ''}",)

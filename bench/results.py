@@ -1,7 +1,7 @@
 """Rewrite the tables of ``bench/RESULTS.md``, and those of the README and the sizing page.
 
-Each section has at most one table. A row's first cell is its name, and its last cell names a row of the
-section "Runs". The text around the tables stays as it is.
+Each section has one table, and appears when its first row is recorded. A row's first cell is its name, and
+its last cell names a row of the section "Runs". The methods are in ``bench/README.md``.
 """
 
 import re
@@ -43,10 +43,6 @@ def _replace(text: str, section: str, headings: Sequence[str], rows: Iterable[Se
     table = f"{head}{rule}\n{''.join(body)}"
     if found := _find(text, section):
         return text[: found.start(1)] + table + text[found.end(1) :]
-    if found := re.search(
-        rf"^## {re.escape(section)}\n(?:(?!#).*\n)*", text, re.M
-    ):  # only a description so far
-        return f"{text[: found.end()]}{table}\n{text[found.end() :]}"
     return text.replace(f"## {RUNS}\n", f"## {section}\n\n{table}\n## {RUNS}\n")
 
 

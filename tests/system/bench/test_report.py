@@ -108,6 +108,8 @@ def test_every_form_of_the_table_has_every_row(root) -> None:
     for row in ROWS.values():
         assert text.count(f"| {row.title} | 4.00") == 1
         assert row.title in shown
+    assert "p50" in text
+    assert not re.search(r"^\| CPU time.*p50", text, re.M)
     for page in ("README.md", results.SIZING_PAGE):
         assert "| - |" not in (root / page).read_text(), "the page names a row that does not exist"
     written = json.loads(json.dumps(report.as_json(samples, ABOUT), allow_nan=False))
@@ -170,9 +172,9 @@ def test_a_recorded_command_has_no_folder_of_the_machine(monkeypatch):
 
 
 def test_the_sizing_page_gets_the_limit_and_the_cores_of_etcd(root):
-    report.record([_line(ROWS["leader-put"], 1200, 900, 300)], ABOUT, root)
+    report.record([_line(ROWS["kubernetes-deadlines"], 1200, 900, 300)], ABOUT, root)
     page = (root / results.SIZING_PAGE).read_text()
-    assert "| CPU time of the leader: a put | 1,200 µs | 300 µs | 3,300/s | 4.0 |" in page
+    assert "| CPU time: a Kubernetes request, with deadlines | 1,200 µs | 300 µs | 3,300/s | 4.0 |" in page
 
 
 def test_a_run_without_rows_is_removed(root):
@@ -185,18 +187,20 @@ def test_a_run_without_rows_is_removed(root):
     assert ABOUT["commit"] not in text
 
 
-def test_a_section_without_results_gets_its_table_below_its_description():
-    before = "## New\n\nThe method.\n\n## Runs\n\n| run |\n|---|\n"
+def test_a_section_appears_when_it_is_recorded():
+    before = "## Runs\n\n| run |\n|---|\n"
     text = results.updated(before, "New", ("step", "time"), [("a", "1 s")], ABOUT)
     table = "| step | time | run |\n|---|---:|---:|\n| a | 1 s | 1 |\n"
-    assert text.startswith(f"## New\n\nThe method.\n\n{table}\n## Runs\n")
+    assert text.startswith(f"## New\n\n{table}\n## Runs\n")
 
 
 def test_the_recorded_rows_exist_and_name_their_runs():
     text, readme = ((results.ROOT / name).read_text() for name in (RESULTS, "README.md"))
     for part in PARTS:
         assert set(results.read(text, part.section)) <= {row.title for row in ROWS.values()}
-    sections = set(re.findall(r"^## (.*)", text, re.M)) - {"Method", "Runs"}
+    sections = set(re.findall(r"^## (.*)", text, re.M)) - {"Runs"}
+    assert all(results.read(text, section) for section in sections), "a method belongs in bench/README.md"
+    assert not re.search(r"highest gauge|^\| CPU time.*p50", text, re.M)
     used = {row[-1] for section in sections for row in results.read(text, section).values()}
     assert used == set(results.read(text, "Runs"))
     assert not re.search(r"not recorded|\btargets?\b", text), "only results with known conditions belong here"

@@ -149,7 +149,7 @@ def test_a_member_of_the_last_release_gets_the_index_of_its_equal(form, tmp_path
 
 @pytest.mark.slow
 def test_a_second_start_lets_converted_members_write_while_another_is_down(form):
-    """The remedy in migrate.md: etcd has not recorded that the members converted earlier have a v2 store."""
+    """See mixed-clusters.md: etcd has not recorded that the members converted earlier have a v2 store."""
     cluster = form([process.etcd37()] * 3, SNAPSHOTS)
     convert(cluster, [process.kvorum()] * 3)
     first, _, late = cluster.members

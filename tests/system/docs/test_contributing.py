@@ -16,6 +16,7 @@ from tests.system.docs import shell
 from tests.system.docs.pages import ROOT, blocks, page, page_commands
 
 PAGE = page("CONTRIBUTING.md")
+SUITES = page("docs/design/testing.md")
 SOURCE = ROOT / "src" / "kvorum"
 
 
@@ -56,9 +57,14 @@ def test_the_map_shows_every_package_and_every_test_folder() -> None:
 
 
 def test_other_paths_exist() -> None:
-    named = re.findall(r"(?<![\w/])(?:src|tests|docs|bench)/[\w/-]+(?:\.\w+)?", PAGE)
+    named = re.findall(r"(?<![\w/])(?:src|tests|docs|bench)/[\w/-]+(?:\.\w+)?", PAGE + SUITES)
     assert len(named) > 20
     assert [name for name in named if not (ROOT / name).exists()] == []
+
+
+def test_the_targets_of_the_larger_suites_exist() -> None:
+    named = set(re.findall(r"`make ([a-z-]+)", SUITES + page("bench/README.md")))
+    assert named <= set(re.findall(r"^([a-z-]+):", page("Makefile"), re.M))
 
 
 def test_the_sample_test_is_shown_whole() -> None:

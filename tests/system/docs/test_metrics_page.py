@@ -24,7 +24,7 @@ def test_each_metric_is_listed_once():
 
 def test_the_limits_of_the_diagnostic_commands_are_those_of_the_code():
     text = page("docs/reference/diagnostics.md")
-    found = re.findall(r"(\d[\d.]*) ?([A-Za-z]*)<!-- (\S+) -->", text)
+    found = re.findall(r"(\d[\d,.]*) ?([A-Za-z]*)<!-- (\S+) -->", text)
     assert len(found) == text.count("<!--") > 0
     for number, unit, name in found:
-        assert float(number) * UNITS[unit] == getattr(limits, name), name
+        assert float(number.replace(",", "")) * UNITS[unit] == getattr(limits, name), name
