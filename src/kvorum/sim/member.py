@@ -1,4 +1,4 @@
-"""A simulated member: the parts of ``member/member.py`` without sockets, started by the real bootstrap.
+"""A simulated member: the parts of ``member/running.py`` without sockets, started by the real bootstrap.
 
 The parts and their assembly are the product's. What they run on is simulated (``parts.py``,
 ``platform/machine.py``, ``platform/network.py``). Every start goes through ``member/start/bootstrap.py``,
@@ -490,7 +490,7 @@ class SimulatedMember:
             running.process.run(lambda: running.process.create_task(self._end(running)))
 
     async def _end(self, running: Running) -> None:
-        """Stop in the order of ``stop`` in ``member/member.py``."""
+        """Stop in the order of ``stop`` in ``member/running.py``."""
         if self._cluster.archive is not None:
             await self._cluster.archive.stop(self)
         if self.self_repair is not None:

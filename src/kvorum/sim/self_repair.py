@@ -1,7 +1,7 @@
 """The real self-repair (``member/self_repair/``) and the real scrubber in one run of a simulated member.
 
-This module does what ``member/start/opening.py`` and ``member/member.py`` do in a real one. A member with the
-flags has a process before it has a node, because it may wait for a long time before it opens its files.
+This module does what ``member/start/opening.py`` and ``member/running.py`` do in a real one. A member with
+the flags has a process before it has a node, because it may wait for a long time before it opens its files.
 """
 
 import asyncio

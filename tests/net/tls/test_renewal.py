@@ -246,8 +246,8 @@ class TestSource:
             assert await source.fresh() == "1"
             assert not source.is_due
             answered.set()
-            assert source._looking is not None
-            await source._looking
+            assert source._checking is not None
+            await source._checking
             assert await source.fresh() == "22"
 
         asyncio.run(run())

@@ -277,7 +277,7 @@ def test_a_member_on_uvloop_starts_processes_without_copying_itself() -> None:
     """A fork blocks a member for a time that grows with its memory."""
     program = """
 import asyncio, gc, os, uvloop
-from kvorum.storage.snapshot import process
+from kvorum.runtime.helpers import process
 os.register_at_fork(before=lambda: print("fork"))
 async def main():
     print((await process.run("this", [])).first_line)
