@@ -162,6 +162,8 @@ class LogOnDisk:
         elif write.snapshot is not EMPTY_SNAPSHOT:
             self._index = write.snapshot.metadata.index
         if write.hard_state is not None:
+            assert write.hard_state.term >= self._term, "the term on disk never decreases"
+            assert write.hard_state.commit <= self._index, "the log on disk has what it calls committed"
             self._term = write.hard_state.term
 
     def check_response(self, message: Message) -> None:

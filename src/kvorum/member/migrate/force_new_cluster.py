@@ -79,6 +79,7 @@ def remove_other_members(
     fork = (kept[-1].term if kept else state.term, last) if may_return else None
     added = removal_entries(configuration, members, local, term, last, fork)
     forced = HardState(term, state.vote if term == state.term else NONE, last + len(added))
+    assert len(kept) == len(entries), "a forced start discards no entry"
     # The log truncates everything after a rewritten entry, so rewrite from the first changed one.
     changed = next((at for at, entry in enumerate(entries) if kept[at] is not entry), len(kept))
     wal.flush(wal.prepare(forced, kept[changed:] + added))

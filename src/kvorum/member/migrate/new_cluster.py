@@ -33,6 +33,7 @@ def replace_members(store: Store, members: Sequence[MemberInfo], warn: old_membe
     cluster.mirror = V2Members(V2Store(store, time.time_ns))
     for member in members:
         cluster.add(member)
+    assert {*cluster.members} == {member.id for member in members}, "no member of the backup remains"
     store.consistent_index, store.term = len(members), TERM
     store.conf_state = encode_conf_state(_conf_state(members))
 
@@ -45,6 +46,7 @@ def make_log(folder: Path, snap: Path, members: Sequence[MemberInfo], local: Mem
     """
     cluster_id = request_ids.cluster_id(member.id for member in members)
     metadata = Metadata(NodeID=local.id, ClusterID=cluster_id)
+    assert local.id in _conf_state(members).voters, "a restored member can vote"
     last = len(members)
     wal = Wal.create(str(folder), metadata.SerializeToString())
     try:

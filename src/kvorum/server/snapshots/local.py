@@ -152,6 +152,7 @@ class Snapshots:
         Returns the same as ``Files.install``.
         """
         index = snapshot.metadata.index
+        assert index >= self._index, "a snapshot never replaces a newer one"
         if failpoint.enabled:
             failpoint.hit("raftBeforeApplySnap")
         loaded = self._files.install(index)
@@ -200,6 +201,7 @@ class Snapshots:
         """
         if index < self._raft.first_index:
             return
+        assert index <= self._store.consistent_index, "only applied entries leave the log"
         self._raft.create_snapshot(index, self._conf_state())
         self._raft.compact(index)
         self._truncated_to = index
@@ -207,6 +209,7 @@ class Snapshots:
             self._bytes_since_truncation = 0
 
     def _take(self, index: int) -> None:
+        assert self._index <= index <= self._store.consistent_index, "a snapshot has only applied entries"
         self._saving = True
         self._bytes_since_truncation += self.new_bytes
         self.new_bytes = 0

@@ -194,6 +194,7 @@ class Compaction:
         bucket = self._buckets[number]
         size = min(len(bucket), _SORT_RECORDS * REVISION_BYTES)
         self._doomed = sorted(_records(bytes(bucket[:size])), reverse=True)
+        assert self._doomed[0] < self._bound, "a compaction deletes nothing after its revision"
         if size == len(bucket):
             del self._buckets[number]
         else:

@@ -162,6 +162,8 @@ class Defragmentation:
         if failpoint.enabled:
             failpoint.hit("defragBeforeRename")
         backend = self._store.backend
+        assert self._store.generation == self._generation, "the copy is one of the current database"
+        assert not self._changed, "the copy has every change"
         put_in_place(copy.backend.path, backend)
         backend.swap_contents(copy.backend)
 

@@ -318,6 +318,7 @@ class Store:
         now = (self.consistent_index, self.term, self.conf_state)
         if now == self._consistent_written:
             return
+        assert now[0] >= self._consistent_written[0] or not self.backend.syncs.is_deferred, "applied twice"
         self._meta.put(CONSISTENT_INDEX, self.consistent_index.to_bytes(8, "big"))
         self._meta.put(TERM, self.term.to_bytes(8, "big"))
         if self.conf_state != self._consistent_written[2]:
@@ -566,6 +567,7 @@ class Store:
             return False
         if self.compactions_held or any(revision < job.revision for revision in self.pinned_revisions):
             return False
+        assert self.finished_compact_revision < job.revision <= self.compact_revision, "compacted in order"
         self.intact_revision = job.revision
         self.compaction_work += 1
         try:
@@ -576,6 +578,7 @@ class Store:
             self.compaction_fault = error.fault
             return False
         if is_done:
+            assert not any(job.backlog()), "a finished compaction has deleted all that left the index"
             self._meta.put(FINISHED_COMPACT, _marker_bytes(job.revision))
             self.finished_compact_revision = job.revision
             del self._compactions[0]

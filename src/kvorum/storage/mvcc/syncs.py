@@ -100,6 +100,7 @@ class Syncs:
             return
         number = self._env.info()["last_txnid"]  # a commit without changes has the number of the last one
         if self._wake is not None:
+            assert self._reader is not None, "a reader keeps the pages of the synced commit from reuse"
             self.unsynced = number - self._synced_number
             self._wake()
         elif number != self._synced_number:

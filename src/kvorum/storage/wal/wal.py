@@ -407,6 +407,7 @@ class Wal:
             data = b"".join(self._deferred)
             self._deferred.clear()
             self._deferred_bytes = 0
+        assert not (self._offset | len(data)) & 7, "length fields are aligned, so that no crash tears one"
         offset = self._offset
         self._offset = offset + len(data)
         if self._offset < self._segment_bytes:
@@ -439,6 +440,7 @@ class Wal:
             if failpoint.enabled:
                 failpoint.hit("wal_before_write")
             return 0.0
+        assert batch.offset <= self._written, "a reader would stop at a hole in the log"
         try:
             tail = self._segments[-1]
             started = self._clock()
@@ -475,6 +477,7 @@ class Wal:
         """
         self._check_usable()
         assert not batch.next_head, "a cut is more than a write and a sync"
+        assert batch.offset <= self._written, "a reader would stop at a hole in the log"
         tail = self._segments[-1]
         try:
             self._disk.pwrite(tail.handle, batch.data, batch.offset)
@@ -534,6 +537,7 @@ class Wal:
         In this order, a crash at any point leaves a valid log.
         """
         disk = self._disk
+        assert self._written == batch.offset + len(batch.data), "a cut removes no record"
         disk.truncate(tail.handle, batch.offset + len(batch.data))
         self.make_next_segment()
         fresh = self._next_segment
