@@ -81,6 +81,7 @@ def test_a_backlog_gives_whole_requests_and_stays_within_its_pool():
         backlog.add(AppliedBatch([Entry(0, index, 0, bytes(100))], 40, 40, index), index, 40)
     assert pool.used <= pool.limit
     assert (backlog.first > 40, backlog.waiting_since) == (True, 5)
+    assert backlog.take(3, 1 << 20) is None, "an upload that was planned before the drop would have a hole"
 
 
 def test_the_log_of_a_restarted_member_is_uploaded_from_the_end_of_the_archive():

@@ -102,7 +102,8 @@ class Backlog:
                 count, end = len(pieces), kept.position
                 if size >= max_bytes:
                     break
-        return None if end is None else (pieces[:count], end)
+        is_dropped = self.first > index + 1  # since the planner decided on this upload
+        return None if end is None or is_dropped else (pieces[:count], end)
 
     def before_newest(self) -> int:
         """Return the index before the batch of the newest request. A full snapshot will have all up to it."""
