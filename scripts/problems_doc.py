@@ -12,7 +12,6 @@ PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "problems
 BEGIN, END = "<!-- problems: made by scripts/problems_doc.py -->\n", "<!-- end of problems -->\n"
 
 DETAILS = {
-    "archive-empty-start": ". Restore it, or delete `member/archive-empty-start` on each member",
     "archive-snapshot": ", or the last one is two intervals old",
     "clock-drift": " by over 2.5 s, so point-in-time recovery can be inexact",
     "compaction-hash-check": ", twice in succession",
@@ -25,7 +24,6 @@ DETAILS = {
     "quorum": " (embedded members only)",
     "repair-limit": ", after three repairs within a day",
     "response-space": " ([limits](limits.md#large-responses)). Clears after a minute",
-    "scrub-verdict": ". Clears when a majority confirms the data",
     "v2-differs": ", and [cannot repair that](../operating/migrate.md#members-with-different-v2-keys)",
 }
 """How the page continues a summary: the thresholds and links that a member does not print."""
@@ -34,8 +32,8 @@ DETAILS = {
 def _row(name: str) -> str:
     kind = KINDS[name]
     label = f"**`{name}`**" if kind.is_urgent else f"`{name}`"
-    summary = re.sub(r"--[\w-]+", r"`\g<0>`", kind.summary)
-    return f"| {label} | {summary}{DETAILS.get(name, '')}. |\n"
+    summary, advice = (re.sub(r"--[\w-]+", r"`\g<0>`", text) for text in (kind.summary, kind.advice))
+    return f"| {label} | {summary}{DETAILS.get(name, '')}. | {advice} |\n"
 
 
 def fresh_page() -> str:
@@ -43,7 +41,7 @@ def fresh_page() -> str:
     before, _, rest = PAGE.read_text().partition(BEGIN)
     _, _, after = rest.partition(END)
     rows = "".join(map(_row, sorted(KINDS)))
-    return f"{before}{BEGIN}\n| kind | meaning |\n|---|---|\n{rows}\n{END}{after}"
+    return f"{before}{BEGIN}\n| kind | meaning | remedy |\n|---|---|---|\n{rows}\n{END}{after}"
 
 
 if __name__ == "__main__":
