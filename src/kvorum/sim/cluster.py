@@ -137,6 +137,7 @@ class SimulatedCluster:
             "initial-cluster-token": "sim",
             "snapshot-count": str(profile.snapshot_count),
             "experimental-snapshot-catchup-entries": str(profile.catchup_entries),
+            "backend-batch-interval": f"{profile.batch_interval_ms}ms",
             "heartbeat-interval": str(HEARTBEAT_MS),
             "election-timeout": str(profile.election_ms),
             "pre-vote": "true" if profile.pre_vote else "false",

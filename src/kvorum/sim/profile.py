@@ -57,6 +57,8 @@ class Profile:
     """Factor for the duration of faults."""
     leader_share: float = 0.4
     """The probability that a fault hits the leader instead of a random member."""
+    batch_interval_ms: int = 100
+    """With 2, even a light load commits the database at each tick."""
     snapshot_count: int = 60
     catchup_entries: int = 20
     compactions: bool = True
@@ -199,6 +201,7 @@ def draw(seed: int) -> Profile:
         tls=dice.random() < 0.5,
         care=dice.random() < 0.3,
         archive=dice.random() < 0.15,
+        batch_interval_ms=dice.choice((2, 100)),
     )
 
 

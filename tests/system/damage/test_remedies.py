@@ -99,6 +99,11 @@ def test_a_backup_names_a_deleted_file_and_what_saves_the_keys(member, kvorum, t
 
 
 def test_a_member_starts_without_a_snap_file_that_verify_says_to_move_away(member):
+    def has_all_markers():
+        messages = [record["msg"] for record in member.log_records()]
+        return messages.count("triggering snapshot") == messages.count("saved snapshot to disk")
+
+    wait_until(has_all_markers, "the log names the newest .snap file")
     member.stop()
     newest = max(member.data_dir.glob("member/snap/*.snap"))
     newest.write_bytes(b"junk")
