@@ -125,12 +125,13 @@ def main() -> int:
             _say(f"{took:4.0f} s  {server.name:12} {row.name:20} {report.cell(row, sample)}")
             samples.setdefault(row.name, {}).setdefault(server.name, []).append(sample)
             file.write_text(json.dumps(report.as_json(samples, about), indent=1))
-        if len(failures) > earlier:
+        # An added build is only compared, so its failure does not discard the results of the others.
+        if any(f" failed with {name}," in text for text in failures[earlier:] for name in report.RECORDED):
             _say(f"bench: the part {part.name} FAILED, so none of its rows is shown or recorded")
             for row in part.rows:
                 samples.pop(row.name, None)
         elif sizes == FULL:  # the titles of the rows name these sizes
-            report.record(report.lines({row.name: samples[row.name] for row in part.rows}), about)
+            report.record([line for line in report.lines(samples) if line.row in part.rows], about)
     if samples:
         console = Console(width=None if sys.stdout.isatty() else _TABLE_COLUMNS)
         console.print(*report.tables(report.lines(samples), [server.name for server in measured]))

@@ -31,7 +31,10 @@ class Sizes:
     - ``idle`` is the number of watchers without events.
     - ``leases`` are renewed ``keepalives`` times in total, and ``expiring`` leases expire together.
     - ``nodes`` is the number of Kubernetes' Lease objects, each of which is updated once.
-    - ``failovers`` is how often the leader of three members is killed.
+    - ``failovers`` is how often the leader of three members is killed, and ``starts`` how often they start.
+    - ``slow_puts`` are sent at 20 a second, and ``puts_before_crash`` as fast as possible. The latter is no
+      multiple of the snapshot count, so that the kills meet different phases.
+    - ``connections`` are opened at once.
     """
 
     seconds: float = 2.0
@@ -48,6 +51,10 @@ class Sizes:
     expiring: int = 10_000
     nodes: int = 100_000
     failovers: int = 5
+    starts: int = 5
+    slow_puts: int = 200
+    puts_before_crash: int = 36_000
+    connections: int = 3_000
 
 
 FULL: Final = Sizes()
@@ -63,6 +70,10 @@ QUICK: Final = Sizes(
     expiring=1_000,
     nodes=5_000,
     failovers=2,
+    starts=1,
+    slow_puts=40,
+    puts_before_crash=3_000,
+    connections=200,
 )
 
 
@@ -72,7 +83,8 @@ class Sample:
 
     ``generator_share`` is the share of one core that our own generator used (NaN: not measured). Near 1, the
     generator was the limit and not the server. ``auth_ratio`` is the value divided by that of the same load
-    without authentication.
+    without authentication. Only a load that may disrupt the cluster counts ``elections`` and
+    ``failed_requests``.
     """
 
     value: float
@@ -81,6 +93,8 @@ class Sample:
     worst_ms: float = math.nan
     generator_share: float = math.nan
     auth_ratio: float = math.nan
+    elections: float = math.nan
+    failed_requests: float = math.nan
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +153,8 @@ class Part:
     ``sync_ms`` has one number for each member: how much longer each of its syncs takes. ``write_files`` runs
     before the members start, and ``prepare`` before the first row. Rows that send HTTP to the client port
     need ``has_one_port``, and rows that start a member again need ``reads_log`` to learn when it serves.
-    A part that takes long, or whose values hardly vary, has fewer ``rounds``.
+    A part that takes long, or whose values hardly vary, has fewer ``rounds``. With ``has_tls``, the keys are
+    ECDSA unless ``has_rsa_keys``.
     """
 
     name: str
@@ -154,6 +169,7 @@ class Part:
     reads_log: bool = False
     is_v2: bool = False
     rounds: int = 2
+    has_rsa_keys: bool = False
 
 
 def one_of(measure: Callable[[Bench], Mapping[str, Sample]], name: str) -> Callable[[Bench], Sample]:

@@ -22,7 +22,7 @@ from tests.support.process import Member, Program
 
 from bench import report, results, servers
 from bench.load import generator, h2load, messages
-from bench.parts import large
+from bench.parts import go_load, large
 
 SECTION: Final = "Two builds in pairs"
 ROUNDS: Final = 12
@@ -55,6 +55,25 @@ def _ranges(value: bytes, member: Member) -> float:
     if read.data_bytes < _RANGES * RANGE_KEYS * len(value):
         raise h2load.LoadError("the ranges were smaller than their values")
     return used.per_request(_RANGES)
+
+
+def _go_load(load: str, count: int, member: Member) -> float:
+    return go_load.own_load(member, load, count)["cpu"]
+
+
+_LOADS: Final[dict[str, tuple[str, Load]]] = {
+    "noise": ("a put, with the same build twice, to show the noise", partial(puts, count=PUTS // 3)),
+    "put": ("a put", partial(puts, count=PUTS // 3)),
+    "range": (f"a range of {RANGE_KEYS:,} values of 256 bytes", partial(_ranges, messages.VALUE)),
+    "range-2k": (f"a range of {RANGE_KEYS:,} values of 2 kB", partial(_ranges, large.VALUE)),
+}
+_GO_LOADS: Final[dict[str, tuple[str, Load]]] = {
+    "get": ("a linearizable get", partial(_go_load, "get", 15_000)),
+    "read-txn": ("a reading transaction", partial(_go_load, "read-txn", 5_000)),
+    "write-txn": ("a writing transaction", partial(_go_load, "write-txn", 5_000)),
+    "kubernetes": ("a Kubernetes request", partial(_go_load, "kubernetes", 6_000)),
+}
+"""These need the program that ``make bench`` builds, so they run only if ``--only`` names them."""
 
 
 def together(load: Load, *kinds: Kind, rounds: int = ROUNDS) -> list[list[float]]:
@@ -96,6 +115,10 @@ def main() -> int:
     parser.add_argument("--after", type=Path, default=servers.FOLDERS[servers.COMPILED])
     parser.add_argument("--pairs", type=int, default=4, help="pairs of members for each row (4)")
     parser.add_argument("--record", action="store_true", help=f"write the rows to the section {SECTION!r}")
+    loads = _LOADS | _GO_LOADS
+    parser.add_argument(
+        "--only", nargs="+", choices=loads, default=list(_LOADS), help=f"({' '.join(_LOADS)})"
+    )
     options = parser.parse_args()
     for folder in (options.before, options.after):
         if not (folder / "kvorum").is_dir():  # Python would silently import the installed package
@@ -103,14 +126,10 @@ def main() -> int:
     old, new = _on_one_core(options.before), _on_one_core(options.after)
     about = report.about("bench.pairs", build=servers.COMPILED)
     about["command"] = "python -m bench.pairs --before FOLDER --record"
-    short_puts, rows = partial(puts, count=PUTS // 3), []
-    for name, load, second in (
-        ("a put, with the same build twice, to show the noise", short_puts, old),
-        ("a put", short_puts, new),
-        (f"a range of {RANGE_KEYS:,} values of 256 bytes", partial(_ranges, messages.VALUE), new),
-        (f"a range of {RANGE_KEYS:,} values of 2 kB", partial(_ranges, large.VALUE), new),
-    ):
-        rows.append(row(name, _in_pairs(load, old, second, options.pairs)))
+    rows = []
+    for name in options.only:
+        title, load = loads[name]
+        rows.append(row(title, _in_pairs(load, old, old if name == "noise" else new, options.pairs)))
         print(" | ".join(rows[-1]), flush=True)
     if options.record:
         results.record(SECTION, ("", "CPU time before", "after", "relative throughput"), rows, about)

@@ -166,8 +166,6 @@ def main() -> None:
     if arguments.before:
         libraries[BEFORE] = ours("kvorum.client", arguments.before)
     about = report.about("bench.python_clients", "etcd 3.7 as the server", build=servers.INTERPRETED)
-    if arguments.before:
-        about["command"] = about["command"].replace(str(arguments.before), "FOLDER")
     rows = []
     with (
         TemporaryDirectory(dir=servers.OUT) as folder,

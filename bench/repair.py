@@ -4,7 +4,6 @@ import argparse
 import os
 import shutil
 import statistics
-import subprocess
 import sys
 import threading
 import time
@@ -19,13 +18,12 @@ from typing import Final
 import grpc
 from tests.support.client import Client
 from tests.support.process import Member
-from tests.support.waiting import wait_until
 
 from bench import report, results, servers, stores
-from bench.load import h2load, messages
+from bench.load import h2load
 from bench.load.h2load import LoadError
 from bench.model import FULL, Bench, Part
-from bench.parts import large
+from bench.parts import checked, large
 from bench.run import started
 from bench.servers import Server
 
@@ -47,19 +45,10 @@ _DISK_BYTES_PER_KEY: Final = 4 * 4096
 @contextmanager
 def _endless_puts(bench: Bench) -> Iterator[None]:
     """Keep 1,024 puts in flight. A pause between two loads would let the scrub speed up."""
-    body = bench.scratch / "body"
-    body.write_bytes(messages.put(0))
-    command = ["h2load", f"-D{h2load.RUN_SECONDS:.0f}", "-c16", "-m64", "-t1", f"--data={body}"]
-    command += [*(f"-H{header}" for header in h2load.HEADERS), bench.member.url + messages.PUT_PATH]
-    warm = bench.revision() + 10_000
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as load:
-        try:
-            wait_until(lambda: bench.revision() > warm, "the first puts")
-            yield
-            if load.poll() is not None:
-                raise LoadError("the puts ended before the scrub")
-        finally:
-            load.kill()
+    with checked.endless_puts(bench, 10_000) as load:
+        yield
+        if load.poll() is not None:
+            raise LoadError("the puts ended before the scrub")
 
 
 def _rate_during(bench: Bench, work: Callable[[], object]) -> tuple[float, float]:

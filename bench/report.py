@@ -1,12 +1,11 @@
 """Turn samples into tables with medians and ratios: for the documents, and with targets for the terminal."""
 
+import argparse
 import math
 import os
 import platform
-import re
 import statistics
 import subprocess
-import sys
 import sysconfig
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, astuple, dataclass
@@ -14,6 +13,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
+import psutil
 from rich.table import Table
 
 from bench import results
@@ -23,8 +23,9 @@ from bench.run import Samples
 from bench.servers import COMPILED, ETCD, INTERPRETED
 from kvorum.runtime.system.build import build_kind
 
-_RECORDED: Final = (ETCD, INTERPRETED, COMPILED)
-_BUSY_LOAD: Final = 0.7
+RECORDED: Final = (ETCD, INTERPRETED, COMPILED)
+_BUSY_CORES: Final = 0.2
+_LOAD_SECONDS: Final = 1.0
 AUTH_COST: Final = "The cost of authentication"
 """The section with the ratios of the CPU time with authentication to that without."""
 
@@ -51,6 +52,8 @@ class Line:
         """Whether the compiled build has reached the target, or None if that is not known."""
         if self.row.target is None or COMPILED not in self.medians:
             return None
+        if self.medians[COMPILED].elections > 0:
+            return False
         value = self.medians[COMPILED].value if self.row.kind == BOUND else self.ratio(COMPILED)
         if math.isnan(value):
             return None
@@ -109,6 +112,10 @@ def cell(row: Row, sample: Sample | None) -> str:
     if sample is None:
         return "-"
     shown = f"{_figure(sample.value)} {row.unit}".replace(" /s", "/s")
+    if not math.isnan(sample.elections):
+        shown += f", {_counted(sample.elections, 'election')}"
+    if sample.failed_requests > 0:
+        shown += f", {_counted(sample.failed_requests, 'failed request')}"
     unit = "" if row.unit == "ms" else " ms"
     behind = {
         f"p50 {_figure(sample.p50_ms)}{unit}": sample.p50_ms,
@@ -121,6 +128,10 @@ def cell(row: Row, sample: Sample | None) -> str:
         text for text, value in behind.items() if not math.isnan(value) and (unit or value != sample.value)
     ]
     return f"{shown} ({', '.join(latencies)})" if latencies else shown
+
+
+def _counted(count: float, noun: str) -> str:
+    return f"{count:,g} {noun}{'' if count == 1 else 's'}"
 
 
 def _figure(value: float) -> str:
@@ -166,7 +177,7 @@ def _table(*headings: str) -> Table:
 
 def tables(all_lines: Sequence[Line], servers: Sequence[str]) -> list[Table]:
     """Return the tables for a terminal. It is narrow, so they leave out the latencies."""
-    added = [server for server in servers if server not in _RECORDED and COMPILED in servers]
+    added = [server for server in servers if server not in RECORDED and COMPILED in servers]
     main = _table(
         *_headings(servers), *(f"{COMPILED} / {name}" for name in added), "spread", "target", "reached"
     )
@@ -184,11 +195,11 @@ def tables(all_lines: Sequence[Line], servers: Sequence[str]) -> list[Table]:
 
 def record(all_lines: Sequence[Line], about: Mapping[str, str], root: Path = results.ROOT) -> None:
     """Write the lines that have etcd and both builds to ``bench/RESULTS.md``."""
-    whole = [line for line in all_lines if {*_RECORDED} <= {*line.medians}]
+    whole = [line for line in all_lines if {*RECORDED} <= {*line.medians}]
     for part in PARTS:
-        if cells := [line.cells(_RECORDED) for line in whole if line.row in part.rows]:
-            results.record(part.section, _headings(_RECORDED), cells, about, root)
-    if cells := _auth_costs(whole, _RECORDED):
+        if cells := [line.cells(RECORDED) for line in whole if line.row in part.rows]:
+            results.record(part.section, _headings(RECORDED), cells, about, root)
+    if cells := _auth_costs(whole, RECORDED):
         results.record(AUTH_COST, ("", "etcd 3.7", INTERPRETED, COMPILED), cells, about, root)
 
 
@@ -205,6 +216,14 @@ def as_json(samples: Samples, about: Mapping[str, str]) -> dict[str, Any]:
     return {"about": dict(about), "rows": rows}
 
 
+def _command(module: str) -> str:
+    """Return the command without the options for comparisons with other builds, which are not recorded."""
+    parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
+    for option in ("--add", "--before", "--servers"):
+        parser.add_argument(option)
+    return " ".join(["python -m", module, *parser.parse_known_args()[1]])
+
+
 def about(module: str, *conditions: str, build: str = "") -> dict[str, str]:
     """Return what the results of ``python -m module`` depend on. Nothing identifies the machine's owner."""
     cpu = [line for line in _read("/proc/cpuinfo").splitlines() if line.startswith("model name")]
@@ -215,8 +234,9 @@ def about(module: str, *conditions: str, build: str = "") -> dict[str, str]:
         f"{int(memory[1]) / 2**20:.0f} GiB" if memory else "unknown memory",
         f"{platform.system()} {platform.release().partition('-')[0]}",
     )
-    load = os.getloadavg()[0]
-    conditions += (f"load {load:.1f} at the start{' (busy)' if load > _BUSY_LOAD else ''}",)
+    # The load average would still show the previous command.
+    load = sum(psutil.cpu_percent(_LOAD_SECONDS, percpu=True)) / 100
+    conditions += (f"load {load:.1f} at the start{' (busy)' if load > _BUSY_CORES else ''}",)
     if "--enable-optimizations" not in (sysconfig.get_config_var("CONFIG_ARGS") or ""):
         conditions += ("unoptimized Python",)
     build = build or build_kind()
@@ -225,9 +245,7 @@ def about(module: str, *conditions: str, build: str = "") -> dict[str, str]:
         "date": datetime.now(UTC).strftime("%Y-%m-%d"),
         "commit": (first_line("git", "rev-parse", "--short=8", "HEAD") or "unknown")
         + (" with changes" if changed else ""),
-        "command": re.sub(
-            r"(--add[ =][^ =]+=)\S+", r"\1FOLDER", " ".join(["python -m", module, *sys.argv[1:]])
-        ),
+        "command": _command(module),
         "machine": ", ".join(machine),
         "Python": f"{platform.python_implementation()} {sysconfig.get_python_version()}, {build}",
         "conditions": ", ".join(conditions),

@@ -14,7 +14,8 @@ RUNS: Final = "Runs"
 HEADLINES: Final = "Speed"
 """The section of the README."""
 ETCD_LEADS: Final = "**etcd is ahead**"
-"""The beginning of the line in the README that says where etcd is faster."""
+"""The beginning of the README's line before the table of the rows in which etcd is ahead."""
+_README_HEADINGS: Final = ("", "etcd 3.7", "Kvorum, interpreted", "Kvorum, compiled")
 SIZING: Final = "Cores, followers and proxies"
 """The section of the sizing page."""
 SIZING_PAGE: Final = "docs/reference/limits.md"
@@ -37,10 +38,13 @@ def read(text: str, section: str) -> dict[str, list[str]]:
     return {row[0]: row for row in rows}
 
 
-def _replace(text: str, section: str, headings: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+def _table(headings: Sequence[str], rows: Iterable[Sequence[str]], rule: str = "---:|") -> str:
     head, *body = (f"| {' | '.join(row)} |\n" for row in (headings, *rows))
-    rule = "|---|" + ("---|" if section == RUNS else "---:|") * (len(headings) - 1)
-    table = f"{head}{rule}\n{''.join(body)}"
+    return f"{head}|---|{rule * (len(headings) - 1)}\n{''.join(body)}"
+
+
+def _replace(text: str, section: str, headings: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    table = _table(headings, rows, "---|" if section == RUNS else "---:|")
     if found := _find(text, section):
         return text[: found.start(1)] + table + text[found.end(1) :]
     return text.replace(f"## {RUNS}\n", f"## {section}\n\n{table}\n## {RUNS}\n")
@@ -97,36 +101,41 @@ def _with_conditions(page: str, rows: Iterable[list[str] | None], results: str) 
     return _with_line(page, "Measured:", "; ".join(sorted(used)) or "not yet")
 
 
-def _etcds_leads(rows: Iterable[Sequence[str]], column: int) -> list[str]:
-    """Return the names and ratios of the rows in which etcd is ahead of the build with this ratio column."""
-    leads = []
-    for row in rows:
-        ratio, is_throughput = float(row[column].removesuffix("x")), bare(row[1]).endswith("/s")
-        if ratio < 1 if is_throughput else ratio > 1:
-            leads.append(f'"{row[0]}" ({row[column]})')
-    return leads
+def _is_behind(row: Sequence[str], column: int) -> bool:
+    """Return whether etcd is ahead of the build with this ratio column."""
+    ratio = float(row[column].removesuffix("x"))
+    return ratio < 1 if bare(row[1]).endswith("/s") else ratio > 1
+
+
+def _headline(row: Sequence[str]) -> list[str]:
+    """Return a row's cells for the README. A value that is worse than etcd's is bold."""
+    builds = {at: f"{bare(row[at - 1])} ({row[at]})" for at in (3, 5)}
+    return [
+        row[0],
+        bare(row[1]),
+        *(f"**{text}**" if _is_behind(row, at) else text for at, text in builds.items()),
+    ]
 
 
 def _with_etcds_leads(readme: str, results: str) -> str:
-    """Return the README with a sentence that says in which of all recorded rows etcd is ahead."""
+    """Return the README with all rows in which etcd is ahead, beginning with those of the compiled build."""
     rows = _compared(results).values()
-    interpreted, compiled = _etcds_leads(rows, 3), _etcds_leads(rows, 5)
-    counts = f"of the interpreted build in {len(interpreted)} of the {len(rows)} recorded comparisons"
-    names = f": {', '.join(compiled)}" if compiled else ""
-    return _with_line(readme, ETCD_LEADS, f"{counts}, and of the compiled build in {len(compiled)}{names}")
+    interpreted, compiled = ([row for row in rows if _is_behind(row, at)] for at in (3, 5))
+    text = (
+        f"{ETCD_LEADS} of the compiled build in {len(compiled)} of the {len(rows)} recorded comparisons, "
+        f"and of the interpreted build in {len(interpreted)}"
+    )
+    leads = [*compiled, *(row for row in interpreted if row not in compiled)]
+    text += f", shown in bold:\n\n{_table(_README_HEADINGS, map(_headline, leads))}" if leads else ".\n"
+    return re.sub(rf"^{re.escape(ETCD_LEADS)} .*\n(\n(\|.*\n)+)?", lambda _: text, readme, flags=re.M)
 
 
 def with_headlines(readme: str, results: str) -> str:
     """Return the README with the current values of the rows that it names, and with their conditions."""
     rows = _recorded(readme, HEADLINES, results)
-    cells = [
-        [name, bare(row[1]), f"{bare(row[2])} ({row[3]})", f"{bare(row[4])} ({row[5]})"]
-        if row
-        else [name, *"---"]
-        for name, row in rows.items()
-    ]
+    cells = [_headline(row) if row else [name, *"---"] for name, row in rows.items()]
     readme = _with_etcds_leads(_with_conditions(readme, rows.values(), results), results)
-    return _replace(readme, HEADLINES, ("", "etcd 3.7", "Kvorum, interpreted", "Kvorum, compiled"), cells)
+    return _replace(readme, HEADLINES, _README_HEADINGS, cells)
 
 
 def _microseconds(cell: str) -> float:

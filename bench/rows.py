@@ -5,7 +5,19 @@ from typing import Final
 
 from bench.load import messages
 from bench.model import BOUND, COST, RATE, Bench, Part, Row, Sample, one_of
-from bench.parts import checked, cluster, go_load, large, leases, permissions, v2, waits, watches
+from bench.parts import (
+    checked,
+    cluster,
+    footprint,
+    go_load,
+    large,
+    leases,
+    permissions,
+    recovery,
+    v2,
+    waits,
+    watches,
+)
 from bench.parts.clients import CLIENTS
 
 _H2LOAD: Final = ("h2load",)
@@ -93,7 +105,7 @@ _NODES: Final = (
     ),
 )
 _CLUSTER: Final = (
-    _cpu("cluster-put", "a put to three members, 1,000 clients", 0.3, go_load.put_cost),
+    _cpu("cluster-put", "a put to three members, 1,000 clients", 0.25, go_load.put_cost),
     _cpu("cluster-get", "a get from three members, 16 clients", 0.5, go_load.get_cost),
     _rate("cluster-put-16", "puts to three members, 16 clients", None, cluster.put_through_first),
 )
@@ -171,6 +183,8 @@ STANDING: Final = (
 """Rows with long-lived streams. The memory row must come first."""
 
 _THREE: Final = (0, 0, 0)
+_FOOTPRINT: Final = "Disk writes and idle memory"
+_RECOVERY: Final = "Start and reconnection"
 USUAL: Final = (
     Part("small", "One member", _SMALL, prepare=_write_key),
     Part("tls", "TLS and Kubernetes", _TLS, has_tls=True),
@@ -197,6 +211,19 @@ USUAL: Final = (
     Part("slow-disks", "Three members", _SLOW_DISKS, (5, 5, 5), prepare=_write_key, rounds=1),
     Part("slow-member", "Three members", _SLOW_MEMBER, (0, 0, 50), rounds=1),
     Part("shares", "CPU time of each process", cluster.SHARES, _THREE, prepare=_write_key, rounds=1),
+    Part("quiet", _FOOTPRINT, footprint.QUIET, _THREE, has_tls=True, rounds=1),
+    Part("wear", _FOOTPRINT, [footprint.KUBERNETES], has_tls=True, rounds=1),
+    Part(
+        "recovery",
+        _RECOVERY,
+        [recovery.START, recovery.RECONNECT],
+        _THREE,
+        has_tls=True,
+        has_rsa_keys=True,
+        reads_log=True,
+        rounds=1,
+    ),
+    Part("crash", _RECOVERY, [recovery.CRASH_RESTART], reads_log=True, rounds=1),
     Part(
         "large",
         "A million values",

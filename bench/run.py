@@ -1,5 +1,6 @@
 """Run the parts of the benchmark in rounds, with the servers in turn."""
 
+import compileall
 import os
 import shutil
 import subprocess
@@ -36,7 +37,22 @@ def missing(part: Part, row: Row, servers: Sequence[Server]) -> list[str]:
     """Return the programs that a row needs and that this machine lacks."""
     programs = [(server.v2_program if part.is_v2 else server.program).command[0] for server in servers]
     needs = (*row.needs, *programs, *(["strace"] if any(part.sync_ms) else []))
+    needs += ("openssl",) if part.has_rsa_keys else ()
     return [Path(name).name for name in needs if shutil.which(name) is None]
+
+
+def _certificates(part: Part, folder: Path) -> tuple[Path, tuple[Path, Path], tuple[Path, Path]]:
+    """Write a CA's certificate, and a certificate and its key for the members and for the clients."""
+    if part.has_rsa_keys:
+        cert, key = folder / "rsa.pem", folder / "rsa-key.pem"
+        request = (
+            "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=all -addext subjectAltName=IP:127.0.0.1"
+        )
+        subprocess.run([*request.split(), "-out", cert, "-keyout", key], capture_output=True, check=True)
+        return cert, (cert, key), (cert, key)
+    authority = Authority(folder / "certificates")
+    own, clients = authority.issue("member"), authority.issue("client")
+    return authority.path, (own.cert, own.key), (clients.cert, clients.key)
 
 
 @contextmanager
@@ -44,10 +60,10 @@ def started(part: Part, server: Server, sizes: Sizes, folder: Path) -> Iterator[
     """Start the members of a part in a folder, and kill them after the block."""
     flags, credentials, tls_flags = [*part.flags], None, ()
     if part.has_tls:
-        authority = Authority(folder / "certificates")
-        own, clients = authority.issue("member"), authority.issue("client")
-        credentials, tls_flags = authority.credentials(clients), authority.ctl_flags(clients)
-        files = f"cert-file={own.cert}", f"key-file={own.key}", f"trusted-ca-file={authority.path}"
+        authority, (own_cert, own_key), (cert, key) = _certificates(part, folder)
+        credentials = grpc.ssl_channel_credentials(*(file.read_bytes() for file in (authority, key, cert)))
+        tls_flags = f"--cacert={authority}", f"--cert={cert}", f"--key={key}"
+        files = f"cert-file={own_cert}", f"key-file={own_key}", f"trusted-ca-file={authority}"
         flags += [f"--{port}{flag}" for port in ("", "peer-") for flag in (*files, "client-cert-auth")]
     program = server.v2_program if part.is_v2 else server.program
     if not (part.has_one_port or part.is_v2):
@@ -60,6 +76,8 @@ def started(part: Part, server: Server, sizes: Sizes, folder: Path) -> Iterator[
     if part.write_files is not None:
         part.write_files(folder)
     programs = [with_slow_syncs(program, sync_ms) for sync_ms in part.sync_ms]
+    if server.package is not None:
+        compileall.compile_dir(server.package, quiet=2)  # as an installation does
     os.sync()  # so that the writes of the previous server do not delay this one
     with forming(folder, programs, flags, credentials=credentials) as cluster:
         leader = cluster.wait_leader()

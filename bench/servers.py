@@ -25,12 +25,16 @@ _SYNCS: Final = "fdatasync,fsync,msync,pwritev2"
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """A server: its programs for a member with the v3 and the v2 API, and the command of its ``etcdutl``."""
+    """A server: its programs for a member with the v3 and the v2 API, and the command of its ``etcdutl``.
+
+    ``package`` is the folder with Kvorum's modules.
+    """
 
     name: str
     program: Program
     v2_program: Program
     utl: Sequence[str]
+    package: Path | None = None
 
 
 def etcd() -> Server:
@@ -43,7 +47,7 @@ def kvorum(name: str, folder: Path) -> Server:
     python = "/usr/bin/env", f"PYTHONPATH={folder.absolute()}", sys.executable, "-c"
     utl = "kvorum.utl" if (folder / "kvorum" / "utl" / "main.py").exists() else "kvorum.tools.utl"
     program = Program(f"kvorum-{name}", (*python, _MAIN.format("kvorum")))
-    return Server(name, program, program, (*python, _MAIN.format(utl)))
+    return Server(name, program, program, (*python, _MAIN.format(utl)), folder / "kvorum")
 
 
 def with_slow_syncs(program: Program, sync_ms: int) -> Program:

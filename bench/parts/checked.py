@@ -1,11 +1,14 @@
 """Run h2load and check that the server did what was asked."""
 
-from collections.abc import Callable
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 
 from google.protobuf import json_format
 from google.protobuf.message import Message
 from tests.support.client import Client
+from tests.support.waiting import wait_until
 
 from bench.load import h2load, messages
 from bench.load.h2load import Load, LoadError, Report
@@ -30,6 +33,22 @@ def write(bench: Bench, load: Load, path: str, body: bytes) -> Report:
     report = h2load.run(load, bench.member.url, path, body, bench.scratch)
     check_revision(bench, before, load.requests)
     return report
+
+
+@contextmanager
+def endless_puts(bench: Bench, first: int) -> Iterator[subprocess.Popen[bytes]]:
+    """Keep 1,024 puts in flight. Yields the process of h2load when the ``first`` puts are applied."""
+    body = bench.scratch / "body"
+    body.write_bytes(messages.put(0))
+    command = ["h2load", f"-D{h2load.RUN_SECONDS:.0f}", "-c16", "-m64", "-t1", f"--data={body}"]
+    command += [*(f"-H{header}" for header in h2load.HEADERS), bench.member.url + messages.PUT_PATH]
+    warm = bench.revision() + first
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as load:
+        try:
+            wait_until(lambda: bench.revision() > warm, "the first puts")
+            yield load
+        finally:
+            load.kill()
 
 
 def check_revision(bench: Bench, before: int, writes: int) -> None:

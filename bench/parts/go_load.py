@@ -51,16 +51,19 @@ def parse(output: str) -> Sample:
     return Sample(float(rate[1]), *(float(seconds.get(rank, "nan")) * 1000 for rank in ("50", "99")))
 
 
-def _command(bench: Bench, members: Sequence[Member], connections: int, clients: int, load: str) -> list[str]:
+def command_for(
+    bench: Bench, members: Sequence[Member], connections: int, clients: int, load: str
+) -> list[str]:
+    """Return the command of ``benchmark`` for a load, without its total."""
     endpoints = ",".join(member.url for member in members)
     shape = f"--endpoints={endpoints}", f"--conns={connections}", f"--clients={clients}"
     return [BENCHMARK, *bench.tls_flags, *shape, *load.split()]
 
 
 def _send(bench: Bench, command: Sequence[str], total: int) -> Sample:
-    before = bench.revision()
+    before = bench.revision() if {"put", "txn-put"} & {*command} else None
     sample = parse(output_of(*command, f"--total={total}"))
-    if {"put", "txn-put"} & {*command}:
+    if before is not None:
         checked.check_revision(bench, before, total)
     return sample
 
@@ -71,13 +74,14 @@ def _cost(connections: int, clients: int, load: str, divisor: int) -> Callable[[
     def measure(bench: Bench) -> Sample:
         members, total = bench.cluster.members, bench.sizes.many // divisor
         used = CpuTime(*(member.pid for member in members))
-        sample = _send(bench, _command(bench, members, connections, clients, load), total)
+        sample = _send(bench, command_for(bench, members, connections, clients, load), total)
         return replace(sample, value=used.per_request(total))
 
     return measure
 
 
 stm_cost: Final = _cost(10, 100, _STM, 10)
+stm_cost_as_user: Final = _cost(10, 100, f"--user=app:app {_STM}", 10)
 txn_put_cost: Final = _cost(10, 100, _TXN_PUT, 6)
 put_cost: Final = _cost(100, 1000, _PUT, 3)
 get_cost: Final = _cost(16, 16, _GET, 6)
@@ -85,12 +89,12 @@ get_cost: Final = _cost(16, 16, _GET, 6)
 
 def put_many(bench: Bench) -> dict[str, Sample]:
     """Measure the rate and the p99 of puts from 1,000 clients. The first puts wait for the TLS handshakes."""
-    sample = _send(bench, _command(bench, [bench.member], 100, 1000, _PUT), bench.sizes.many // 3)
+    sample = _send(bench, command_for(bench, [bench.member], 100, 1000, _PUT), bench.sizes.many // 3)
     return {"tls-put": sample, "tls-put-p99": replace(sample, value=sample.p99_ms)}
 
 
 def _rate(bench: Bench, members: Sequence[Member], clients: int, load: str) -> Sample:
-    command = _command(bench, members, clients, clients, load)
+    command = command_for(bench, members, clients, clients, load)
     return checked.for_seconds(bench, 20 * clients, lambda total: _send(bench, command, total))
 
 
@@ -110,7 +114,7 @@ def put_through(leader: Member, bench: Bench) -> Sample:
 
 def get_beside_writers(bench: Bench) -> Sample:
     """Measure the rate of gets from three clients, while 16 others put 500 keys a second."""
-    command = _command(bench, bench.cluster.members, 16, 16, f"{_PUT} --rate=500 --total=900000")
+    command = command_for(bench, bench.cluster.members, 16, 16, f"{_PUT} --rate=500 --total=900000")
     started, quiet = bench.revision() + 100, subprocess.DEVNULL
     with subprocess.Popen(command, env=clean_environment(), stdout=quiet, stderr=quiet) as writers:
         try:
@@ -124,9 +128,14 @@ def get_beside_writers(bench: Bench) -> Sample:
             writers.kill()
 
 
+def own_load(member: Member, load: str, count: int, *flags: str) -> dict[str, float]:
+    """Send a load of ``bench/go`` to a member, and return the numbers that it prints."""
+    target = f"--endpoint={member.url}", f"--pid={member.pid}"
+    return json.loads(output_of(OWN_LOAD, *target, f"--count={count}", *flags, load))
+
+
 def _own_load(bench: Bench, load: str, count: int, *flags: str) -> dict[str, float]:
-    member = f"--endpoint={bench.member.url}", f"--pid={bench.member.pid}", *bench.tls_flags
-    return json.loads(output_of(OWN_LOAD, *member, f"--count={count}", *flags, load))
+    return own_load(bench.member, load, count, *bench.tls_flags, *flags)
 
 
 def own_cost(bench: Bench, load: str, count: int, *flags: str) -> Sample:

@@ -26,6 +26,8 @@ FLAGS: Final = ("--bcrypt-cost=4",)
 JWT_FLAGS: Final = (*FLAGS, "--auth-token=jwt,priv-key=jwt.pem,sign-method=RS256,ttl=10m")
 
 _ROLE: Final = "small"
+_WIDE_ROLE: Final = "all"
+"""The keys of etcd's ``benchmark`` have no common prefix."""
 _USERS: Final = {"token": "app", "jwt": "app", "certificate": "client"}
 """The user of each kind of credential. ``client`` is the common name of the clients' certificate."""
 _CREDENTIALS: Final = {"token": "a simple token", "jwt": "a JWT", "certificate": "a client certificate"}
@@ -47,28 +49,29 @@ def write_jwt_key(folder: Path) -> None:
 
 
 def add_users(bench: Bench) -> None:
-    """Create the users, and a role for the keys of the loads. A user's password is its name."""
+    """Create the users, and the roles for the keys of the loads. A user's password is its name."""
     anyone = AuthClient(bench.client)
     for name in ("root", "app", "client"):
         anyone.auth("UserAdd", name=name, password=name)
     anyone.auth("UserGrantRole", user="root", role="root")
-    anyone.auth("RoleAdd", name=_ROLE)
-    permission = Permission(permType="READWRITE", key=b"small/", range_end=b"small0")
-    anyone.auth("RoleGrantPermission", name=_ROLE, perm=permission)
+    for role, first, end in ((_ROLE, b"small/", b"small0"), (_WIDE_ROLE, b"\0", b"\0")):
+        anyone.auth("RoleAdd", name=role)
+        permission = Permission(permType="READWRITE", key=first, range_end=end)
+        anyone.auth("RoleGrantPermission", name=role, perm=permission)
 
 
 @contextmanager
-def _only_for(user: str, bench: Bench) -> Iterator[None]:
+def _only_for(user: str, bench: Bench, role: str = _ROLE) -> Iterator[None]:
     """Enable authentication, with permissions for only one user, so that no other credential can succeed."""
     anyone = AuthClient(bench.client)
-    anyone.auth("UserGrantRole", user=user, role=_ROLE)
+    anyone.auth("UserGrantRole", user=user, role=role)
     anyone.auth("AuthEnable")
     with refused_with(errors.ERR_PERMISSION_DENIED):
         anyone.range(b"outside")
     yield
     token = anyone.auth("Authenticate", name="root", password="root").token
     AuthClient(bench.client, (("token", token),)).auth("AuthDisable")
-    anyone.auth("UserRevokeRole", name=user, role=_ROLE)
+    anyone.auth("UserRevokeRole", name=user, role=role)
 
 
 def _paired(load: str, credentials: Sequence[str], bench: Bench) -> Mapping[str, Sample]:
@@ -82,6 +85,11 @@ def _paired(load: str, credentials: Sequence[str], bench: Bench) -> Mapping[str,
             sample = send() if credential == "certificate" else send(f"--user={user}:{user}")
         samples[f"{credential}-{load}"] = replace(sample, auth_ratio=sample.value / without.value)
     return samples
+
+
+def _stm(bench: Bench) -> Sample:
+    with _only_for(_USERS["token"], bench, _WIDE_ROLE):
+        return go_load.stm_cost_as_user(bench)
 
 
 def _rows(load: str, *credentials: str) -> list[Row]:
@@ -101,6 +109,15 @@ ROWS: Final = (
     *_rows("get", "token", "certificate"),
     *_rows("put", "token"),
     *_rows("write-txn", "token"),
+    Row(
+        "auth-stm",
+        "CPU time: a small reading transaction, with TLS and authentication",
+        COST,
+        "µs",
+        0.25,
+        _stm,
+        (go_load.BENCHMARK,),
+    ),
 )
 JWT_ROWS: Final = (_rows("read-txn", "jwt")[1], _rows("get", "jwt")[1])
 """The kind of token is a flag, so these rows need members of their own."""

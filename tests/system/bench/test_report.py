@@ -141,13 +141,21 @@ def test_a_run_replaces_only_its_whole_rows(root):
 
 def test_the_readme_gets_its_rows_and_those_in_which_etcd_is_ahead(root):
     report.record([_line(row, 100, 100, 100) for row in ROWS.values()], ABOUT, root)
-    counts = f"{results.ETCD_LEADS} of the interpreted build in {{}} of the {len(ROWS)} recorded comparisons"
-    assert f"{counts.format(0)}, and of the compiled build in 0.\n" in (root / "README.md").read_text()
-    rate, cost, p99 = ROWS["put-1024"], ROWS["kubernetes-deadlines"], ROWS["tls-put-p99"]
-    report.record([_line(rate, 400, 200, 800), _line(cost, 400, 300, 200), _line(p99, 1, 3, 2)], ABOUT, root)
+    counts = (
+        f"{results.ETCD_LEADS} of the compiled build in {{}} of the {len(ROWS)} recorded comparisons, "
+        "and of the interpreted build in {}"
+    )
+    assert f"{counts.format(0, 0)}.\n\nMeasured" in (root / "README.md").read_text()
+    rate, cost, idle = ROWS["put-1024"], ROWS["kubernetes-deadlines"], ROWS["idle-memory"]
+    report.record(
+        [_line(rate, 400, 200, 800), _line(cost, 400, 300, 200), _line(idle, 10, 30, 20)], ABOUT, root
+    )
     readme = (root / "README.md").read_text()
     assert f"| {cost.title} | 400 µs | 300 µs (0.75x) | 200 µs (0.50x) |" in readme
-    assert f'{counts.format(2)}, and of the compiled build in 1: "{p99.title}" (2.00x).\n' in readme
+    assert readme.partition(counts.format(1, 2))[2].split("\n\n")[1].splitlines()[2:] == [
+        f"| {idle.title} | 10.0 MiB | **30.0 MiB (3.00x)** | **20.0 MiB (2.00x)** |",
+        f"| {rate.title} | 400/s | **200/s (0.50x)** | 800/s (2.00x) |",
+    ]
     assert "2026-01-02, on 96 cores" in readme
 
 
@@ -166,9 +174,32 @@ def test_the_sizing_page_gets_the_nodes_of_one_core(root):
     assert "core:** about 210,000 for the compiled build, 80,000 interpreted, and 40,000 for etcd.\n" in page
 
 
-def test_a_recorded_command_has_no_folder_of_the_machine(monkeypatch):
-    monkeypatch.setattr("sys.argv", ["bench", "--add", "old=/opt/kvorum-old", "--rounds", "3"])
-    assert report.about("bench")["command"] == "python -m bench --add old=FOLDER --rounds 3"
+def test_the_results_do_not_mention_an_added_build(monkeypatch, root):
+    added = "--add", "former=/opt/a former", "--servers=etcd,interpreted,compiled,former"
+    monkeypatch.setattr("sys.argv", ["bench", *added, "--rounds", "3"])
+    line = Line(ROWS["put-1"], dict.fromkeys((*SERVERS, "former"), Sample(1)))
+    report.record([line], report.about("bench"), root)
+    text = (root / RESULTS).read_text()
+    assert "`python -m bench --rounds 3`" in text
+    assert "former" not in text
+
+
+@pytest.mark.parametrize(
+    ("percents", "text"), [([1, 2], "load 0.0 at the start"), ([90, 10], "load 1.0 at the start (busy)")]
+)
+def test_only_present_work_makes_the_machine_busy(monkeypatch, percents, text):
+    monkeypatch.setattr("os.getloadavg", lambda: (7.0, 7.0, 7.0))
+    monkeypatch.setattr("psutil.cpu_percent", lambda *_, **__: percents)
+    assert text in report.about("bench")["conditions"].split(", ")
+
+
+@pytest.mark.parametrize("elections", [0, 2])
+def test_elections_are_shown_and_miss_the_target(elections):
+    etcd, ours = Sample(9, elections=1, failed_requests=3), Sample(5, elections=elections, failed_requests=0)
+    line = Line(ROWS["reconnect"], {"etcd": etcd, "compiled": ours})
+    assert "9.00 s, 1 election, 3 failed requests " in _shown([line], SERVERS)
+    assert f"5.00 s, {elections} elections" in line.cells(SERVERS)
+    assert line.reached == (elections == 0)
 
 
 def test_the_sizing_page_gets_the_limit_and_the_cores_of_etcd(root):

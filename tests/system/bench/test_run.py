@@ -5,6 +5,7 @@ import subprocess
 import sys
 from dataclasses import astuple, replace
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final
 
 import pytest
@@ -12,7 +13,7 @@ from bench import servers
 from bench.__main__ import chosen
 from bench.load.h2load import LoadError
 from bench.model import QUICK, Part, Sample
-from bench.parts import go_load, permissions
+from bench.parts import footprint, go_load, permissions
 from bench.rows import ROWS
 from bench.run import run, started, turns
 
@@ -42,6 +43,36 @@ def test_a_large_store_is_saved_restored_and_started_again(tmp_path: Path) -> No
     samples = measured(wanted, KVORUM, replace(QUICK, keys=1000), tmp_path)
     assert [name for name, sample in samples.items() if sample.value > 0] == wanted
     assert not any(tmp_path.iterdir())
+
+
+def test_deferred_writes_are_counted() -> None:
+    def put(_, client) -> int:
+        client.put(b"key", bytes(1_000_000))
+        return 1
+
+    part = Part("", "", (), flags=["--backend-batch-interval=1h", "--election-timeout=500"])
+    servers.OUT.mkdir(exist_ok=True)  # pytest's folders may be in memory, where no writes are counted
+    with (
+        TemporaryDirectory(dir=servers.OUT) as folder,
+        started(part, servers.etcd(), QUICK, Path(folder)) as bench,
+    ):
+        assert footprint.written(put, bench).value > 2000, "once in the log, and once in the database"
+
+
+def test_a_member_is_killed_under_writes(tmp_path: Path) -> None:
+    peers.program("h2load")
+    samples = measured(["crash"], KVORUM, replace(QUICK, puts_before_crash=10), tmp_path)
+    assert samples["crash-restart"].value > 0
+
+
+@pytest.mark.slow
+def test_the_footprint_and_the_recovery_are_measured() -> None:
+    peers.program(go_load.OWN_LOAD)
+    peers.program(go_load.BENCHMARK)
+    wanted = ["idle-memory", "paced-bytes", "kubernetes-bytes", "start", "reconnect"]
+    samples = measured(wanted, KVORUM, replace(QUICK, many=500, slow_puts=3, connections=10), servers.OUT)
+    assert [name for name, sample in samples.items() if sample.value > 0] == wanted
+    assert samples["reconnect"].elections >= 0
 
 
 def test_a_slow_disk_delays_each_write(tmp_path: Path) -> None:
@@ -77,6 +108,7 @@ def test_etcd_serves_grpc_on_a_port_of_its_own(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_the_loads_over_tls_run_with_each_credential(tmp_path: Path) -> None:
     peers.program(go_load.OWN_LOAD)
+    peers.program(go_load.BENCHMARK)
     wanted = [
         "kubernetes-deadlines",
         "node-leases",

@@ -1,0 +1,103 @@
+"""Rows with what a member takes from its machine besides CPU time: disk writes, and memory while idle."""
+
+import os
+import resource
+import signal
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+import psutil
+from tests.support.client import Client
+from tests.support.process import Member
+
+from bench.load import messages
+from bench.load.h2load import LoadError
+from bench.model import COST, Bench, Row, Sample
+from bench.parts import go_load
+
+_PUTS_PER_SECOND: Final = 20
+_VALUE: Final = messages.VALUE * 8
+_BLOCK_BYTES: Final = 512
+"""The unit of ``ru_oublock``."""
+
+
+def _total(members: Sequence[Member], file: str, field: str) -> int:
+    """Return the sum of a field of ``/proc/PID/file`` over the members and their helper processes."""
+    processes = [psutil.Process(member.pid) for member in members]
+    helpers = [helper for process in processes for helper in process.children(recursive=True)]
+    texts = (Path(f"/proc/{process.pid}/{file}").read_text() for process in processes + helpers)
+    return sum(int(text.partition(f"\n{field}:")[2].split()[0]) for text in texts)
+
+
+def _idle_memory(bench: Bench) -> Sample:
+    time.sleep(bench.sizes.seconds)
+    members = bench.cluster.members
+    return Sample(_total(members, "smaps_rollup", "Pss_Anon") / 1024 / len(members))
+
+
+def _stop(member: Member) -> int:
+    """Stop a member cleanly. Returns the bytes that it has written since its start."""
+    before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_oublock
+    if (status := member.stop()) not in (0, -signal.SIGTERM):  # etcd raises the signal again at its end
+        raise LoadError(f"{member.name} stopped with the status {status}")
+    return (resource.getrusage(resource.RUSAGE_CHILDREN).ru_oublock - before) * _BLOCK_BYTES
+
+
+def written(load: Callable[[Bench, Client], int], bench: Bench) -> Sample:
+    """Measure the kB that a member writes for a request. ``load`` returns the number of its requests.
+
+    A server may defer the writes to its database, so the count ends only after a clean stop.
+    """
+    cluster, leader = bench.cluster, bench.cluster.wait_leader()
+    os.sync()  # the kernel does not count a write to a page that is already dirty
+    before = _total(cluster.members, "io", "write_bytes")
+    requests = load(bench, cluster.client(leader))
+    cluster.wait_level()
+    members = [*cluster.followers(), cluster.wait_leader()]  # in this order, there is no election
+    for member in members:
+        cluster.forget(member)  # etcd would wait for these connections
+    total = sum(map(_stop, members)) - before
+    if total <= 0:
+        raise LoadError(f"the kernel counts no writes in {bench.scratch}, which must be on a disk")
+    cluster.restart_all()
+    return Sample(total / 1000 / requests / len(members))
+
+
+def _paced_puts(bench: Bench, client: Client) -> int:
+    began = time.monotonic()
+    for number in range(bench.sizes.slow_puts):
+        time.sleep(max(0, began + number / _PUTS_PER_SECOND - time.monotonic()))
+        client.put(messages.key(0), _VALUE)
+    return bench.sizes.slow_puts
+
+
+def _kubernetes(bench: Bench, client: Client) -> int:
+    requests = go_load.own_load(bench.member, "kubernetes", bench.sizes.many // 5, *bench.tls_flags)["count"]
+    # The stop would interrupt a compaction that is still running.
+    client.compact(client.put(b"last", b"").header.revision, physical=True)
+    return int(requests)
+
+
+QUIET: Final = (
+    Row("idle-memory", "Memory: heap of an idle member", COST, "MiB", None, _idle_memory),
+    Row(
+        "paced-bytes",
+        "Disk writes: a put of 2 kB, at 20 puts/s",
+        COST,
+        "kB",
+        0.35,
+        lambda bench: written(_paced_puts, bench),
+    ),
+)
+"""The memory row must come first."""
+KUBERNETES: Final = Row(
+    "kubernetes-bytes",
+    "Disk writes: a Kubernetes request",
+    COST,
+    "kB",
+    0.7,
+    lambda bench: written(_kubernetes, bench),
+    (go_load.OWN_LOAD,),
+)
