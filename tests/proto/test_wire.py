@@ -22,6 +22,11 @@ def test_varints_are_decoded_at_any_position(value: int, before: bytes, after: b
     assert (int64(read), data[at:]) == (value, after)
 
 
+def test_varints_around_each_power_of_two_are_protobufs() -> None:
+    for value in [(1 << bits) + step for bits in range(1, 63) for step in (-1, 0, 1)]:
+        assert b"\x18" + varint(value) == ResponseHeader(revision=value).SerializeToString()
+
+
 def test_a_varint_without_an_end_is_refused() -> None:
     with pytest.raises(IndexError):
         read_varint(b"\x80\x80", 0)

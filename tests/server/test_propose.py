@@ -53,7 +53,7 @@ def test_proposals_of_one_turn_are_one_batch_and_answered_by_id() -> None:
     assert c.proposals.take() == []
     for data, name in zip(reversed(batch), ("b", "a"), strict=True):
         request_id = requests.decode(data)[0]
-        assert c.proposals.parsed(request_id, data) == name
+        assert c.proposals.begin_applying(data)[2] == name
         c.proposals.applied(request_id, data, Result(1, b""))
         c.proposals.applied(request_id, data, Result(2, b""))  # the entry was repeated
     assert [name for name, _ in c.answers] == ["b", "a"]
@@ -206,7 +206,7 @@ def test_a_proposal_that_timed_out_is_not_proposed_later() -> None:
     c.proposals.expire(7.0)
     assert c.errors == [("early", errors.ERR_TIMEOUT())]
     (data,) = c.proposals.take()
-    assert c.proposals.parsed(requests.decode(data)[0], data) == "later"
+    assert c.proposals.begin_applying(data)[2] == "later"
 
 
 def test_another_members_entry_with_the_same_id_is_not_matched() -> None:
@@ -215,7 +215,7 @@ def test_another_members_entry_with_the_same_id_is_not_matched() -> None:
     (data,) = c.proposals.take()
     request_id = requests.decode(data)[0]
     other = requests.encode(request_numbers.PUT, b"y" * 10, request_id)
-    assert c.proposals.parsed(request_id, other) is None
+    assert c.proposals.begin_applying(other) == (request_numbers.PUT, b"y" * 10, None, b"")
     c.proposals.applied(request_id, other, Result(1, b""))
     assert c.answers == []
     c.proposals.applied(request_id, bytes(bytearray(data)), Result(2, b""))

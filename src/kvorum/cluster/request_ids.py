@@ -8,7 +8,7 @@ import hashlib
 from collections.abc import Iterable, Sequence
 from typing import Final, final
 
-from kvorum.proto.wire import LOW_14_BITS, varint
+from kvorum.proto.wire import varint
 
 _HIGHEST_BIT: Final = 1 << 49
 """The highest bit of an ID without its lowest 14 bits."""
@@ -65,11 +65,11 @@ class RequestIdGenerator:
         return self._high << 14 | self._low
 
     def next_varint(self) -> bytes:
-        """Return the next ID as a varint. Its two lowest bytes come from a table."""
+        """Return the next ID as a varint."""
         self._low = low = self._low + 1 & 0x3FFF
         if not low:
             self._set_high(self._high + 1)
-        return LOW_14_BITS[low] + self._high_varint
+        return (low + (low & 0x3F80) + 0x8080).to_bytes(2, "little") + self._high_varint
 
 
 def self_chosen_id(random_bits: int) -> int:

@@ -8,23 +8,29 @@ https://protobuf.dev/programming-guides/encoding/.
 from collections.abc import Iterator
 from typing import Final
 
-_LAST_BYTES: Final = [bytes((n,)) for n in range(0x80)]
-_INNER_BYTES: Final = [bytes((n | 0x80,)) for n in range(0x80)]
-SHORT_VARINTS: Final = (*_LAST_BYTES, *[low + high for high in _LAST_BYTES[1:] for low in _INNER_BYTES])
-"""The varints of one and two bytes, by number. Hot paths use this table instead of calling ``varint``."""
-LOW_14_BITS: Final = tuple(low + high for high in _INNER_BYTES for low in _INNER_BYTES)
-"""The first two bytes of a longer varint, by the lowest 14 bits of its number."""
+SHORT: Final = 0x1000
+SHORT_VARINTS: Final = tuple([bytes((n,) if n < 0x80 else (n & 0x7F | 0x80, n >> 7)) for n in range(SHORT)])
+"""The varints below ``SHORT``. More would miss the CPU's cache, and be slower than arithmetic."""
 _MASK_64: Final = (1 << 64) - 1
 
 
 def varint(value: int) -> bytes:
     """Encode ``value`` (int64 or uint64) as a varint. Negative numbers take ten bytes, as in protobuf."""
-    if value < 0x4000:
-        if value < 0:
-            return varint(value & _MASK_64)
-        return SHORT_VARINTS[value]
-    high = value >> 14
-    return LOW_14_BITS[value & 0x3FFF] + (SHORT_VARINTS[high] if high < 0x4000 else varint(high))
+    if value < SHORT:
+        return SHORT_VARINTS[value] if value >= 0 else varint(value & _MASK_64)
+    # Adding the higher bits to a number moves them up by one, which makes room for a continuation bit.
+    if value < 1 << 14:
+        return (value + (value & 0x3F80) + 0x80).to_bytes(2, "little")
+    if value < 1 << 21:
+        value += value & 0x1FFF80
+        return (value + (value & 0x3F8000) + 0x8080).to_bytes(3, "little")
+    low = value & 0xFFFFFFF
+    low += low & 0xFFFFF80
+    low += low & 0x1FFF8000
+    low += low & 0x3F800000
+    if value < 1 << 28:
+        return (low + 0x808080).to_bytes(4, "little")
+    return (low + 0x80808080).to_bytes(4, "little") + varint(value >> 28)
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:

@@ -17,7 +17,7 @@ from google.protobuf.message import Message as ProtobufMessage
 from kvorum.base.limits import RAFT_MAX_FIELDS_PER_MESSAGE, RAFT_MAX_SIZE_PER_MESSAGE
 from kvorum.proto import raft_pb2
 from kvorum.proto.elements import has_more_fields
-from kvorum.proto.wire import SHORT_VARINTS, varint
+from kvorum.proto.wire import SHORT, SHORT_VARINTS, varint
 from kvorum.raft.types import (
     EMPTY_SNAPSHOT,
     ENTRY_CONF_CHANGE,
@@ -36,7 +36,7 @@ from kvorum.runtime.out_of_memory import raise_if_out_of_memory
 
 Bytes: TypeAlias = bytes | bytearray | memoryview
 
-_TYPE_HEADS: Final = (b"\x08\x00\x10", b"\x08\x01\x10", b"\x08\x02\x10")
+_TYPE_HEADS: Final = [b"\x08\x00\x10", b"\x08\x01\x10", b"\x08\x02\x10"]
 _EMPTY_SNAPSHOT: Final = b"\x12\x08\x0a\x02\x28\x00\x10\x00\x18\x00"
 _EMPTY_SNAPSHOT_FIELD: Final = b"\x4a\x0a" + _EMPTY_SNAPSHOT
 """Field 9 of a message without a snapshot; the field is not nullable, so an empty snapshot is written."""
@@ -53,15 +53,17 @@ class CodecError(ValueError):
 
 def encode_entry(entry: Entry) -> bytes:
     """Encode an entry as etcd does: always type, term and index; data only if not empty."""
-    term = entry.term
-    index = entry.index
-    data = entry.data
-    head = _TYPE_HEADS[entry.type] + (SHORT_VARINTS[term] if term < 0x4000 else varint(term))
-    size = len(data)
+    return entry_head(entry) + entry.data
+
+
+def entry_head(entry: Entry) -> bytes:
+    """Return what precedes the data in ``encode_entry``, so that a batch copies the data only once."""
+    kind, size = _TYPE_HEADS[entry.type], len(entry.data)
+    term = SHORT_VARINTS[entry.term] if entry.term < SHORT else varint(entry.term)
     if size == 0:
-        return head + b"\x18" + varint(index)
-    length = SHORT_VARINTS[size] if size < 0x4000 else varint(size)
-    return b"".join((head, b"\x18", varint(index), b'"', length, data))
+        return b"%b%b\x18%b" % (kind, term, varint(entry.index))
+    length = SHORT_VARINTS[size] if size < SHORT else varint(size)
+    return b'%b%b\x18%b"%b' % (kind, term, varint(entry.index), length)
 
 
 def decode_entry(data: bytes) -> Entry:
@@ -315,8 +317,9 @@ def message_parts(message: Message) -> list[bytes]:
         )
     ]
     for entry in message.entries:
-        body = encode_entry(entry)
-        parts += (b"\x3a", varint(len(body)), body)
+        head = entry_head(entry)
+        parts.append(b"\x3a%b%b" % (varint(len(head) + len(entry.data)), head))
+        parts.append(entry.data)
     parts += (b"\x40", varint(message.commit))
     if message.snapshot is EMPTY_SNAPSHOT:
         parts.append(_EMPTY_SNAPSHOT_FIELD)

@@ -14,6 +14,7 @@ from math import inf
 from typing import Final, final
 
 from kvorum.base import limits
+from kvorum.raft.codec import entries_size
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.runtime import failpoint
@@ -87,7 +88,7 @@ class ApplyQueue:
         assert entries[0].index == queued + 1, "a batch continues the one before"
         assert entries[-1].index == queued + len(entries), "a batch has no gaps or repeats"
         self._waiting.extend(entries)
-        size = sum([len(entry.data) for entry in entries])
+        size = entries_size(entries)
         self._snapshots.new_bytes += size
         self._pool.used += size
         if self._long is None and not self._is_deferred:
@@ -137,11 +138,10 @@ class ApplyQueue:
             last_term = store.term
             store.consistent_index, store.term = entry.index, entry.term
             if entry.type == ENTRY_NORMAL and entry.data:
-                request_id, number, body, identity = requests.decode(entry.data)
+                number, body, parsed, identity = proposals.begin_applying(entry.data)
                 if number != times.number:
                     times.begin(number)
-                proposals.applying = request_id
-                result = applier.begin(number, body, proposals.parsed(request_id, entry.data), identity)
+                result = applier.begin(number, body, parsed, identity)
                 if isinstance(result, LongRequest):
                     times.end()
                     self._watch_hub.end_gathering()
@@ -154,7 +154,7 @@ class ApplyQueue:
                 began, now = now, time()
                 if result.error is not None or now - began > times.slow_seconds:
                     self._note_result(now - began, entry, result)
-                proposals.applied(request_id, entry.data, result)
+                proposals.applied(proposals.applying, entry.data, result)
                 continue
             position.applied_index = entry.index
             if entry.type != ENTRY_NORMAL:

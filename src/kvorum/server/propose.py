@@ -25,6 +25,8 @@ from kvorum.runtime.memory import Pool
 from kvorum.server import requests
 from kvorum.server.observe.durations import Arrivals, RequestTimes
 from kvorum.state.apply.applier import Result
+from kvorum.state.apply.operations import PutOp, TxnOp
+from kvorum.state.request_numbers import PUT, TXN
 from kvorum.telemetry.logging import Logger
 
 MAX_PROPOSALS_PER_ROUND: Final = 10_000
@@ -254,10 +256,20 @@ class Proposals:
         """Return whether a call of this member waits for the entry that is being applied."""
         return self.applying in self._pending
 
-    def parsed(self, request_id: bytes, data: bytes) -> object:
-        """Return the parsed request of the call that proposed the entry ``data``, or None."""
+    def begin_applying(self, data: bytes) -> tuple[int, bytes, object, bytes]:
+        """Note the ID of an entry in ``applying``, and return the arguments of ``Applier.begin``."""
+        request_id, number, body, identity = requests.decode(data, self._pending)
+        self.applying = request_id
         waiting = self._pending.get(request_id)
-        return waiting[2] if waiting is not None and waiting[3] == data else None
+        if waiting is None:
+            return number, body, None, identity
+        parsed = waiting[2] if waiting[3] == data else None
+        is_decoded = (
+            isinstance(parsed, PutOp) if number == PUT else number == TXN and isinstance(parsed, TxnOp)
+        )
+        if not body and not is_decoded:
+            body = requests.decode(data)[2]
+        return number, body, parsed, identity
 
     def applied(self, request_id: bytes, data: bytes, result: Result) -> None:
         """Answer the call that proposed the entry ``data``, if it is one of this member's and still waits."""

@@ -12,11 +12,12 @@ apply:
 - What a member publishes is written in both forms (``published.py``).
 """
 
+from collections.abc import Container
 from contextlib import suppress
 from typing import Final
 
 from kvorum.proto.go_strings import text
-from kvorum.proto.wire import SHORT_VARINTS, fields, read_varint, varint
+from kvorum.proto.wire import SHORT, SHORT_VARINTS, fields, read_varint, varint
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import published
 from kvorum.state import request_numbers as numbers
@@ -60,11 +61,11 @@ def encode(number: int, body: bytes, request_id: bytes, identity: bytes = b"") -
     order of their numbers, as Go's generated code writes them.
     """
     length = len(body)
-    tag, size = _TAGS[number], SHORT_VARINTS[length] if length < 0x4000 else varint(length)
+    tag, size = _TAGS[number], SHORT_VARINTS[length] if length < SHORT else varint(length)
     if number == numbers.V2:
         return b"".join((_ID_TAG, request_id, tag, size, body, _EMPTY_RANGE))
     length = len(request_id) + len(identity) + 1
-    header_size = SHORT_VARINTS[length] if length < 0x4000 else varint(length)
+    header_size = SHORT_VARINTS[length] if length < SHORT else varint(length)
     if number < _HEADER:
         return b"".join((tag, size, body, _HEADER_TAG, header_size, _ID_TAG, request_id, identity))
     request, header = tag + size + body, _HEADER_TAG + header_size + _ID_TAG + request_id + identity
@@ -75,8 +76,10 @@ def encode(number: int, body: bytes, request_id: bytes, identity: bytes = b"") -
     return _TAGS[numbers.V2] + varint(len(put)) + put + header + request
 
 
-def decode(data: bytes) -> tuple[bytes, int, bytes, bytes]:
+def decode(data: bytes, known: Container[bytes] = ()) -> tuple[bytes, int, bytes, bytes]:
     """Decode an entry's data; any bytes are accepted.
+
+    If its ID is in ``known``, the request's bytes may be left out, which saves a copy.
 
     Returns:
         The request's ID as a varint, the number of the request's field, the request's bytes, and the user as
@@ -102,7 +105,7 @@ def decode(data: bytes) -> tuple[bytes, int, bytes, bytes]:
             if data[end + 2] == length + 1 and data[stop - 1] < 128:
                 header = data[start:stop]
                 if length <= 10 and header.translate(_HIGH_BITS) == _VARINT_SHAPES[length - 1]:
-                    return header, number, data[at:end], b""
+                    return header, number, b"" if header in known else data[at:end], b""
                 return _decode_header(header, number, data[at:end]) or _decode_slowly(data)
     return _decode_v2(data) or _decode_slowly(data)
 

@@ -148,18 +148,22 @@ def test_the_bytes_of_a_msgapp_stream() -> None:
 def test_entries_are_encoded_once_for_all_followers() -> None:
     frames = EntryFrames()
     entry = Entry(1, 5, 0, b"value")
-    assert frames.of(entry) is frames.of(entry)
-    assert frames.of(Entry(2, 5, 0, b"other")) == frames.of(Entry(2, 5, 0, b"other")) != frames.of(entry)
+    assert frames.of([entry]) is frames.of([entry])
+    assert (
+        frames.of([Entry(2, 5, 0, b"other")]) == frames.of([Entry(2, 5, 0, b"other")]) != frames.of([entry])
+    )
+    following = Entry(1, 6, 0, b"more")
+    assert frames.of([entry, following]) == frames.of([entry]) + frames.of([following])
 
 
 def test_the_cache_of_entries_is_bounded() -> None:
     frames = EntryFrames()
     block = bytes(limits.PEER_ENTRY_FRAMES_BYTES // 10)
     first = Entry(1, 1, 0, block)
-    before = frames.of(first)
+    before = frames.of([first])
     for index in range(2, 14):
-        frames.of(Entry(1, index, 0, block))
-    assert frames.of(first) is not before
+        frames.of([Entry(1, index, 0, block)])
+    assert frames.of([first]) is not before
 
 
 @pytest.mark.parametrize(

@@ -26,9 +26,9 @@ from kvorum.base import limits
 from kvorum.raft.codec import (
     CodecError,
     decode_message,
-    encode_entry,
     encode_message,
     entry_at,
+    entry_head,
     message_parts,
 )
 from kvorum.raft.types import MSG_APP, MSG_HEARTBEAT, NONE, Entry, Message
@@ -119,8 +119,8 @@ class EntryFrames:
     """A cache of encoded entries for ``msgapp`` streams, shared by all followers.
 
     The leader sends the same entries to each follower, mostly within one turn of the event loop. A cached
-    entry is used only for the same ``Entry`` object. The cache is cleared when it holds more than a few
-    turns' worth.
+    batch is used only if it ends with the same ``Entry`` object, which implies the same entries before it
+    (Raft §5.3, Log Matching). The cache is cleared when it holds more than a few turns' worth.
     """
 
     __slots__ = ("_frames", "_size")
@@ -129,17 +129,23 @@ class EntryFrames:
         self._frames: dict[int, tuple[Entry, bytes]] = {}
         self._size = 0
 
-    def of(self, entry: Entry) -> bytes:
-        """Return the length and protobuf of an entry."""
-        found = self._frames.get(entry.index)
-        if found is not None and found[0] is entry:
+    def of(self, entries: Sequence[Entry]) -> bytes:
+        """Return the length and protobuf of each of some consecutive entries."""
+        if not entries:
+            return b""
+        found = self._frames.get(entries[0].index)
+        if found is not None and found[0] is entries[-1]:
             return found[1]
-        body = encode_entry(entry)
-        framed = _pack(len(body)) + body
+        parts: list[bytes] = []
+        for entry in entries:
+            head = entry_head(entry)
+            parts.append((len(head) + len(entry.data)).to_bytes(8, "big") + head)
+            parts.append(entry.data)
+        framed = b"".join(parts)
         if self._size > limits.PEER_ENTRY_FRAMES_BYTES:
             self._frames.clear()
             self._size = 0
-        self._frames[entry.index] = (entry, framed)
+        self._frames[entries[0].index] = (entries[-1], framed)
         self._size += len(framed)
         return framed
 
@@ -164,7 +170,7 @@ class MsgAppEncoder:
             entries = message.entries
             if self._index == message.index and self._term == message.log_term == term:
                 parts.append(_ENTRIES_TAG + _pack(len(entries)))
-                parts += [self._frames.of(entry) for entry in entries]
+                parts.append(self._frames.of(entries))
                 parts.append(_pack(message.commit))
                 self._index += len(entries)
             else:

@@ -1,6 +1,7 @@
 """What the parts that talk to one peer share."""
 
 from dataclasses import dataclass
+from functools import cached_property
 from typing import final
 
 from kvorum.cluster.peer.headers import MemberIdentity
@@ -37,7 +38,7 @@ class Link:
     posts: HttpClient
     """For all other requests."""
 
-    @property
+    @cached_property
     def name(self) -> str:
         """The peer's id as text."""
         return hex_id(self.peer_id)

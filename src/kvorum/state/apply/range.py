@@ -14,7 +14,7 @@ from kvorum import errors
 from kvorum.base.pieces import Keep, Piece, PieceWriter, keep_in_memory
 from kvorum.base.steps import Steps
 from kvorum.proto.rpc_pb2 import RangeRequest
-from kvorum.proto.wire import SHORT_VARINTS, varint
+from kvorum.proto.wire import SHORT, SHORT_VARINTS, varint
 from kvorum.state.apply.operations import RangeOp
 from kvorum.state.apply.value_order import ITEM_BYTES, SORTED_BYTES, sorted_by_value
 from kvorum.storage.mvcc.index import create_revision_in, version_in
@@ -293,10 +293,7 @@ def _read_by_value(scan: Scan, r: RangeOp, wanted: int, page: _Page) -> Steps[No
 def encode_fields(tag: bytes, kvs: Sequence[bytes], tail: bytes = b"") -> bytes:
     """Encode key-values as the repeated field with this tag. ``tail`` follows them."""
     parts = [tag, b"", b""] * len(kvs)
-    try:
-        parts[1::3] = [SHORT_VARINTS[len(kv)] for kv in kvs]
-    except IndexError:
-        parts[1::3] = [varint(len(kv)) for kv in kvs]
+    parts[1::3] = [SHORT_VARINTS[len(kv)] if len(kv) < SHORT else varint(len(kv)) for kv in kvs]
     parts[2::3] = kvs
     parts.append(tail)
     return b"".join(parts)

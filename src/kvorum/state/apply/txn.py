@@ -193,7 +193,8 @@ class TxnRun:
             self._undecided.append(_END)
         elif succeeded:
             self._add(_SUCCEEDED)
-        self._undecided.extend((transaction.success if succeeded else transaction.failure)[::-1])
+        branch = transaction.success if succeeded else transaction.failure
+        self._undecided.extend(branch[::-1] if len(branch) > 1 else branch)
 
     def _compare_range(self, compare: Condition) -> Steps[None]:
         self._note((yield from compares.holds_for_range(self._view, compare)), _STEP_WORK)
@@ -323,6 +324,10 @@ class TxnRun:
         allowed = max(_ALLOWED_RESPONSE_BYTES, 2 * self._view.database_bytes)
         return self._size > min(allowed, limits.MAX_SEND_BYTES)
 
+    def whole_response(self) -> bytes:
+        """Return ``response`` in one piece."""
+        return joined(self._pieces if self._size <= _SHORT_BYTES else self.response())
+
     def response(self) -> list[Piece]:
         """Return the TxnResponse without its header, in pieces. A short one has one piece.
 
@@ -352,7 +357,7 @@ def read_if_small(view: ReadView, request: TxnOp) -> bytes | None:
     """
     execution = TxnRun(view, request, ())
     try:
-        return joined(execution.response()) if execution.decide() and execution.run(view) else None
+        return execution.whole_response() if execution.decide() and execution.run(view) else None
     finally:
         execution.close()
 
@@ -393,6 +398,4 @@ def _response_op(tag: bytes, revision: int, body: bytes, more_bytes: int = 0) ->
     size = 3 + len(number) + len(body) + more_bytes
     inner = varint(size)
     outer = varint(1 + len(inner) + size)
-    return b"".join(
-        (_RESPONSES_TAG, outer, tag, inner, b"\x0a", varint(1 + len(number)), b"\x18", number, body)
-    )
+    return b"\x1a%b%b%b\x0a%b\x18%b%b" % (outer, tag, inner, varint(1 + len(number)), number, body)

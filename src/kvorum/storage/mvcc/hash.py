@@ -51,6 +51,8 @@ SLICE_RECORDS: Final = 1000
 """Records per step, which take 1 to 2 ms."""
 _SLICE_BYTES: Final = 1024 * 1024
 """A step ends after this many bytes of KeyValues."""
+_JOINED_BYTES: Final = 12 * 1024
+"""One call hashes this much, while it is in the CPU's cache."""
 _IGNORED_META: Final = (CONSISTENT_INDEX, TERM)
 """Fields that also change with entries that leave the data as it is (etcd ``buckets.go``: DefaultIgnores)."""
 
@@ -112,7 +114,7 @@ class KeyHasher:
         # Without a compaction, the index has every record. A key without a past then has only this one.
         is_all_indexed = not store.compacting
         following = upper
-        size = 0
+        size = hashed_size = 0
         for packed, kv in store.records(self._position):
             if packed >= upper:
                 break
@@ -131,6 +133,9 @@ class KeyHasher:
                     continue
             hashed.append(etcd_key(packed))
             hashed.append(kv)
+            if size >= hashed_size + _JOINED_BYTES:
+                self._crc = crc32c(b"".join(hashed), self._crc)
+                hashed, hashed_size = [], size
         self._crc = crc32c(b"".join(hashed), self._crc)
         self._position = following
         return following == upper

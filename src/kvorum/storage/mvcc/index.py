@@ -110,11 +110,12 @@ class KeyIndex:
 
     def put(self, key: bytes, revision: bytes) -> bytes:
         """Record a put; return the key's new state, which has 12 bytes if this put created the key."""
-        head = self._head.parts[hash(key) & MASK]
+        part = hash(key) & MASK
+        head = self._head.parts[part]
         state = head.get(key)
         if state is None:
             head[key] = revision
-            if key in self._past:
+            if key in self._past.parts[part]:
                 self._dead.remove(key)
             self._live.add(key)
             return revision

@@ -12,7 +12,7 @@ import re
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from kvorum.proto.wire import SHORT_VARINTS, int64, read_varint
+from kvorum.proto.wire import SHORT, SHORT_VARINTS, int64, read_varint
 from kvorum.proto.wire import varint as varint
 
 _KEY: Final = 0x0A
@@ -43,20 +43,20 @@ def encode(key: bytes, create: int, mod: int, version: int, value: bytes, lease:
 def encode_around(key: bytes, revisions: bytes, value: bytes, lease: int) -> bytes:
     """Serialize a KeyValue whose key is not empty; ``revisions`` comes from ``revisions_field``."""
     size = len(key)
-    key_size = SHORT_VARINTS[size] if size < 0x4000 else varint(size)
+    key_size = SHORT_VARINTS[size] if size < SHORT else varint(size)
     if not value:
         return b"".join((b"\n", key_size, key, revisions, b"\x30" + varint(lease) if lease else b""))
     size = len(value)
-    value_size = SHORT_VARINTS[size] if size < 0x4000 else varint(size)
+    value_size = SHORT_VARINTS[size] if size < SHORT else varint(size)
     if lease:
         return b"".join((b"\n", key_size, key, revisions, b"*", value_size, value, b"\x30", varint(lease)))
-    return b"".join((b"\n", key_size, key, revisions, b"*", value_size, value))
+    return b"\n%b%b%b*%b" % (key_size, key, revisions, value_size) + value
 
 
 def encode_key(key: bytes) -> bytes:
     """Serialize a KeyValue that has only a key, the stored form of a tombstone."""
     size = len(key)
-    return b"\n" + (SHORT_VARINTS[size] if size < 0x4000 else varint(size)) + key if key else b""
+    return b"\n" + (SHORT_VARINTS[size] if size < SHORT else varint(size)) + key if key else b""
 
 
 def key_of(kv: bytes) -> bytes:
@@ -148,7 +148,13 @@ def value_of(kv: bytes) -> bytes:
 
 def lease_of(kv: bytes) -> int:
     """Return the lease of a change, 0 for none. A deletion has none."""
-    at = _revisions_of(kv).end()
+    at = 0
+    if kv and kv[0] == _KEY:
+        at = kv[1] + 2 if kv[1] < 0x80 else key_end(kv)
+    while at < len(kv) and kv[at] <= _VERSION:
+        at += 2
+        while kv[at - 1] > 0x7F:
+            at += 1
     if at < len(kv) and kv[at] == _VALUE:
         length, at = read_varint(kv, at + 1)
         at += length

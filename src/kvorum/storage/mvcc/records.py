@@ -55,8 +55,10 @@ _BATCH_RECORDS: Final = 128
 _BATCH_BYTES: Final = 16 * 1024
 """One call verifies this much, while it is in the CPU's cache. An iteration begins with fewer records,
 because its caller may stop early."""
-_COPIED_BYTES: Final = 2048
+_COPIED_BYTES: Final = 448
 """Up to this size, it is cheaper to append a value to its key than to call the CRC for each of the two."""
+_JOINED_BYTES: Final = 3072
+"""A larger record is verified by itself, because that is cheaper than to copy it into a batch."""
 _REMEMBERED_TABLES: Final = (b"authUsers", b"authRoles")
 """A running member reads these small tables by key, and an outdated page would restore revoked rights."""
 _SUSPECT_TEXTS: Final = ["MDB_", *map(os.strerror, (errno.EINVAL, errno.EFAULT, errno.EFBIG, errno.ENOMEM))]
@@ -236,7 +238,8 @@ class TableRecords:
     def _describes_file(self, key: bytes) -> bool:
         return self.name == META_TABLE and key in FILE_KEYS
 
-    def _value(self, key: bytes, stored: bytes) -> bytes:
+    def _value(self, key: bytes, stored: bytes, end: int = -CHECKSUM_BYTES) -> bytes:
+        """Verify a record, and return its value. With an ``end`` of 0, nothing is copied."""
         if not self._is_checked:
             return stored
         if len(stored) <= _COPIED_BYTES:
@@ -245,7 +248,7 @@ class TableRecords:
             crc = crc32c(stored, crc32c(key, self._start))
         if crc != RESIDUE or len(stored) < CHECKSUM_BYTES:
             raise self._damaged(key, "has a wrong checksum")
-        return stored[:-CHECKSUM_BYTES]
+        return stored[:end]
 
     def missing(self, key: bytes) -> DamagedDatabaseError:
         """Report that the file lacks a record that the index names, and return the error to raise."""
@@ -304,11 +307,13 @@ class TableRecords:
         return None if stored is None else self._forget(key, stored)
 
     def _forget(self, key: bytes, stored: bytes) -> int:
-        size = len(self._value(key, stored))
+        size = len(stored)
         if self._is_checked:
-            if checksum_in(stored) > self.digest:
+            self._value(key, stored, 0)
+            size, checksum = size - CHECKSUM_BYTES, checksum_in(stored)
+            if checksum > self.digest:
                 raise self._damaged(key, "is outdated")
-            self.digest -= checksum_in(stored)
+            self.digest -= checksum
         if self.listed is not None:
             self.listed.remove(key)
         if self._checksums is not None:
@@ -328,9 +333,13 @@ class TableRecords:
                 stored = get(key, None, db)
                 if stored is None:
                     raise self.missing(key)
-                parts.append(key)
-                parts.append(stored)
-                values.append(stored[:-CHECKSUM_BYTES] if self._is_checked else stored)
+                if len(stored) > _JOINED_BYTES:
+                    values.append(self._value(key, stored))
+                    verified += len(stored)
+                else:
+                    parts.append(key)
+                    parts.append(stored)
+                    values.append(stored[:-CHECKSUM_BYTES] if self._is_checked else stored)
                 size += len(stored)
                 if size >= most_bytes:
                     break
@@ -365,19 +374,25 @@ class TableRecords:
         ``into`` receives the keys.
         """
         count = digest = 0
-        last = b""
+        last = ahead = b""
         is_whole = is_whole or (self._checksums is not None and not start)
         try:
             cursor = self._seek(txn, start)
             source: Iterator[tuple[bytes, bytes]] = iter(()) if cursor is None else cursor.iternext()
             while parts := _take(source, min(3 * count + 1, _BATCH_RECORDS)):
                 count += len(parts) >> 1
-                are_intact, keys = self._are_intact(parts), b"".join(parts[::2])
-                listed = keys if self.listed is None else self.listed.following(start, len(parts) >> 1)
+                are_intact = len(parts[1]) <= _JOINED_BYTES and self._are_intact(parts)
+                listed = keys = b"".join(parts[::2])
+                if self.listed is not None:
+                    size = (len(parts) >> 1) * REVISION_BYTES
+                    if len(ahead) < size:  # one search serves many batches of large records
+                        ahead = self.listed.following(start, min(count, _BATCH_RECORDS))
+                    listed, ahead = ahead[:size], ahead[size:]
                 are_listed, start = keys == listed, parts[-2] + b"\0"
                 if into is not None:
                     into.appended.append(keys)
-                    into.pack()
+                    if len(into.appended) >= _BATCH_RECORDS:
+                        into.pack()
                 for at in range(0, len(parts), 2):
                     key, stored = parts[at], parts[at + 1]
                     if not are_intact and self._describes_file(key):

@@ -8,7 +8,7 @@ import lmdb
 
 from kvorum.base.keyset import count_fitting
 from kvorum.base.steps import Steps, finish
-from kvorum.proto.wire import SHORT_VARINTS
+from kvorum.proto.wire import SHORT, SHORT_VARINTS
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.index import unpack_origin
 from kvorum.storage.mvcc.keyvalue import encode_around, encode_key, is_delete, key_of, varint
@@ -94,11 +94,11 @@ class WriteTxn:
             revisions = self._fresh
             if not revisions:
                 number = varint(main)
-                revisions = self._fresh = b"".join((b"\x10", number, b"\x18", number, b"\x20\x01"))
+                revisions = self._fresh = b"\x10%b\x18%b\x20\x01" % (number, number)
         else:
             created, version = unpack_origin(state)
-            count = SHORT_VARINTS[version] if version < 0x4000 else varint(version)
-            revisions = b"".join((b"\x10", varint(created), b"\x18", varint(main), b"\x20", count))
+            count = SHORT_VARINTS[version] if version < SHORT else varint(version)
+            revisions = b"\x10%b\x18%b\x20%b" % (varint(created), varint(main), count)
         kv = encode_around(key, revisions, value, lease)
         self._append(packed, kv)
         changes.append(kv)

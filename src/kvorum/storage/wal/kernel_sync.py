@@ -31,6 +31,7 @@ _IO_EVENT: Final = struct.Struct("<QQqq")
 """``struct io_event``: data, object, result, second result."""
 _IOCB_CMD_FDSYNC: Final = 3
 _IOCB_FLAG_RESFD: Final = 1
+_ONE: Final = ctypes.c_long(1)
 
 
 @final
@@ -101,9 +102,7 @@ class KernelSync:
             os.read(self._event, 8)
         except BlockingIOError:
             return
-        taken = self._libc.syscall(
-            self._numbers[2], self._context, ctypes.c_long(1), ctypes.c_long(1), self._events, None
-        )
+        taken = self._libc.syscall(self._numbers[2], self._context, _ONE, _ONE, self._events, None)
         if taken != 1:
             self._on_done(self._error())
             return

@@ -22,8 +22,8 @@ from typing import Final, final
 
 from crc32c import crc32c
 
-from kvorum.proto.wire import LOW_14_BITS, SHORT_VARINTS, read_varint, varint
-from kvorum.raft.codec import CodecError, encode_conf_state, encode_entry, encode_hard_state
+from kvorum.proto.wire import read_varint, varint
+from kvorum.raft.codec import CodecError, encode_conf_state, encode_hard_state, entry_head
 from kvorum.raft.types import ConfState, Entry, HardState
 
 METADATA_TYPE: Final = 1
@@ -35,26 +35,19 @@ SNAPSHOT_TYPE: Final = 5
 FRAME_BYTES: Final = 8
 
 LENGTH: Final = Struct("<Q")
-_CRC_ENDS: Final = tuple(bytes((high, 0x1A)) for high in range(16))
-"""The last byte of a CRC's varint, and the tag of the data."""
+_pack_usual_head: Final = Struct("<I3xIIHH").pack
+"""Packs the length field, and ``08 02 10 <a CRC of 5 bytes> 1a <a size of 2 bytes>``."""
 _PADDING: Final = tuple(bytes(n) for n in range(8))
 LENGTH_FLAGS: Final = (0, *(((0x80 | n) << 56) for n in range(1, 8)))
-_LAST_GROUP: Final = tuple(bytes((n,)) for n in range(16))
-
-
-def crc_varint(crc: int) -> bytes:
-    """Encode a CRC from tables, since every record has one."""
-    if crc >= 1 << 28:
-        return LOW_14_BITS[crc & 0x3FFF] + LOW_14_BITS[crc >> 14 & 0x3FFF] + _LAST_GROUP[crc >> 28]
-    return varint(crc)
+crc_varint: Final = varint
 
 
 def encode_frame(record_type: int, crc: int, data: bytes | None) -> bytes:
     """Encode one record as a frame; ``crc`` already covers ``data``. ``data`` may be None."""
     if data is None:
-        record = b"\x08%c\x10%b" % (record_type, crc_varint(crc))
+        record = b"\x08%c\x10%b" % (record_type, varint(crc))
     else:
-        record = b"\x08%c\x10%b\x1a%b%b" % (record_type, crc_varint(crc), varint(len(data)), data)
+        record = b"\x08%c\x10%b\x1a%b%b" % (record_type, varint(crc), varint(len(data)), data)
     size = len(record)
     pad = -size & 7
     return LENGTH.pack(size | LENGTH_FLAGS[pad]) + record + _PADDING[pad]
@@ -80,32 +73,28 @@ def encode_batch(entries: Sequence[Entry], state: HardState | None, crc: int) ->
     Returns the bytes and the CRC after them.
     """
     parts: list[bytes] = []
-    add = parts.append
-    pack = LENGTH.pack
     for entry in entries:
-        data = encode_entry(entry)
-        size = len(data)
-        crc = crc32c(data, crc)
-        if crc >= 1 << 28 and size < 1 << 14 and size > 0x7F:
-            # 08 02 10 <5 bytes> 1a <2 bytes>: nearly every record of a busy log
-            total = size + 11
-            pad = -total & 7
-            parts += (
-                pack(total | LENGTH_FLAGS[pad]),
-                b"\x08\x02\x10",
-                LOW_14_BITS[crc & 0x3FFF],
-                LOW_14_BITS[crc >> 14 & 0x3FFF],
-                _CRC_ENDS[crc >> 28],
-                SHORT_VARINTS[size],
-                data,
-                _PADDING[pad],
-            )
+        head, data = entry_head(entry), entry.data
+        size = len(head) + len(data)
+        crc = crc32c(data, crc32c(head, crc))
+        if crc >= 1 << 28 and 0x7F < size < 1 << 14:  # nearly every record of a busy log
+            pad = -(size + 11) & 7
+            low = crc & 0xFFFFFFF  # as in ``varint``
+            low += low & 0xFFFFF80
+            low += low & 0x1FFF8000
+            low += (low & 0x3F800000) + 0x80808080
+            tags = 0x10020880 + pad if pad else 0x10020800
+            length = size + (size & 0x3F80) + 0x80
+            parts.append(_pack_usual_head(size + 11, tags, low, 0x1A00 + (crc >> 28), length))
+            parts.append(head)
+            parts.append(data)
+            parts.append(_PADDING[pad])
         else:
-            add(encode_frame(ENTRY_TYPE, crc, data))
+            parts.append(encode_frame(ENTRY_TYPE, crc, head + data))
     if state is not None:
         data = encode_hard_state(state)
         crc = crc32c(data, crc)
-        add(encode_frame(STATE_TYPE, crc, data))
+        parts.append(encode_frame(STATE_TYPE, crc, data))
     return b"".join(parts), crc
 
 
