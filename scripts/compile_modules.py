@@ -9,6 +9,7 @@ written into the source tree: compiled modules there would hide later changes of
 import ast
 import os
 import re
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -26,6 +27,22 @@ LOGS = re.compile(
     re.IGNORECASE,
 )
 """The functions that write a log line. The last three are Raft's callbacks. To match others does no harm."""
+FLAGS = [
+    "-fvisibility=hidden",  # faster calls between the modules
+    "-fno-plt",  # and of the interpreter
+]
+GCC_FLAGS = ["-freorder-blocks-algorithm=stc", "-freorder-blocks-and-partition", "-freorder-functions"]
+"""Move the handling of errors, which is half of the code, away from what the processor has to cache."""
+RARE_FUNCTIONS = [
+    "CPy_AddTraceback",
+    "CPy_AttributeError",
+    "CPy_TypeError",
+    "CPy_TypeErrorTraceback",
+    "CPyError_OutOfMemory",
+    "CPyTagged_DecRef",
+    "CPyTagged_IncRef",
+]
+"""Functions of mypyc's runtime library for errors and for very large integers."""
 
 
 class CompileHook(BuildHookInterface):  # type: ignore[type-arg]
@@ -54,12 +71,36 @@ class ParallelBuild(build_ext):  # type: ignore[misc]
         compile_files = self.compiler.compile
 
         def compile_in_parallel(sources: list[str], **options: Any) -> list[str]:
+            generated = [source for source in sources if Path(source).name.startswith("__native")]
+            flags = options.pop("extra_postargs")
+            tuned = self._tuned(flags, Path(generated[0]).parent, options) if generated else flags
+
+            def compile_file(source: str) -> Any:
+                return compile_files(
+                    [source], extra_postargs=tuned if source in generated else flags, **options
+                )
+
             with ThreadPoolExecutor(os.cpu_count()) as pool:
-                results = pool.map(lambda source: compile_files([source], **options), sources)
-                return [file for files in results for file in files]
+                return [file for files in pool.map(compile_file, sources) for file in files]
 
         self.compiler.compile = compile_in_parallel
         super().build_extensions()
+
+    def _tuned(self, flags: list[str], folder: Path, options: dict[str, Any]) -> list[str]:
+        """Return the flags for generated code. With gcc, its megabyte of headers is compiled only once."""
+        command = self.compiler.compiler_so
+        if b"Free Software Foundation" not in subprocess.check_output([*command, "--version"]):
+            return flags
+        header = folder / "common.h"
+        header.write_text(
+            '#include "__native_internal_kvorum.h"\n'
+            + "".join(f"__typeof__({name}) {name} __attribute__((cold));\n" for name in RARE_FUNCTIONS)
+        )
+        includes = [f"-I{path}" for path in (*options["include_dirs"], *self.compiler.include_dirs)]
+        subprocess.run(
+            [*command, *includes, *flags, *GCC_FLAGS, "-c", header, "-o", f"{header}.gch"], check=True
+        )
+        return [*flags, *GCC_FLAGS, "-include", str(header)]
 
 
 def compile_modules(sources: list[str], directory: Path) -> Path:
@@ -76,7 +117,7 @@ def compile_modules(sources: list[str], directory: Path) -> Path:
         group_name="kvorum",
     )
     _correct_runtime(directory / "c")
-    extensions[0].extra_compile_args.append("-fvisibility=hidden")  # faster calls between the modules
+    extensions[0].extra_compile_args += FLAGS
     build = ParallelBuild(Distribution({"name": "kvorum", "ext_modules": extensions}))
     build.build_lib, build.build_temp = str(directory / "lib"), str(directory / "temp")
     build.ensure_finalized()
