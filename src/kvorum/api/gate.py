@@ -22,6 +22,7 @@ from kvorum import errors
 from kvorum.api.http.access_control import TransportInfo
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
+from kvorum.net.grpc.connection import GrpcCall
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.runtime.timers import Timers
 from kvorum.server.auth import Auth
@@ -281,7 +282,7 @@ class Gate:
         """
         self._auth.when_applied(index, work, request_bytes)
 
-    def user_of(self, call: UnaryCall | StreamCall, *, final: bool = True) -> Identity:
+    def user_of(self, call: GrpcCall, *, final: bool = True) -> Identity:
         """Return the user of a call, or ANONYMOUS if it has no credentials, and record the name in it.
 
         With ``final=False``, the token may come from a log entry that is not applied yet.
@@ -292,6 +293,17 @@ class Gate:
         user = self.identify(call.request.fields, call.connection, call.peer, final=final)
         call.user = user.username
         return user
+
+    def _take_user(self, call: GrpcCall) -> Identity:
+        """Return the user that ``check`` has just found, once, or else identify it again.
+
+        Everything that revokes a token also changes the revision of users and roles.
+        """
+        if isinstance(call, UnaryCall):
+            user, call.identity = call.identity, None
+            if isinstance(user, Identity) and user.revision == self.users.revision:
+                return user
+        return self.user_of(call)
 
     def identify(
         self, fields: list[tuple[str, str]], connection: TransportInfo, peer: str, *, final: bool = True
@@ -344,7 +356,7 @@ class Gate:
         """Return the user of a call as encoded in its log entry. A call without a user is refused."""
         if not self.users.enabled:
             return b""
-        user = self.user_of(call)
+        user = self._take_user(call)
         if not user.revision:
             raise errors.ERR_USER_EMPTY
         return user.encode()
@@ -365,6 +377,8 @@ class Gate:
             _raise_if_refused(self.users.refuses_admin(user))
         elif not user.revision:
             raise errors.ERR_USER_EMPTY
+        elif rule == KEYS and isinstance(call, UnaryCall):
+            call.identity = user
 
     def check_root(self, call: UnaryCall | StreamCall) -> None:
         """Refuse a call whose user lacks the role root."""
@@ -394,7 +408,7 @@ class Gate:
 
     def check_request(self, call: UnaryCall, request: KvOp) -> None:
         """Refuse a KV request that the user may not make. Call it in the same loop turn as the reads."""
-        user = self.user_of(call)
+        user = self._take_user(call)
         _raise_if_refused(access.refusal(self.users, self._lessor, user, request))
         self.check_current(user)
 

@@ -64,12 +64,13 @@ class UnaryCall(GrpcCall):
     or later, with ``reply`` or ``fail``. ``message`` is the request, unless it is long. ``parsed`` is the
     request of a KV call, once ``api/v3/kv_requests.py`` has decoded it.
     ``steps_began`` is when the handler began a read that is too long to answer at once, or 0.
+    ``identity`` is the user that ``api/gate.py`` has found before the handler, until the keys are checked.
 
     When the call is cancelled (reset, disconnect, deadline), ``cancelled`` becomes true and ``on_cancel`` is
     called. Answers have no effect afterwards.
     """
 
-    __slots__ = ("incomplete", "message", "parsed", "steps_began")
+    __slots__ = ("identity", "incomplete", "message", "parsed", "steps_began")
 
     def __init__(
         self, stream_id: int, request: Request, send_window: int, connection: CallConnection
@@ -90,6 +91,7 @@ class UnaryCall(GrpcCall):
         self.started = connection.engine.now
         self.steps_began = 0.0
         self.user = ""
+        self.identity: object = None
         self.caller = None
         self.weight = self.revision = 0
         self.prefix = b""
@@ -177,6 +179,7 @@ class UnaryCall(GrpcCall):
         them would be in memory together. ``work`` keeps the request, which has ``request_bytes``. It is not
         run for a call that was cancelled in the meantime. If it raises, the error is the answer.
         """
+        self.identity = None  # a client could delay the work until its token has expired
         if not self.is_congested:
             self.run_deferred(work)
         elif self.phase == RUNNING:

@@ -399,7 +399,7 @@ class AuthStore:
         if not self.enabled:
             return None
         access = self._current_permissions(identity)
-        if isinstance(access, EtcdError):
+        if not isinstance(access, UserPermissions):
             return access
         if access.is_root or self._covers(access, _READ_KINDS, key, range_end):
             return None
@@ -410,7 +410,7 @@ class AuthStore:
         if not self.enabled:
             return None
         access = self._current_permissions(identity)
-        if isinstance(access, EtcdError):
+        if not isinstance(access, UserPermissions):
             return access
         if access.is_root or self._covers(access, _WRITE_KINDS, key, range_end):
             return None
@@ -441,7 +441,7 @@ class AuthStore:
         if not self.enabled or not keys:
             return None
         access = self._current_permissions(identity)
-        if isinstance(access, EtcdError):
+        if not isinstance(access, UserPermissions):
             return access
         if access.is_root or (access.writable if write else access.readable).has_all(keys):
             return None
