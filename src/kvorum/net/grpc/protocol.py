@@ -28,6 +28,7 @@ from kvorum.net.grpc.connection import (
     RESPONSE_HEADER_BLOCK,
     CallConnection,
     CallPlan,
+    GrpcCall,
     status_block,
 )
 from kvorum.net.grpc.http_stream import HttpStream
@@ -35,6 +36,7 @@ from kvorum.net.grpc.methods import GrpcOptions
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2 import frames
+from kvorum.net.http2.control_frames import BUSY_PING_SECONDS
 from kvorum.net.http2.engine import Engine
 from kvorum.net.http2.requests import Request
 from kvorum.net.http2.streams import OPEN, ResponseTemplate, Stream, StreamFactory
@@ -66,6 +68,12 @@ _WRITERS_AT_ONCE: Final = 16
 """Writers that a connection resumes together. More follow in the next turn, if these have left room."""
 _LATE_CALLS_AT_ONCE = 200  # not final: tests change it
 """Calls that one search of a connection's streams ends, 30 µs each."""
+_PING_ACK_SECONDS: Final = 2 * BUSY_PING_SECONDS
+"""The longest that the acknowledgement of a PING waits for other output."""
+_JOINED_BYTES: Final = 32 * 1024
+"""Longer output is passed to TLS in parts, so that it is copied within the processor's cache."""
+_CALL_BYTES: Final = limits.CALL_BYTES
+_HANDLER_BYTES: Final = limits.STREAM_HANDLER_BYTES
 _CLOSE_SECONDS: Final = 1.0
 """How long a client may take to read a GOAWAY before its connection is cut (as in grpc-go)."""
 
@@ -79,14 +87,17 @@ class GrpcProtocol(CallConnection):
     """
 
     __slots__ = (
+        "_clock",
         "_close_at",
         "_engine",
         "_goaway_at",
         "_handlers",
+        "_is_tls",
         "_lanes",
         "_last_read",
         "_loop",
         "_made_at",
+        "_memory",
         "_next_deadline",
         "_noted",
         "_noted_calls",
@@ -112,6 +123,7 @@ class GrpcProtocol(CallConnection):
             server.call_counters, server.options.max_message_bytes, server.memory.grpc_requests.limit
         )
         self._server = server
+        self._memory: Final = server.memory
         self.windows = server.windows
         self.open_http: Callable[[], asyncio.Protocol | None] | None = None
         """If set, it returns the protocol for a request that is not gRPC, or None if there are too many."""
@@ -142,9 +154,11 @@ class GrpcProtocol(CallConnection):
         """Start to serve a transport, new or taken over."""
         self._transport = cast("asyncio.Transport", transport)
         self._loop = asyncio.get_running_loop()
+        self._clock: Callable[[], float] = self._loop.time
+        self._is_tls = transport.get_extra_info("ssl_object") is not None
         self._lanes = scheduler_of(self._loop)
         options = self._server.options
-        now = self._loop.time()
+        now = self._clock()
         self._made_at = self._last_read = now
         self._sweep_at = now + options.unfinished_request_seconds
         self.peer = _address(transport.get_extra_info("peername"))
@@ -158,7 +172,7 @@ class GrpcProtocol(CallConnection):
             now,
         )
         self.engine = self._engine
-        self._engine.shared = self._server.memory.responses
+        self._engine.shared = self._memory.responses
         # etcd serves such a connection with Go's HTTP server, which does not have gRPC's rule for pings.
         self._engine.pings.is_enforced = self.open_http is None
         self.flush_soon()
@@ -169,7 +183,7 @@ class GrpcProtocol(CallConnection):
 
     def data_received(self, data: bytes) -> None:
         """Handle the client's bytes, then send the answers. A long read is handled in pieces."""
-        self._last_read = now = self._loop.time()
+        self._last_read = now = self._clock()
         if self._unhandled:
             self._unhandled = self._unhandled[self._unhandled_at :] + data
             self._unhandled_at = 0
@@ -182,11 +196,14 @@ class GrpcProtocol(CallConnection):
         if at < len(data):
             self._unhandled, self._unhandled_at = data, at
             self._submit()
-        self.flush()  # which stops reading while bytes are unhandled
+        is_postponed = self._engine.can_postpone_output
+        if is_postponed:
+            self._arm(now + _PING_ACK_SECONDS)
+        self._flush(is_postponed)  # which stops reading while bytes are unhandled
         self._note_unfinished()
 
     def _has_time(self) -> bool:
-        return self._loop.time() < self._until and not self._engine.must_flush
+        return self._clock() < self._until and not self._engine.must_flush
 
     def _submit(self) -> None:
         """Continue with waiting requests and a long read, now or after other connections."""
@@ -213,7 +230,7 @@ class GrpcProtocol(CallConnection):
 
     def _handle_piece(self) -> None:
         self.flush_soon()
-        now = self._loop.time()
+        now = self._clock()
         self._until = self._lanes.input.end()
         data, at = self._unhandled, self._unhandled_at
         try:
@@ -237,7 +254,7 @@ class GrpcProtocol(CallConnection):
         )
         if held != self._noted and self._transport is not None and not self._transport.is_closing():
             self._noted = held
-            self._server.memory.grpc_requests.note(self, held)
+            self._memory.grpc_requests.note(self, held)
 
     def eof_received(self) -> bool | None:
         """Close the connection. No gRPC client half-closes, so the client is gone."""
@@ -260,9 +277,9 @@ class GrpcProtocol(CallConnection):
             self._timer = None
         self._transport = None
         self._unhandled = b""
-        self._server.memory.grpc_requests.forget(self)
-        self._server.memory.responses.forget(self)
-        self._server.memory.calls.forget(self)
+        self._memory.grpc_requests.forget(self)
+        self._memory.responses.forget(self)
+        self._memory.calls.forget(self)
         self._engine.lost()
         self._engine.out.clear()
         self.waiting.clear()
@@ -291,7 +308,7 @@ class GrpcProtocol(CallConnection):
     ) -> Stream:
         """Create the call for a new request, and set its deadline."""
         plan: CallPlan = request.plan
-        call: UnaryCall | StreamCall
+        call: GrpcCall
         if plan.unary_handler is not None or plan.refusal:
             call = UnaryCall(stream_id, request, send_window, self)
         elif plan is _HTTP_PLAN:
@@ -349,10 +366,10 @@ class GrpcProtocol(CallConnection):
 
     def _note_calls(self) -> None:
         """Report the memory of the open calls to the server, also of those whose answers are not sent."""
-        size = len(self._engine.streams) * limits.CALL_BYTES + self._handlers * limits.STREAM_HANDLER_BYTES
+        size = len(self._engine.streams) * _CALL_BYTES + self._handlers * _HANDLER_BYTES
         if size != self._noted_calls and self._transport is not None and not self._transport.is_closing():
             self._noted_calls = size
-            self._server.memory.calls.note(self, size)
+            self._memory.calls.note(self, size)
 
     def handler_failed(self, call: UnaryCall | StreamCall, error: Exception) -> None:
         """Log an unexpected exception of a handler."""
@@ -362,16 +379,21 @@ class GrpcProtocol(CallConnection):
 
     def flush(self) -> None:
         """Write all buffered output at once, then resume waiting writers and requests."""
+        self._flush(False)
+
+    def _flush(self, is_postponed: bool) -> None:
         self.flush_pending = False
         transport = self._transport
         if transport is None:
             return
         engine = self._engine
         out = engine.out
-        if out and (not engine.paused or engine.terminated):
-            data = b"".join(out)
-            out.clear()
-            transport.write(data)
+        if out and not is_postponed and (not engine.paused or engine.terminated):
+            engine.out = []
+            if self._is_tls and engine.used_budget > _JOINED_BYTES:
+                transport.writelines(out)
+            else:
+                transport.write(b"".join(out))
             engine.flushed(engine.paused)
         if engine.terminated or engine.draining:
             self._close_when_done(transport)
@@ -383,15 +405,13 @@ class GrpcProtocol(CallConnection):
             self._submit()
         if engine.paused or self._unhandled or not self._reading:
             self._pause_or_resume_reading(transport)
-        if out and not engine.paused:
+        if engine.out and not engine.paused and not (is_postponed and engine.can_postpone_output):
             self.flush_soon()
         if self.held + engine.header_bytes != self._noted:
             self._note_unfinished()
         if (engine.unsent or self._noted_unsent) and not transport.is_closing():
             self._noted_unsent = engine.unsent
-            self._server.memory.responses.note(
-                self, engine.unsent - engine.shared_saving, engine.shared_bytes
-            )
+            self._memory.responses.note(self, engine.unsent - engine.shared_saving, engine.shared_bytes)
         self._note_calls()
 
     def _load(self) -> bool:
@@ -449,7 +469,7 @@ class GrpcProtocol(CallConnection):
     def drain(self) -> None:
         """Ask the client to use another connection, and close this one when its calls have ended."""
         self._engine.goaway_begin()
-        self._goaway_at = self._loop.time() + GOAWAY_SECONDS
+        self._goaway_at = self._clock() + GOAWAY_SECONDS
         self._arm(self._goaway_at)
         self.flush_soon()
 
@@ -472,7 +492,7 @@ class GrpcProtocol(CallConnection):
             end_sending(transport)
         else:
             transport.close()
-        self._close_at = self._loop.time() + _CLOSE_SECONDS
+        self._close_at = self._clock() + _CLOSE_SECONDS
         self._arm(self._close_at)
 
     # -- time ----------------------------------------------------------------------------------------------
@@ -489,7 +509,7 @@ class GrpcProtocol(CallConnection):
         """Do whatever is due, and set the connection's only timer again."""
         self._timer = None
         self._timer_at = NO_DEADLINE
-        now = self._loop.time()
+        now = self._clock()
         if now >= self._close_at or not self._alive(now):
             self.abort()
             return
@@ -506,7 +526,7 @@ class GrpcProtocol(CallConnection):
         """End some calls whose time is over. The next tick continues."""
         if self._transport is None:
             return
-        now = self._loop.time()
+        now = self._clock()
         if now >= self._next_deadline:
             self._expire(now)
         if now >= self._sweep_at:

@@ -200,7 +200,8 @@ class StreamCall(GrpcCall):
             connection.engine.send_headers(self, RESPONSE_HEADER_BLOCK)
         if connection.engine.send_budget <= 0:
             connection.engine.stream_credit -= size + MESSAGE_OVERHEAD * messages
-        self.request.plan.counters.sent += messages
+        plan: CallPlan = self.request.plan
+        plan.counters.sent += messages
         connection.call_counters.sent_bytes += size
         meter = self.chain.meter
         if meter.answers.skipped and size < LARGE_BYTES and not meter.sees_all:

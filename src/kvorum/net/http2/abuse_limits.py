@@ -25,7 +25,7 @@ class Credit:
     __slots__ = ("left", "per_second", "size", "updated")
 
     def __init__(self, size: int, per_second: int, now: float) -> None:
-        self.size: Final = size
+        self.size: Final = float(size)
         self.per_second: Final = per_second
         self.left = float(size)
         self.updated = now

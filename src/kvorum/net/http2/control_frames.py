@@ -38,10 +38,13 @@ RESETS_PER_SECOND: Final = 200
 REMEMBERED_GAPS: Final = 64
 """Ranges of skipped stream IDs, kept to distinguish a stream that was never opened from a closed one (RFC
 9113 5.1.1)."""
+BUSY_PING_SECONDS: Final = 0.05
+"""A connection is busy if its PINGs are closer together than this, and responses were sent between them."""
 
 _GOAWAY_PING: Final = b"drained?"
 """Payload of the PING after the first GOAWAY. Its answer shows that the client has seen the GOAWAY."""
 _KEEPALIVE_PING: Final = b"alive???"
+_PING_ACK: Final = frames.frame(frames.PING, frames.ACK, 0, bytes(8))[: frames.HEADER_SIZE]
 
 
 class ConnectionControl(Outbound):
@@ -54,7 +57,7 @@ class ConnectionControl(Outbound):
 
     __slots__ = (
         "draining", "final_id", "gaps", "last_id", "now", "pings", "requests", "resets", "seen_answers",
-        "seen_useful", "terminated", "useless", "why",
+        "seen_useful", "shareable_ack", "terminated", "useless", "why",
     )  # fmt: skip
 
     def __init__(self, template: ResponseTemplate, keepalive_min_seconds: float, now: float) -> None:
@@ -68,10 +71,21 @@ class ConnectionControl(Outbound):
         self.seen_useful = 0
         self.seen_answers = 0
         self.pings: Final = PingPolicy(keepalive_min_seconds)
+        self.shareable_ack = b""
+        """The last acknowledgement of a PING on a busy connection."""
         self.draining = False
         self.final_id: int = frames.MAX_STREAM_ID
         self.terminated = False
         self.why = ""
+
+    @property
+    def can_postpone_output(self) -> bool:
+        """Whether ``out`` has only an acknowledgement that can share a write with the next response.
+
+        grpc-go sends a PING after nearly each response, to measure the bandwidth. Acknowledging each one
+        separately would double the writes to the socket.
+        """
+        return len(self.out) == 1 and self.out[0] is self.shareable_ack
 
     def keepalive_ping(self) -> None:
         """Send a PING to check that the client is alive. Any bytes from the client count as an answer."""
@@ -175,7 +189,9 @@ class ConnectionControl(Outbound):
         if length != 4:
             raise ConnectionFailed(FRAME_SIZE_ERROR, "WINDOW_UPDATE of wrong size")
         self._count_useless()
-        increment = frames.U32.unpack_from(data, start)[0] & 0x7FFFFFFF
+        increment = (
+            (data[start] & 0x7F) << 24 | data[start + 1] << 16 | data[start + 2] << 8 | data[start + 3]
+        )
         if stream_id == 0:
             self.send_window += increment
             if not increment:
@@ -238,7 +254,10 @@ class ConnectionControl(Outbound):
             if payload == _GOAWAY_PING:
                 self.goaway_final()
             return
-        self._control(frames.frame(frames.PING, frames.ACK, 0, payload))
+        ack = _PING_ACK + payload
+        self._control(ack)
+        if self.answers != self.pings.seen_answers and self.now < self.pings.last_ping + BUSY_PING_SECONDS:
+            self.shareable_ack = ack
         if not self.pings.allows(len(self.streams), self.answers, self.now):
             raise ConnectionFailed(ENHANCE_YOUR_CALM, "too_many_pings")
 

@@ -60,6 +60,8 @@ as bytes arrive: MAX_UNFINISHED_BYTES and the streams' own windows bound the mem
 
 _FIELD_BYTES: Final = 80
 """Memory for a header field, besides its text."""
+_CACHED_BLOCK_BYTES: Final = limits.HEADER_CACHE_BLOCK_BYTES
+_MAX_FIELDS: Final = limits.MAX_HEADER_FIELDS
 _DATA: Final = frames.DATA
 _HEADERS: Final = frames.HEADERS
 _CONTINUATION: Final = frames.CONTINUATION
@@ -243,7 +245,7 @@ class Engine(ConnectionControl):
                 else:
                     self._data(data, start, stop, flags, stream_id & 0x7FFFFFFF)
             elif kind == _HEADERS:
-                known = blocks.get(data[start:stop])
+                known = blocks.get(data[start:stop]) if blocks else None
                 if (
                     known is not None
                     and flags & _PLAIN_HEADERS_MASK == _END_HEADERS
@@ -377,11 +379,11 @@ class Engine(ConnectionControl):
             return
         if not self._accept_stream(stream_id):
             return
-        if fields is None or len(fields) > limits.MAX_HEADER_FIELDS:
+        if fields is None or len(fields) > _MAX_FIELDS:
             self._refuse(stream_id, ENHANCE_YOUR_CALM)
             return
         size = self.decoder.list_size
-        is_cached = size <= limits.HEADER_CACHE_BLOCK_BYTES and len(fields) <= HEADER_CACHE_FIELDS
+        is_cached = size <= _CACHED_BLOCK_BYTES and len(fields) <= HEADER_CACHE_FIELDS
         try:
             request, timeout_seconds = self._request_of(fields, is_cached)
         except Malformed:
@@ -389,7 +391,7 @@ class Engine(ConnectionControl):
             return
         if not is_cached:
             self.hold_headers(stream_id, size + _FIELD_BYTES * len(fields))
-        elif not has_changed_table and len(block) <= limits.HEADER_CACHE_BLOCK_BYTES:
+        elif not has_changed_table and len(block) <= _CACHED_BLOCK_BYTES:
             if len(self.blocks) >= limits.HEADER_CACHE_ENTRIES:
                 self.blocks.clear()
             self.blocks[block] = request, timeout_seconds

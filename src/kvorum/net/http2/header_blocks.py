@@ -37,13 +37,13 @@ _NAME: Final = re.compile(r":?[!#$%&'*+\-.^_`|~0-9a-z]+")
 """A token in lower case (RFC 9113 8.2.1), with the colon of a pseudo-header."""
 _BAD_VALUE: Final = re.compile(r"[\0\r\n]|\A[ \t]|[ \t]\Z")
 """What RFC 9113 8.2.1 forbids in a value."""
-_HUFFMAN_STEPS: Final[list[tuple[int, str]]] = [
-    (-1 if flags & HUFFMAN_FAIL else state << 4, chr(byte) if flags & HUFFMAN_EMIT_SYMBOL else "")
-    for state, flags, byte in HUFFMAN_TABLE
-]
-"""By a state plus the next four bits: the next state (-1 for an invalid code), and the decoded text."""
-_HUFFMAN_ENDS: Final = {state << 4 for state, flags, _ in HUFFMAN_TABLE if flags & HUFFMAN_COMPLETE} | {0}
-"""The states in which a string may end."""
+_HUFFMAN_STATES: Final = bytes([state for state, _, _ in HUFFMAN_TABLE])
+_HUFFMAN_FLAGS: Final = bytes([flags for _, flags, _ in HUFFMAN_TABLE])
+_HUFFMAN_SYMBOLS: Final = [chr(byte) for _, _, byte in HUFFMAN_TABLE]
+"""The decoder's steps, by 16 times its state plus the next four bits. Tuples would not stay in the cache."""
+_COMPLETE: Final[int] = HUFFMAN_COMPLETE
+_EMITS: Final[int] = HUFFMAN_EMIT_SYMBOL
+_FAILS: Final[int] = HUFFMAN_FAIL
 
 
 @final
@@ -270,19 +270,21 @@ def _text(is_huffman: bool, raw: bytes) -> str:
     """Decode a string. The loop of ``hpack`` is not used, because it would not be compiled."""
     if not is_huffman:
         return raw.decode("latin-1")
-    state = 0
+    state, flags = 0, _COMPLETE
     pieces: list[str] = []
     for at in range(len(raw)):
         byte = raw[at]
-        state, piece = _HUFFMAN_STEPS[state + (byte >> 4)]
-        if state < 0:
+        high = state * 16 + (byte >> 4)
+        low = _HUFFMAN_STATES[high] * 16 + (byte & 0x0F)
+        state, high_flags, flags = _HUFFMAN_STATES[low], _HUFFMAN_FLAGS[high], _HUFFMAN_FLAGS[low]
+        if (high_flags | flags) & _FAILS:
+            flags = _FAILS
             break
-        pieces.append(piece)
-        state, piece = _HUFFMAN_STEPS[state + (byte & 0x0F)]
-        if state < 0:
-            break
-        pieces.append(piece)
-    if state not in _HUFFMAN_ENDS:
+        if high_flags & _EMITS:
+            pieces.append(_HUFFMAN_SYMBOLS[high])
+        if flags & _EMITS:
+            pieces.append(_HUFFMAN_SYMBOLS[low])
+    if not flags & _COMPLETE:
         raise ConnectionFailed(COMPRESSION_ERROR, "bad Huffman code")
     return "".join(pieces)
 

@@ -41,8 +41,10 @@ _MESSAGE_PREFIX: Final = 5
 """Bytes before the content of a message (gRPC over HTTP/2, "Length-Prefixed-Message")."""
 _PACK_FRAME: Final = struct.Struct(">IBI").pack
 """Packs a DATA frame's header."""
-_PREFIXES: Final = tuple(b"\0" + frames.U32.pack(size) for size in range(512))
+_PACK_PREFIX: Final = struct.Struct(">BI").pack
+_PREFIXES: Final = tuple(_PACK_PREFIX(0, size) for size in range(512))
 _SEND_BUDGET: Final = limits.SEND_BUFFER_BYTES
+_STREAM_BUFFER: Final = limits.STREAM_SEND_BUFFER_BYTES
 _PIECE_BYTES: Final = 256
 """What each piece of a shared message costs a stream. A reference is smaller, but it takes time to free."""
 _MAX_LOADING: Final = 4
@@ -171,7 +173,7 @@ class Outbound:
         own = self.unsent_of(stream) + len(head) + _PIECE_BYTES * len(pieces)
         self.send_pieces(stream, [head, *pieces], len(head) + size)
         outgoing = stream.outgoing
-        if outgoing is not None and outgoing.size >= limits.STREAM_SEND_BUFFER_BYTES:
+        if outgoing is not None and outgoing.size >= _STREAM_BUFFER:
             assert outgoing.shared is None, "the stream had no room for a message"
             outgoing.shared = pieces, size, own
             self.shared.share(pieces)
@@ -200,7 +202,7 @@ class Outbound:
         if stream.state == CLOSED:
             return
         outgoing = _queue_of(stream)
-        outgoing.chunks.append(b"\0" + frames.U32.pack(length))
+        outgoing.chunks.append(_PACK_PREFIX(0, length))
         ready = in_memory(pieces)
         if len(ready) == len(pieces):
             outgoing.chunks.extend(ready)
@@ -213,7 +215,7 @@ class Outbound:
     def next_to_load(self) -> Stream | None:
         """Return the stream whose turn it is for ``load``, or None if all of them have enough data queued."""
         for stream in self.loading:
-            if self.unsent_of(stream) < limits.STREAM_SEND_BUFFER_BYTES:
+            if self.unsent_of(stream) < _STREAM_BUFFER:
                 return stream
         return None
 
@@ -235,7 +237,7 @@ class Outbound:
                 self._stop_loading(stream)
             outgoing.chunks.append(part)
             self._queue(stream, outgoing, len(part))
-            if is_last or outgoing.size >= limits.STREAM_SEND_BUFFER_BYTES:
+            if is_last or outgoing.size >= _STREAM_BUFFER:
                 break
 
     def break_off(self, stream: Stream, trailers: bytes) -> None:
@@ -334,6 +336,11 @@ class Outbound:
         return stream.outgoing.size if stream.outgoing is not None else 0
 
     @property
+    def used_budget(self) -> int:
+        """Roughly the bytes of DATA in ``out``."""
+        return _SEND_BUDGET - self.send_budget
+
+    @property
     def congested(self) -> bool:
         """Whether further requests should wait, because their answers could not be sent."""
         return (
@@ -400,6 +407,9 @@ class Outbound:
     def _pump(self) -> None:
         """Send what windows and budget allow, one frame of each stream in turn."""
         sendable = self.sendable
+        if not sendable:
+            return
+        unfinished: set[SendQueue] = set()
         while sendable and self.send_budget > 0 and self.send_window > 0:
             stream = sendable.popitem(last=False)[0]
             outgoing = stream.outgoing
@@ -408,9 +418,13 @@ class Outbound:
                 continue
             self._data_frame(stream, outgoing)
             if outgoing.size:
+                unfinished.add(outgoing)
                 self._enqueue(stream, outgoing)
             elif outgoing.trailers is not None and stream not in self.loading:
                 self._finish(stream, outgoing.trailers)
+        for queue in unfinished:
+            if queue.size and queue.shared is None:
+                _release_sent_part(queue.chunks)
 
     def _data_frame(self, stream: Stream, outgoing: SendQueue) -> None:
         """Send one DATA frame of the queued data."""
@@ -422,27 +436,25 @@ class Outbound:
         self.send_budget -= size
         self.unsent -= size
         outgoing.size -= size
-        self.stream_credit = min(self.stream_credit + size, limits.STREAM_SEND_BUFFER_BYTES)
+        self.stream_credit = min(self.stream_credit + size, _STREAM_BUFFER)
         self.answers += 1
         self.out.append(_PACK_FRAME(size << 8, 0, stream.id))
         chunks = outgoing.chunks
         while size:
             chunk = chunks.popleft()
-            if len(chunk) > size:
-                view = memoryview(chunk)
+            length = len(chunk)
+            if length > size:
+                view = memoryview(chunk) if isinstance(chunk, bytes) else chunk
                 self.out.append(view[:size])
                 chunks.appendleft(view[size:])
                 break
             self.out.append(chunk)
-            size -= len(chunk)
+            size -= length
         if outgoing.shared is not None:
             self.shared_saving -= before - outgoing.size
-            if outgoing.size < limits.STREAM_SEND_BUFFER_BYTES:
+            if outgoing.size < _STREAM_BUFFER:
                 self._unshare(outgoing)
-        is_next = before - outgoing.size < room and not self.sendable
-        if chunks and outgoing.shared is None and not is_next:
-            _release_sent_part(chunks)
-        if outgoing.trailers is None and outgoing.size < limits.STREAM_SEND_BUFFER_BYTES <= before:
+        if outgoing.trailers is None and outgoing.size < _STREAM_BUFFER <= before:
             stream.writable()
 
     def _finish(self, stream: Stream, trailers: bytes) -> None:
@@ -504,4 +516,4 @@ class Outbound:
 
 def _prefix(size: int) -> bytes:
     """Return the prefix of an uncompressed message."""
-    return _PREFIXES[size] if size < 512 else b"\0" + frames.U32.pack(size)
+    return _PREFIXES[size] if size < 512 else _PACK_PREFIX(0, size)

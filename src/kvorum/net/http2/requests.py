@@ -79,13 +79,19 @@ def split_timeout(fields: list[Field]) -> tuple[list[Field], float]:
     for at in range(len(fields) - 1, -1, -1):
         if fields[at].name == TIMEOUT_NAME:
             text = fields[at].value
-            digits = text[:-1]
-            if len(digits) <= 8 and digits.isdecimal():  # Latin-1 has no other decimals than ASCII's
-                seconds = int(digits) * TIMEOUT_UNIT_SECONDS.get(text[-1], 0.0)
-                if seconds:
-                    common = fields.copy()
-                    common[at] = _BLANK_TIMEOUT
-                    return common, seconds
+            number, digits = 0, len(text) - 1
+            if not 0 < digits <= 8:
+                break
+            for place in range(digits):  # compiled, this is faster than ``isdecimal`` and ``int``
+                digit = ord(text[place]) - 0x30
+                if not 0 <= digit <= 9:
+                    return fields, 0.0
+                number = number * 10 + digit
+            unit = TIMEOUT_UNIT_SECONDS.get(text[digits])
+            if number and unit is not None:
+                common = fields.copy()
+                common[at] = _BLANK_TIMEOUT
+                return common, number * unit
             break
     return fields, 0.0
 

@@ -6,8 +6,9 @@ event loops behave the same. Wire format: RFC 8446, RFC 5246.
 """
 
 import ssl
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, final
+from typing import Any, Final, cast, final
 
 from kvorum.base import limits
 from kvorum.base.subclasses import mypyc_attr
@@ -73,18 +74,24 @@ class Channel:
     """
 
     __slots__ = (
-        "_at", "_handshake_bytes", "_has_changed_cipher", "_incoming", "_is_established", "_missing",
-        "_outgoing", "_received", "_useful", "_useless", "context", "ended", "has_more", "session",
+        "_at", "_feed", "_handshake_bytes", "_has_changed_cipher", "_is_established", "_missing", "_outgoing",
+        "_read", "_received", "_take", "_useful", "_useless", "_write", "context", "ended", "has_more",
+        "session",
     )  # fmt: skip
 
     def __init__(self, context: ssl.SSLContext, *, server_side: bool, server_name: str | None = None) -> None:
         self.context: Final = context
         """It has the cache of sessions. The session itself may get another one (``verification.py``)."""
-        self._incoming: Final = ssl.MemoryBIO()
+        incoming = ssl.MemoryBIO()
         self._outgoing: Final = ssl.MemoryBIO()
         self.session: Final = context.wrap_bio(
-            self._incoming, self._outgoing, server_side=server_side, server_hostname=server_name
+            incoming, self._outgoing, server_side=server_side, server_hostname=server_name
         )
+        inner = cast("Any", self.session)._sslobj  # the session's own methods only call these, interpreted
+        self._read: Final[Callable[[int], bytes]] = inner.read
+        self._write: Final[Callable[[bytes | bytearray | memoryview], int]] = inner.write
+        self._feed: Final[Callable[[bytes], object]] = incoming.write
+        self._take: Final[Callable[[], bytes]] = self._outgoing.read
         self._received = b""
         """Received bytes. OpenSSL has those before ``_at``."""
         self._at = 0
@@ -111,7 +118,7 @@ class Channel:
             piece = self._next_piece()
             if piece and is_start:
                 self._check_handshake_record(piece[0], len(piece) + self._missing)
-            self._incoming.write(piece)
+            self._feed(piece)
             self._handshake_bytes += len(piece)
             if self._handshake_bytes > limits.TLS_HANDSHAKE_BYTES and self.session.server_side:
                 raise _TooLargeHandshakeError
@@ -160,9 +167,9 @@ class Channel:
             if encrypted[0] == _ALERT and is_start and self._is_cache_full():
                 self.ended = True  # OpenSSL must not read it: see ``leave_cache``
                 break
-            self._incoming.write(encrypted)
+            self._feed(encrypted)
             try:
-                piece = self.session.read(RECORD_BYTES)
+                piece = self._read(RECORD_BYTES)
             except ssl.SSLWantReadError:
                 if not self._missing:
                     self._count_useless()
@@ -212,15 +219,35 @@ class Channel:
         """
         if len(data) <= RECORD_BYTES:
             return self._record_of(data)
-        view = memoryview(data)
-        return b"".join(
-            [self._record_of(view[at : at + RECORD_BYTES]) for at in range(0, len(view), RECORD_BYTES)]
-        )
+        return b"".join(self.records_of([memoryview(data)]))
+
+    def records_of(self, parts: list[bytes | memoryview]) -> list[bytes]:
+        """Encrypt bytes as `encrypt` does, but join no more than a record before, and nothing afterwards."""
+        records: list[bytes] = []
+        content: list[bytes | memoryview] = []
+        room = RECORD_BYTES
+        for part in parts:
+            size = len(part)
+            if size < room:
+                content.append(part)
+                room -= size
+                continue
+            view, at = memoryview(part) if isinstance(part, bytes) else part, 0
+            while at + room <= size:
+                content.append(view[at : at + room])
+                records.append(self._record_of(b"".join(content) if len(content) > 1 else content[0]))
+                content, at, room = [], at + room, RECORD_BYTES
+            if at < size:
+                content.append(view[at:])
+                room -= size - at
+        if room < RECORD_BYTES:
+            records.append(self._record_of(b"".join(content)))
+        return records
 
     def _record_of(self, plain: bytes | bytearray | memoryview) -> bytes:
-        sent = self.session.write(plain)
+        sent = self._write(plain)
         assert sent == len(plain), "a buffer in memory has no size limit"
-        return self._outgoing.read()
+        return self._take()
 
     def send_close_notify(self) -> None:
         """Tell the peer that no more data follows, unless that would prevent ``leave_cache``."""
@@ -238,7 +265,7 @@ class Channel:
         OpenSSL has sent or read a close_notify.
         """
         if self._is_cache_full():
-            self._incoming.write(bytes(self._missing) + _BROKEN_RECORD)
+            self._feed(bytes(self._missing) + _BROKEN_RECORD)
             with suppress(ssl.SSLError):
                 while self.session.read(RECORD_BYTES):  # the zeros may complete a valid record
                     pass
@@ -252,4 +279,4 @@ class Channel:
 
     def take_output(self) -> bytes:
         """Return the bytes to send now, possibly none."""
-        return self._outgoing.read() if self._outgoing.pending else b""
+        return self._take() if self._outgoing.pending else b""

@@ -98,6 +98,20 @@ class TlsTransport(asyncio.Protocol):
             return
         self._transport.write(output)
 
+    def writelines(self, parts: list[bytes | memoryview]) -> None:
+        """Encrypt and send bytes without joining all of them."""
+        if self._closing:
+            return
+        try:
+            records = self._channel.records_of(parts)
+        except ssl.SSLError:
+            self.abort()
+            return
+        if type(self._transport).__module__ == "uvloop.loop":
+            self._transport.writelines(records)
+        else:  # in some releases, asyncio's method never pauses the protocol (CVE-2024-12254)
+            self._transport.write(b"".join(records))
+
     def can_write_eof(self) -> bool:
         """Return False: TLS has no half-closed connections."""
         return False
