@@ -131,9 +131,11 @@ class SharedPool(Pool):
 
     def _count(self, thing: object, change: int) -> int:
         name = id(thing)
-        count = self._references.pop(name, 0) + change
+        count = self._references.get(name, 0) + change
         if count:
             self._references[name] = count
+        else:
+            del self._references[name]
         return count
 
 

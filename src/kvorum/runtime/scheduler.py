@@ -158,6 +158,7 @@ class Scheduler:
         self._ends_at = inf
         """The deadline of this turn. While it is finite, the next turn is scheduled."""
         self._lanes: Final = {name: Lane(name, timers.time, self._deadline) for name in SHARES}
+        self._in_order: Final = list(self._lanes.values())
         self.consensus: Final = self._lanes["consensus"]
         """Input on outgoing connections such as Raft's streams, committed entries, and confirmed reads."""
         self.requests: Final = self._lanes["requests"]
@@ -181,9 +182,9 @@ class Scheduler:
 
     def _begin_turn(self) -> None:
         self._ends_at = inf
-        for lane in self._lanes.values():
+        for lane in self._in_order:
             lane.is_open = False
-        for lane in self._lanes.values():
+        for lane in self._in_order:
             if lane.waiting.queues:
                 self._deadline()  # first, because a step may raise
                 lane.run_waiting()

@@ -64,7 +64,7 @@ def _check_ops(request: TxnOp, max_ops: int) -> int:
         if not compare.key:
             raise errors.ERR_EMPTY_KEY
     kept_values = 0
-    for operation in request.success + request.failure:
+    for operation in request.success + request.failure if request.failure else request.success:
         if isinstance(operation, RangeOp):
             check_range(operation)
         elif isinstance(operation, PutOp):

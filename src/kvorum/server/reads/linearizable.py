@@ -7,7 +7,7 @@ confirm a batch, it is requested again, and finally it fails with a timeout. Sou
 """
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
 from typing import Final, final
@@ -206,7 +206,8 @@ class LinearizableReads:
 
     def run(self, applied_index: int) -> None:
         """Run the reads whose index has been applied, and answer failed ones, some in each round."""
-        self._answer_failed()
+        if self._failed:
+            self._answer_failed()
         if self._confirmed and self._confirmed[0].index <= applied_index:
             self._run_batch(partial(self._run_confirmed, applied_index))
 
@@ -218,8 +219,11 @@ class LinearizableReads:
                 return
             batch = confirmed[0]
             assert 0 <= batch.index <= applied_index, "a batch runs only at or after its read index"
-            reads = batch.reads[:_READS_AT_ONCE]
-            del batch.reads[:_READS_AT_ONCE]
+            if len(batch.reads) <= _READS_AT_ONCE:
+                reads, batch.reads = batch.reads, []
+            else:
+                reads = batch.reads[:_READS_AT_ONCE]
+                del batch.reads[:_READS_AT_ONCE]
             left -= len(reads)
             if not batch.reads:
                 confirmed.popleft()
@@ -234,7 +238,7 @@ class LinearizableReads:
         """
         confirmed = self._confirmed
         while self._searched < len(confirmed) and (batch := confirmed[self._searched]).index <= committed:
-            checks = [read for read in batch.reads if isinstance(read, HealthCheck)]
+            checks: list[Read] = [read for read in batch.reads if isinstance(read, HealthCheck)]
             batch.reads = [read for read in batch.reads if not isinstance(read, HealthCheck)]
             if batch.reads:
                 self._searched += 1
@@ -243,7 +247,7 @@ class LinearizableReads:
                 self.pool.used -= batch.size
             self._succeed(checks)
 
-    def _succeed(self, reads: Sequence[Read]) -> None:
+    def _succeed(self, reads: list[Read]) -> None:
         for read in reads:
             try:
                 read(None)
