@@ -467,7 +467,7 @@ AUDIT_SEARCHES: Final = 4
 
 # --- TLS ----------------------------------------------------------------------------------------------------
 MAX_TLS_HANDSHAKES: Final = 1024
-"""Unfinished handshakes of one listener, 50 to 600 KiB each. One more evicts the oldest (etcd: no bound)."""
+"""Handshakes that one listener has begun, 50 to 600 KiB each. Further ones wait (etcd: no bound)."""
 TLS_HANDSHAKE_BYTES: Final = 16 * 1024
 """What a client may send in a handshake. Ordinary certificates of that size take 24 ms (Go: 256 KiB)."""
 

@@ -5,6 +5,7 @@ does not use the event loop's server, which does not offer three things:
 
 * The number of connections is bounded. The rest waits in the kernel's queue, as behind etcd's LimitListener.
   If that lasts, a member passes them to an overflow that answers probes (``overflow.py``).
+  They also wait there while TLS handshakes are behind.
 * When an accept fails because descriptors or memory run out, accepting pauses before it is tried again.
 * A connection that sends nothing is dropped.
 
@@ -17,8 +18,8 @@ import asyncio
 import errno
 import socket
 import ssl
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final, Protocol, cast, final
 
@@ -116,7 +117,7 @@ class Listener:
             max_connections: bound on open connections; by default what RLIMIT_NOFILE allows, as in etcd.
             bound: a limit shared with other listeners, instead of ``max_connections``.
             for_peers: whether other members connect here, for whom the shared limit reserves a share.
-            silent_connections: bound on connections without first bytes.
+            silent_connections: bound on connections without first bytes, and on those without a TLS hello.
             first_bytes_seconds: how long a connection may be silent.
             handshakes: bound on connections in their TLS handshake.
             handshake_seconds: how long a handshake may take.
@@ -136,6 +137,8 @@ class Listener:
                 served,
                 logger,
                 self._first_bytes,
+                on_room=self._watch_sockets,
+                silent_bound=silent_connections,
                 for_peers=for_peers,
                 bound=handshakes,
                 seconds=handshake_seconds,
@@ -206,6 +209,22 @@ class Listener:
         if self._overflow is not None:
             self._overflow.start()
 
+    @contextmanager
+    def refusing(self) -> Iterator[None]:
+        """Close new connections during a block before `start`, so that their clients do not wait."""
+
+        def refuse(listening: socket.socket) -> None:
+            with suppress(OSError):
+                listening.accept()[0].close()
+
+        assert not self.is_accepting
+        for one in self._sockets:
+            asyncio.get_running_loop().add_reader(one.socket.fileno(), refuse, one.socket)
+        try:
+            yield
+        finally:
+            self._unwatch_sockets()
+
     def stop_accepting(self) -> None:
         """Close the listening sockets, and drop connections without a protocol. The others stay open."""
         self.is_accepting = False
@@ -275,6 +294,9 @@ class Listener:
             return
         if not self._has_room():
             self._accept_beyond_limit(one)
+            return
+        if one.secure and self._handshake_queue is not None and not self._handshake_queue.has_room:
+            asyncio.get_running_loop().remove_reader(one.socket.fileno())  # until it has room again
             return
         for _ in range(ACCEPTS_AT_ONCE):
             if not self._accept_one(one, self) or not self._has_room():

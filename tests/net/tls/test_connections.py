@@ -8,7 +8,7 @@ import socket
 import ssl
 import time
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
@@ -25,7 +25,7 @@ from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.listener import Listener
-from kvorum.net.tls import ServerTls, TlsInfo, common_name
+from kvorum.net.tls import ServerTls, TlsInfo, common_name, handshake_queue
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.dial import ClientTls, HandshakeError
 from kvorum.telemetry.logging import Logger
@@ -340,20 +340,59 @@ def test_a_further_certificate_that_cannot_be_parsed(authority: Authority, serve
         refusals(server, "x509: malformed certificate")
 
 
-def test_of_too_many_handshakes_the_oldest_is_dropped(server: Serving, authority: Authority) -> None:
-    """The oldest handshake is dropped, because honest clients finish before they are the oldest."""
+def test_a_stalled_handshake_gives_its_place_to_a_waiting_one(authority, server_context, monkeypatch):
+    monkeypatch.setattr(handshake_queue, "_STALLED_SHARE", 0.0001)
     hello, *_ = client_hello(authority.context())
-    clients = [server.connect() for _ in range(3 * BOUND)]
-    for client in clients:
-        client.sendall(hello)
-    for _ in range(3):
-        with secure(server, authority.context()) as honest:
-            honest.sendall(ASK)
-            assert read_all(honest).endswith(b"ok")
-    assert server.thread.call(server.listener.statistics).handshakes <= BOUND
-    refusals(server, '"error":"too many handshakes"', 2 * BOUND)
-    for client in clients:
-        client.close()
+    options = {"tls": server_context, "handshakes": BOUND, "handshake_seconds": 600}
+    with serving(routes, url="https://127.0.0.1:0", listener_options=options) as server, ExitStack() as stack:
+        for _ in range(3 * BOUND):
+            stack.enter_context(server.connect()).sendall(hello)
+        refusals(server, '"error":"too many handshakes"', 2 * BOUND)
+        assert server.thread.call(server.listener.statistics).handshakes == BOUND
+        assert who(server, authority.context()) == b"None"
+
+
+def test_of_too_many_connections_without_a_hello_the_oldest_is_dropped(authority, server_context):
+    options = {"tls": server_context, "silent_connections": BOUND, "handshake_seconds": 600}
+    with serving(routes, url="https://127.0.0.1:0", listener_options=options) as server, ExitStack() as stack:
+        silent = [stack.enter_context(server.connect()) for _ in range(BOUND)]
+        server.wait_until(lambda: server.listener.statistics().handshakes == BOUND)
+        assert who(server, authority.context()) == b"None"
+        assert read_all(silent[0]) == b""
+        assert server.thread.call(server.listener.statistics).refused == 1
+
+
+@pytest.mark.parametrize("plain", [False, True], ids=["uvloop", "asyncio"])
+def test_a_burst_of_clients_waits_and_none_is_dropped(
+    authority, server_pair, client_pair, monkeypatch, plain
+):
+    """A third of them begin, a third wait with their hellos, and a third stay in the kernel's backlog."""
+    monkeypatch.setattr(handshake_queue, "_WAITING_HELLOS", BOUND)
+    tls, context = ServerTls.load(info(authority, server_pair), Logger([])), authority.context(client_pair)
+    options = {"tls": tls, "handshakes": BOUND, "handshake_seconds": 600}
+    with (
+        serving(routes, url="https://127.0.0.1:0", plain=plain, listener_options=options) as server,
+        ExitStack() as stack,
+    ):
+        queue, clients = server.listener._handshake_queue, {}
+        for number in range(1, 3 * BOUND + 1):
+            raw = stack.enter_context(server.connect())
+            clients[raw] = channel = Channel(context, server_side=False, server_name="localhost")
+            channel.handshake(b"")
+            raw.sendall(channel.take_output())
+            if number == 2 * BOUND:
+                server.wait_until(lambda: len(queue._begun) == len(queue._hellos) == BOUND)
+        assert server.thread.call(server.listener.statistics).accepted == 2 * BOUND
+        while clients:
+            raw = select.select(list(clients), [], [], 60)[0][0]
+            data = raw.recv(65536)
+            assert data
+            if clients[raw].handshake(data):
+                channel = clients.pop(raw)
+                raw.sendall(channel.encrypt(ASK))
+                channel.add(read_all(raw))
+                assert channel.decrypt().endswith(b"ok")
+        assert queue.refused == 0
 
 
 def test_a_begun_handshake_continues_before_new_ones(server: Serving, authority: Authority) -> None:
@@ -365,10 +404,11 @@ def test_a_begun_handshake_continues_before_new_ones(server: Serving, authority:
         assert begun.recv(1)
         server.thread.call(lambda: setattr(queue, "_is_reloading", True))  # the queue stands still
         new.sendall(hello)
-        server.wait_until(lambda: len(queue._ready) == 1)
+        server.wait_until(lambda: len(queue._hellos) == 1)
         begun.sendall(b"\x14")
-        server.wait_until(lambda: len(queue._ready) == 2)
-        assert [one._channel is not None for one in queue._ready] == [True, False]
+        server.wait_until(lambda: len(queue._ready) == 1)
+        order = server.thread.call(lambda: [queue._next(), queue._next()])
+        assert [one._channel is not None for one in order] == [True, False]
 
 
 def test_few_handshakes_begin_in_one_turn(server: Serving, authority: Authority) -> None:
@@ -386,9 +426,9 @@ def test_few_handshakes_begin_in_one_turn(server: Serving, authority: Authority)
             asyncio.get_running_loop().call_soon(next_turn)
 
     def counted() -> bool:
-        before = len(queue._ready)
+        before = len(queue._hellos)
         has_more = proceed()
-        most.extend([turn] * (before - len(queue._ready)))
+        most.extend([turn] * (before - len(queue._hellos)))
         begun[0] = len(most)
         return has_more
 

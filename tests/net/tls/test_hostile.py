@@ -21,6 +21,7 @@ import psutil
 import pytest
 
 from kvorum.base import limits
+from kvorum.net.connection_limit import raise_descriptor_limit
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.client import Client
@@ -175,7 +176,8 @@ def test_random_bytes(attacked: tuple[Member, Authority]) -> None:
 def test_handshakes_that_stall(attacked: tuple[Member, Authority]) -> None:
     member, authority = attacked
     before = member.rss_bytes()
-    count = limits.MAX_TLS_HANDSHAKES + 200
+    count = 3 * (limits.MAX_TLS_HANDSHAKES + 50)  # a third of them send a whole hello
+    raise_descriptor_limit()
     with Honest(member, authority) as honest:
         opened = stalled(member, authority, count)
         member.wait_log("too many handshakes")

@@ -8,9 +8,10 @@ A new connection passes three stages before the protocol above TLS sees it:
    thousands of clients reconnect.
 3. *Check*: the names, addresses and revocation of the verified certificate are checked.
 
-One time limit covers all three stages, and the number of connections in them is bounded. If there are too
-many, the oldest connection is dropped. A normal handshake takes milliseconds, so the oldest connection is
-probably stalled. Every refusal is one line of the log, with etcd's message and fields.
+One time limit covers all three stages. A client that is dropped backs off for seconds, so a burst of them
+must wait instead: complete hellos in a queue, and behind those, new connections in the kernel's backlog. Only
+a connection that keeps the member waiting is dropped to make room. Every refusal is one line of the log, with
+etcd's message and fields.
 
 Source of behaviour: etcd ``client/pkg/transport/listener_tls.go`` and ``server/embed/config_logging.go``. The
 time limit is that of the fix for GHSA-6vch-q96h-7gc3.
@@ -46,6 +47,11 @@ from kvorum.telemetry.logging import Logger
 
 _TIMEOUTS_AT_ONCE: Final = 32
 """Refusing so many connections takes a few milliseconds, with their lines in the log."""
+_WAITING_HELLOS: Final = 128
+"""While so many wait, the listener accepts nothing. The time limit does not run in the kernel's backlog."""
+_STALLED_SHARE: Final = 0.3
+"""A handshake that has taken this share of the time limit must give its place to a waiting one."""
+_TOO_MANY: Final = "too many handshakes"
 
 
 @final
@@ -91,8 +97,8 @@ class ServerTls:
 class HandshakeQueue:
     """The connections of one listener whose handshake is not complete.
 
-    Invariant: ``pending`` contains them by age. A connection leaves it exactly once, by
-    `PendingHandshake._leave`.
+    Invariant: ``pending`` contains them by age, and each is in one of ``_silent``, ``_hellos`` and
+    ``_begun``. A connection leaves exactly once, by `remove`.
     """
 
     def __init__(
@@ -101,6 +107,8 @@ class HandshakeQueue:
         log: Logger,
         make_protocol: Callable[[], asyncio.Protocol],
         *,
+        on_room: Callable[[], None],
+        silent_bound: int,
         for_peers: bool = False,
         bound: int = limits.MAX_TLS_HANDSHAKES,
         seconds: float = limits.TLS_HANDSHAKE_SECONDS,
@@ -111,8 +119,10 @@ class HandshakeQueue:
             tls: the certificate and the rules.
             log: for refused connections.
             make_protocol: returns the protocol for a connection whose handshake is complete.
+            on_room: called when `has_room` becomes true.
+            silent_bound: the largest number of connections without a complete hello.
             for_peers: whether other members connect here. The log line of a refusal says so.
-            bound: the largest number of pending connections.
+            bound: the largest number of handshakes that have begun.
             seconds: how long a connection may be pending.
         """
         self.tls: Final = tls
@@ -124,7 +134,15 @@ class HandshakeQueue:
         """The number of refused connections."""
         self._bound: Final = bound
         self._seconds: Final = seconds
+        self._on_room: Final = on_room
+        self._silent_bound: Final = silent_bound
+        self._silent: Final[dict[PendingHandshake, None]] = {}
+        self._hellos: Final[dict[PendingHandshake, None]] = {}
+        self._begun: Final[dict[PendingHandshake, float]] = {}
+        """The handshakes with TLS state, and from when on each counts as stalled."""
         self._ready: Final[deque[PendingHandshake]] = deque()
+        """Those of them that have received more bytes."""
+        self._stall_timer: asyncio.TimerHandle | None = None
         self._is_reloading = False
         self._sweeper: asyncio.TimerHandle | None = None
         self._tasks: Final[set[asyncio.Task[None]]] = set()
@@ -135,28 +153,42 @@ class HandshakeQueue:
             handshake.drop()
         for task in self._tasks:
             task.cancel()
-        if self._sweeper is not None:
-            self._sweeper.cancel()
-            self._sweeper = None
+        for timer in (self._sweeper, self._stall_timer):
+            if timer is not None:
+                timer.cancel()
+        self._sweeper = self._stall_timer = None
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the listener may accept further connections."""
+        return len(self._hellos) < _WAITING_HELLOS
 
     def add(self, handshake: "PendingHandshake") -> None:
-        """Add a new connection. If there are too many, refuse the oldest one."""
-        self.pending[handshake] = None
-        if len(self.pending) > self._bound:
-            next(iter(self.pending)).refuse("too many handshakes")
+        """Add a new connection. If too many have sent no hello, refuse the oldest of those."""
+        self.pending[handshake] = self._silent[handshake] = None
+        if len(self._silent) > self._silent_bound:
+            next(iter(self._silent)).refuse(_TOO_MANY)
         if self._sweeper is None:
             loop = asyncio.get_running_loop()
             self._sweeper = loop.call_later(self._seconds, self._sweep, loop)
 
-    def can_proceed(self, handshake: "PendingHandshake", *, has_begun: bool) -> None:
-        """Schedule the next step of a handshake: its ClientHello is complete, or more bytes have arrived.
+    def remove(self, handshake: "PendingHandshake") -> None:
+        """Remove a pending connection, and give its place to the next one."""
+        del self.pending[handshake]
+        self._silent.pop(handshake, None)
+        self._begun.pop(handshake, None)
+        if handshake in self._hellos:
+            self._remove_hello(handshake)
+        elif self._hellos:
+            self._proceed_soon()
 
-        One that has begun goes first. Behind a thousand hellos it might expire, and waste its first step.
-        """
-        if has_begun:
-            self._ready.appendleft(handshake)
-        else:
+    def can_proceed(self, handshake: "PendingHandshake") -> None:
+        """Schedule the next step of a handshake: its ClientHello is complete, or more bytes have arrived."""
+        if handshake in self._begun:
             self._ready.append(handshake)
+        else:
+            self._silent.pop(handshake, None)
+            self._hellos[handshake] = None
         self._proceed_soon()
 
     def spawn(self, task: "asyncio.Task[None]") -> None:
@@ -174,12 +206,43 @@ class HandshakeQueue:
             self._is_reloading = True
             self.spawn(asyncio.get_running_loop().create_task(self._reload_files()))
             return False
+        handshake = self._next()
+        if handshake is None:
+            return False
+        handshake.proceed()
+        return bool(self._ready or self._hellos)
+
+    def _next(self) -> "PendingHandshake | None":
+        """Return whose turn it is. One that has begun goes first, so that it frees its place."""
         while self._ready:
             handshake = self._ready.popleft()
             if handshake in self.pending:
-                handshake.proceed()
-                return bool(self._ready)
+                return handshake
+        loop = asyncio.get_running_loop()
+        if not self._hellos or not self._make_place(loop):
+            return None
+        handshake = next(iter(self._hellos))
+        self._remove_hello(handshake)
+        self._begun[handshake] = loop.time() + self._seconds * _STALLED_SHARE
+        return handshake
+
+    def _make_place(self, loop: asyncio.AbstractEventLoop) -> bool:
+        """Return whether a handshake may begin, if need be in place of a stalled one. If not, retry later."""
+        if len(self._begun) < self._bound:
+            return True
+        oldest, stalled_at = next(iter(self._begun.items()))
+        if stalled_at <= loop.time():
+            oldest.refuse(_TOO_MANY)
+            return True
+        if self._stall_timer is not None:
+            self._stall_timer.cancel()
+        self._stall_timer = loop.call_at(stalled_at, self._proceed_soon)
         return False
+
+    def _remove_hello(self, handshake: "PendingHandshake") -> None:
+        del self._hellos[handshake]
+        if len(self._hellos) == _WAITING_HELLOS - 1:
+            self._on_room()
 
     async def _reload_files(self) -> None:
         await asyncio.gather(self.tls.context.fresh(), self.tls.revoked.fresh())
@@ -349,13 +412,13 @@ class PendingHandshake(asyncio.Protocol):
         """Read nothing more before the queue has handled what arrived."""
         if self._transport is not None:
             self._transport.pause_reading()
-            self._queue.can_proceed(self, has_begun=self._channel is not None)
+            self._queue.can_proceed(self)
 
     def _leave(self) -> bool:
         """Leave the queue. Returns False if the connection was not pending any more."""
         if self not in self._queue.pending:
             return False
-        del self._queue.pending[self]
+        self._queue.remove(self)
         if self._address_check is not None:
             self._address_check.cancel()
         return True

@@ -10,6 +10,7 @@ before OpenSSL handles it. If the chain is good, the session gets a context that
 That callback is private in Python. Without it, a client would have to satisfy both sets of rules.
 """
 
+import _ssl
 import ssl
 from contextlib import suppress
 from functools import lru_cache
@@ -137,9 +138,11 @@ class _ServerSession(ssl.SSLObject):
 
     def on_message(self, direction: str, version: int, content: int, kind: int, message: bytes) -> None:
         """Verify a client's Certificate message, and choose a context with which OpenSSL agrees."""
-        if (direction, content, kind) == ("write", _HANDSHAKE, _SERVER_HELLO):
+        if content != _HANDSHAKE:
+            return
+        if kind == _SERVER_HELLO and direction == "write":
             self._needs_own_key = message[_SESSION_ID_AT + 1 + message[_SESSION_ID_AT]] == 0
-        if (direction, content, kind) != ("read", _HANDSHAKE, _CERTIFICATE) or self._authorities is None:
+        if kind != _CERTIFICATE or direction != "read" or self._authorities is None:
             return
         shown = _certificates_in(message, is_tls_1_3=version == ssl.TLSVersion.TLSv1_3)
         try:
@@ -174,7 +177,8 @@ def verify_clients(context: Any, authorities: Authorities, info: TlsInfo) -> Non
     context.verify_mode = ssl.CERT_REQUIRED
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
     context.sslobject_class = _ServerSession
-    context._msg_callback = _ServerSession.on_message
+    with suppress(AttributeError):  # the property in ``ssl`` would make three enums in each of some 25 calls
+        cast("Any", _ssl)._SSLContext._msg_callback.__set__(context, _ServerSession.on_message)
     if ssl.OPENSSL_VERSION_INFO >= (3, 2):
         context.options |= _NO_COMPRESSED_CERTIFICATES
 
