@@ -21,6 +21,7 @@ from kvorum.config.flag_table import DOCUMENTED, FLAGS
 from kvorum.config.flags import CommandLine, Flag, FlagError, parse_command_line
 from kvorum.config.settings import UNSET_ADVERTISE_CLIENT_URLS, Config, ConfigError, ShadowedVariableError
 from kvorum.config.sources import load
+from kvorum.runtime import garbage
 from kvorum.runtime.system.build import build_kind
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
 from kvorum.runtime.system.process_name import drop_interpreter_from_command_line
@@ -236,8 +237,11 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
         from kvorum.proxy.http import run as run_proxy
 
         return run_proxy(config, log)
-    from kvorum.member.process.lifecycle import run
+    with garbage.paused():  # imports leave little garbage, and collections take a tenth of their time
+        from kvorum.member.process.lifecycle import run
 
+        garbage.own_process()
+        garbage.freeze(None)
     try:
         run(config, log, ready)
     except FullClusterError as full:

@@ -2,12 +2,11 @@
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, final
+from typing import TYPE_CHECKING, Final, final
 
 from kvorum.api.audit.file import AuditFile
 from kvorum.api.gate import OWN_SERVICES, Gate
 from kvorum.api.v3.service import Methods
-from kvorum.archive.archiver import Archiver
 from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.base.urls import Url, is_loopback
 from kvorum.config.settings import Config
@@ -24,6 +23,9 @@ from kvorum.server.observe.slow_syncs import SlowSyncs
 from kvorum.storage.v2.store import V2Store
 from kvorum.storage.v2.tables import EVENT_TABLE, NODE_TABLE
 from kvorum.storage.wal.writer import WalWriter
+
+if TYPE_CHECKING:
+    from kvorum.archive.archiver import Archiver
 
 _LEASES: Final = "leases"
 _OTHER_TABLES: Final = {
@@ -48,7 +50,7 @@ class CheckupService:
         repair: RepairReporter,
         writer: WalWriter,
         syncs: SlowSyncs,
-        archiver: Archiver | None,
+        archiver: "Archiver | None",
         audit: AuditFile | None,
         active_since: Callable[[int], float | None],
         ignores_v3_auth: Callable[[], bool],

@@ -222,7 +222,9 @@ class ClusterServices:
         self.maintenance: Final = AutomaticMaintenance(
             node, raft, client, connections, _maintenance_options(config), log
         )
-        self._fast_forward: Final = FastForward(driver, config, log, active_peers=connections.active_peers)
+        self._fast_forward: Final = FastForward(
+            driver, raft, config, log, active_peers=connections.active_peers
+        )
         self._tree_handlers: Final = TreeHandlers(
             node.v2, cluster.id, transport.callbacks.source.v2_tree, log
         )

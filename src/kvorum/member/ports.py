@@ -5,6 +5,7 @@ Every port supports HTTP/1.1 and HTTP/2; they differ in their routes. Source: et
 """
 
 import asyncio
+from contextlib import AbstractContextManager
 from typing import Final, final
 
 from kvorum.api.http.access_control import AccessController, BrowserGuard, refuse_browsers
@@ -140,6 +141,11 @@ class Ports:
                 problems.report("connections", cause)
 
         limit.on_full = report
+
+    def refusing_peers(self) -> AbstractContextManager[None]:
+        """Return a block during which other members find this one down, instead of waiting for it."""
+        assert self._peers is not None, "bound before"
+        return self._peers.refusing()
 
     def serve_peers(self) -> None:
         """Start answering other members. A second call does nothing."""

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Final, final
+from typing import TYPE_CHECKING, Final, final
 
 from kvorum import ETCD_VERSION
 from kvorum.api.audit.service import AuditService
@@ -21,7 +21,6 @@ from kvorum.api.load.service import LoadService
 from kvorum.api.v3.inspect import InspectService
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.timing import TimingService
-from kvorum.archive.archiver import Archiver
 from kvorum.base import limits
 from kvorum.base.duration import Duration
 from kvorum.cluster.request_ids import RequestIdGenerator
@@ -64,6 +63,9 @@ from kvorum.storage.layout import REVISION_TIMES_FILE
 from kvorum.storage.wal.writer import WalWriter
 from kvorum.telemetry.logging import hex_id
 from kvorum.telemetry.metrics import Metrics
+
+if TYPE_CHECKING:
+    from kvorum.archive.archiver import Archiver
 
 _CERTIFICATE_IGNORED: Final = (
     "CommonName of client sending a request against gateway will be ignored and not used as expected"

@@ -9,7 +9,6 @@ from kvorum.api.load.limit_file import read_rules
 from kvorum.api.v3.interceptors.tracing import Traces, open_traces
 from kvorum.base.duration import MILLISECOND, Duration
 from kvorum.config.settings import MILLION, Config
-from kvorum.member.archiving import Archiving
 from kvorum.member.audit_log import close_audit_log, open_audit_log
 from kvorum.member.local_address import choose_local_address
 from kvorum.member.ports import Ports
@@ -42,7 +41,11 @@ class StartingMember:
             )
             services.add("tracing", stop=partial(asyncio.to_thread, self.traces.close))
         self.rate_limits: Final = read_rules(config.rate_limits) if config.rate_limits else {}
-        self.archiving: Final = Archiving(config) if config.archive_url else None
+        self.archiving = None
+        if config.archive_url:
+            from kvorum.member.archiving import Archiving  # imported late, because few members need it
+
+            self.archiving = Archiving(config)
         self.audit: Final = open_audit_log(config, log)
         if self.audit is not None:  # before the ports, so that it is closed after the last call
             services.add("audit log", stop=partial(close_audit_log, self.audit))

@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from kvorum.base.urls import format_cluster, parse_cluster
-from kvorum.cluster.discovery import v2
 from kvorum.config.settings import Config, ConfigError
 from kvorum.telemetry.logging import Logger
 
@@ -54,6 +53,8 @@ async def wait_for_members(config: Config, member_id: int, log: Logger) -> Confi
         ConfigError: The registered members do not form a valid cluster.
     """
     if config.discovery:
+        from kvorum.cluster.discovery import v2
+
         client = v2.http_client(config.discovery_proxy, log)
         cluster = await v2.V2Discovery(config.discovery, member_id, client, log).join(config.initial_cluster)
     elif config.discovery_endpoints:
@@ -72,6 +73,8 @@ async def fetch_members(config: Config, log: Logger) -> str:
     Raises:
         DiscoveryError: The members cannot be found.
     """
+    from kvorum.cluster.discovery import v2
+
     client = v2.http_client(config.discovery_proxy, log)
     return await v2.V2Discovery(config.discovery, 0, client, log).look_up()
 

@@ -3,22 +3,28 @@
 A member that has just started has not heard from a leader, so most of the election timeout can be skipped.
 Two ticks remain, so that an existing leader can send a heartbeat. Source: etcd
 ``server/etcdserver/server.go`` (adjustTicks).
+
+A new cluster has no leader to wait for. Its member with the lowest ID campaigns as soon as it reaches all
+others. Only one does, so that the votes are not split.
 """
 
 from collections.abc import Callable
 from typing import Final, final
 
 from kvorum.config.settings import Config
+from kvorum.raft.rawnode import RawNode
 from kvorum.server.driver import Driver
 from kvorum.telemetry.logging import Logger
 
 TICK_ADVANCE_WAIT_SECONDS: Final = 5.0
 """How long a starting member waits for connections to peers, in order to skip part of the first election
 timeout (etcd ``rafthttp.ConnReadTimeout``)."""
-TICK_ADVANCE_POLL_SECONDS: Final = 0.05
-"""How often it checks for them (etcd ``adjustTicks``)."""
+TICK_ADVANCE_POLL_SECONDS: Final = 0.01
+"""How often it checks for them (etcd ``adjustTicks``: 50 ms)."""
 
 _REMAINING_TICKS: Final = 2
+_FOUNDING_TERM: Final = 1
+"""The term of a new cluster before its first election. A member that joins later begins with 0."""
 
 
 @final
@@ -26,9 +32,10 @@ class FastForward:
     """Waits for connections to other members, then advances Raft's clock once."""
 
     def __init__(
-        self, driver: Driver, config: Config, log: Logger, *, active_peers: Callable[[], int]
+        self, driver: Driver, raft: RawNode, config: Config, log: Logger, *, active_peers: Callable[[], int]
     ) -> None:
         self._driver: Final = driver
+        self._raft: Final = raft
         self._node: Final = driver.node
         self._config: Final = config
         self._log: Final = log
@@ -66,3 +73,7 @@ class FastForward:
                 },
             )
             self._driver.fast_forward(ticks)
+            raft, members = self._raft, self._node.cluster.members
+            if raft.term == _FOUNDING_TERM and active == len(members) - 1 and raft.id == min(members):
+                raft.campaign()
+                self._node.ready.schedule_round()

@@ -6,7 +6,8 @@ cluster's version. Source: etcd ``cluster_util.go`` (GetClusterFromRemotePeers, 
 ``membership/cluster.go`` (ValidateClusterAndAssignIDs), ``server.go`` (NewServer).
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from typing import Final, final
 
@@ -186,11 +187,15 @@ async def _resolved(text: str) -> str:
 
 
 async def find_cluster(
-    config: Config, tls: ClientTls, log: Logger, local_host: str = ""
+    config: Config,
+    tls: ClientTls,
+    log: Logger,
+    local_host: str = "",
+    refusing_peers: Callable[[], AbstractContextManager[None]] = nullcontext,
 ) -> tuple[Config, JoinedCluster | None]:
     """Find the cluster of a member without data.
 
-    ``local_host`` is as in `HttpClient`.
+    ``local_host`` is as in `HttpClient`, and ``refusing_peers`` as in `Ports`.
 
     Returns:
         The configuration with all members, and the running cluster to join, or None for a new cluster.
@@ -219,8 +224,9 @@ async def find_cluster(
             others = tuple(member for member in remote.members if member.id != local.id)
             return config, JoinedCluster(remote.id, local, others)
         local = next(member for member in members if member.name == config.name)
-        if len(members) > 1 and await is_bootstrapped(members, local, client, PEER_BOOTSTRAPPED_SECONDS):
-            raise BootstrapError(f"member {local.id:x} has already been bootstrapped")
+        with refusing_peers():  # founders that start together would wait for each other's responses
+            if len(members) > 1 and await is_bootstrapped(members, local, client, PEER_BOOTSTRAPPED_SECONDS):
+                raise BootstrapError(f"member {local.id:x} has already been bootstrapped")
         return await resolve_cluster.wait_for_members(config, local.id, log), None
     except JoinError as error:
         raise (BootstrapError if existing else ConfigError)(str(error)) from None

@@ -66,7 +66,9 @@ class Opening:
         await self._convert()
         joined = None
         if not self.repair.records.has_log:
-            config, joined = await find_cluster(config, tls, self._log, self.starting.local_host)
+            config, joined = await find_cluster(
+                config, tls, self._log, self.starting.local_host, ports.refusing_peers
+            )
         parts = self._begin(config, joined)
         self.repair.adopt(ports.peer_http, parts)
         return parts

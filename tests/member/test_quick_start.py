@@ -1,0 +1,38 @@
+"""A member starts without needless waits and imports."""
+
+import socket
+import subprocess
+import sys
+from contextlib import ExitStack
+
+from tests.support import process
+from tests.support.cluster import forming
+from tests.support.process import Member
+
+
+def test_a_new_cluster_does_not_wait_for_an_election_timeout(tmp_path):
+    """No timeout can end within 20 s. After that, any member might win."""
+    flags = ["--heartbeat-interval=10000", "--election-timeout=50000"]
+    with forming(tmp_path, [process.kvorum()] * 3, flags) as cluster:
+        assert cluster.wait_leader() is min(cluster.members, key=cluster.id_of)
+
+
+def test_a_founder_that_waits_for_others_does_not_make_them_wait(tmp_path):
+    """Thirty peer URLs that never respond keep it asking for 30 s."""
+    with ExitStack() as stack:
+        silent = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(30)]
+        member = Member(process.kvorum(), tmp_path / "data")
+        stack.callback(member.close)
+        others = (f"other=http://127.0.0.1:{one.getsockname()[1]}" for one in silent)
+        member.initial_cluster = ",".join((f"{member.name}={member.peer_url}", *others))
+        member.start(wait=False).wait_log("starting an etcd server")
+        with socket.create_connection(("127.0.0.1", member.peer_port), 25) as asking:
+            assert asking.recv(1) == b""
+        assert member.running
+
+
+def test_a_member_does_not_import_what_only_flags_ask_for():
+    program = "import sys, kvorum.main, kvorum.member.process.lifecycle; print(*sys.modules)"
+    modules = set(subprocess.check_output([sys.executable, "-c", program], text=True).split())
+    optional = {"kvorum.archive.archiver", "kvorum.cluster.discovery.v2", "kvorum.client", "cryptography"}
+    assert not modules & optional
