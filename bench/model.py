@@ -51,7 +51,7 @@ class Sizes:
     expiring: int = 10_000
     nodes: int = 100_000
     failovers: int = 5
-    starts: int = 5
+    starts: int = 7
     slow_puts: int = 200
     puts_before_crash: int = 36_000
     connections: int = 3_000
@@ -84,7 +84,7 @@ class Sample:
     ``generator_share`` is the share of one core that our own generator used (NaN: not measured). Near 1, the
     generator was the limit and not the server. ``auth_ratio`` is the value divided by that of the same load
     without authentication. Only a load that may disrupt the cluster counts ``elections`` and
-    ``failed_requests``.
+    ``failed_requests``. ``device_kb`` is what the disk has received for a request, from all processes.
     """
 
     value: float
@@ -95,6 +95,7 @@ class Sample:
     auth_ratio: float = math.nan
     elections: float = math.nan
     failed_requests: float = math.nan
+    device_kb: float = math.nan
 
 
 @dataclass(frozen=True, slots=True)

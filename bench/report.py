@@ -116,6 +116,8 @@ def cell(row: Row, sample: Sample | None) -> str:
         shown += f", {_counted(sample.elections, 'election')}"
     if sample.failed_requests > 0:
         shown += f", {_counted(sample.failed_requests, 'failed request')}"
+    if not math.isnan(sample.device_kb):
+        shown += f" (device {_figure(sample.device_kb)} kB)"
     unit = "" if row.unit == "ms" else " ms"
     behind = {
         f"p50 {_figure(sample.p50_ms)}{unit}": sample.p50_ms,

@@ -1,5 +1,6 @@
 """Rows with what a member takes from its machine besides CPU time: disk writes, and memory while idle."""
 
+import math
 import os
 import resource
 import signal
@@ -20,7 +21,7 @@ from bench.parts import go_load
 _PUTS_PER_SECOND: Final = 20
 _VALUE: Final = messages.VALUE * 8
 _BLOCK_BYTES: Final = 512
-"""The unit of ``ru_oublock``."""
+"""The unit of ``ru_oublock``, and of a device's statistics."""
 
 
 def _total(members: Sequence[Member], file: str, field: str) -> int:
@@ -45,13 +46,21 @@ def _stop(member: Member) -> int:
     return (resource.getrusage(resource.RUSAGE_CHILDREN).ru_oublock - before) * _BLOCK_BYTES
 
 
+def _device_bytes(folder: Path) -> float:
+    """Sync, and return the bytes that all processes have written to a folder's device, or NaN without one."""
+    os.sync()
+    device = folder.stat().st_dev
+    file = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    return int(file.read_text().split()[6]) * _BLOCK_BYTES if file.exists() else math.nan
+
+
 def written(load: Callable[[Bench, Client], int], bench: Bench) -> Sample:
     """Measure the kB that a member writes for a request. ``load`` returns the number of its requests.
 
     A server may defer the writes to its database, so the count ends only after a clean stop.
     """
     cluster, leader = bench.cluster, bench.cluster.wait_leader()
-    os.sync()  # the kernel does not count a write to a page that is already dirty
+    device_before = _device_bytes(bench.scratch)  # its sync matters: a dirty page is not counted again
     before = _total(cluster.members, "io", "write_bytes")
     requests = load(bench, cluster.client(leader))
     cluster.wait_level()
@@ -61,8 +70,9 @@ def written(load: Callable[[Bench, Client], int], bench: Bench) -> Sample:
     total = sum(map(_stop, members)) - before
     if total <= 0:
         raise LoadError(f"the kernel counts no writes in {bench.scratch}, which must be on a disk")
+    device, divisor = _device_bytes(bench.scratch) - device_before, 1000 * requests * len(members)
     cluster.restart_all()
-    return Sample(total / 1000 / requests / len(members))
+    return Sample(total / divisor, device_kb=device / divisor)
 
 
 def _paced_puts(bench: Bench, client: Client) -> int:
@@ -78,6 +88,12 @@ def _kubernetes(bench: Bench, client: Client) -> int:
     # The stop would interrupt a compaction that is still running.
     client.compact(client.put(b"last", b"").header.revision, physical=True)
     return int(requests)
+
+
+def _kubernetes_bytes(bench: Bench) -> Sample:
+    """Measure a second load, because a new database mostly appends, whereas an older one reuses its pages."""
+    _kubernetes(bench, bench.cluster.client(bench.member))
+    return written(_kubernetes, bench)
 
 
 QUIET: Final = (
@@ -98,6 +114,6 @@ KUBERNETES: Final = Row(
     COST,
     "kB",
     0.7,
-    lambda bench: written(_kubernetes, bench),
+    _kubernetes_bytes,
     (go_load.OWN_LOAD,),
 )

@@ -18,6 +18,8 @@ from bench.parts import checked, go_load
 from bench.servers import ETCD
 
 _CRASHES: Final = 3
+_LAUNCH_PAUSE_SECONDS: Final = 0.05
+"""New etcd members that are launched at the same moment often stall for 2 s in their bootstrap."""
 _PUT_PAUSE_SECONDS: Final = 0.02
 
 
@@ -26,8 +28,11 @@ def _seconds_to_serve(cluster: Cluster) -> float:
     for member in cluster.members:
         cluster.forget(member)  # an old client would add its backoff
     began = time.perf_counter()
-    cluster.restart_all()
     for member in cluster.members:
+        member.start(wait=False)
+        time.sleep(_LAUNCH_PAUSE_SECONDS)
+    for member in cluster.members:
+        member.wait_ready()
         cluster.client(member).put(b"served", b"")
     return time.perf_counter() - began
 

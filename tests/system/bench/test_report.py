@@ -89,6 +89,7 @@ def test_cells_show_the_latencies_behind_a_figure() -> None:
     )
     assert report.cell(_row(COST, None), Sample(0.199, 0.199, 0.41)) == "0.20 ms (p99 0.41)"
     assert report.cell(_row(COST, None, "MiB"), Sample(1490.0)) == "1,490 MiB"
+    assert report.cell(ROWS["paced-bytes"], Sample(30, device_kb=12)) == "30.0 kB (device 12.0 kB)"
     expiry = Sample(12.5, 0.5, 12.5, worst_ms=40.0, generator_share=0.071)
     assert report.cell(_row(COST, None), expiry) == "12.5 ms (p50 0.50, worst 40.0, generator 7% of a core)"
 
