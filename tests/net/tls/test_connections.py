@@ -9,7 +9,9 @@ import ssl
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
+from itertools import product
 from pathlib import Path
+from random import randbytes
 from typing import Final
 
 import psutil
@@ -395,20 +397,22 @@ def test_a_burst_of_clients_waits_and_none_is_dropped(
         assert queue.refused == 0
 
 
-def test_a_begun_handshake_continues_before_new_ones(server: Serving, authority: Authority) -> None:
+def test_only_a_batch_of_hellos_overtakes_a_begun_handshake(server, authority, monkeypatch):
+    monkeypatch.setattr(handshake_queue, "_HELLO_BATCH", 1)
     queue = server.listener._handshake_queue
     assert queue is not None
     hello, *_ = client_hello(authority.context())
-    with server.connect() as begun, server.connect() as new:
+    with server.connect() as begun, server.connect() as new, server.connect() as newer:
         begun.sendall(hello)
         assert begun.recv(1)
         server.thread.call(lambda: setattr(queue, "_is_reloading", True))  # the queue stands still
         new.sendall(hello)
-        server.wait_until(lambda: len(queue._hellos) == 1)
+        newer.sendall(hello)
+        server.wait_until(lambda: len(queue._hellos) == 2)
         begun.sendall(b"\x14")
         server.wait_until(lambda: len(queue._ready) == 1)
-        order = server.thread.call(lambda: [queue._next(), queue._next()])
-        assert [one._channel is not None for one in order] == [True, False]
+        order = server.thread.call(lambda: [queue._next() for _ in range(3)])
+        assert [one._channel is not None for one in order] == [False, True, False]
 
 
 def test_few_handshakes_begin_in_one_turn(server: Serving, authority: Authority) -> None:
@@ -544,6 +548,22 @@ def test_a_session_keeps_no_buffer_for_its_longest_write(authority: Authority, s
         assert b"".join(iter(client.decrypt, b"")) == data
         servers.append(server)
     assert psutil.Process().memory_info().rss - before < 20 * len(data)
+
+
+def test_parts_are_encrypted_into_full_records(authority: Authority, server_pair: Pair) -> None:
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(server_pair.cert, server_pair.key)
+    server = Channel(context, server_side=True)
+    client = Channel(authority.context(), server_side=False, server_name="localhost")
+    while not client.handshake(server.take_output()):
+        server.handshake(client.take_output())
+    assert server.handshake(client.take_output())
+    for sizes in product((0, 1, 16383, 16384, 16385, 40000), repeat=3):
+        first, second, third = map(randbytes, sizes)
+        records = server.records_of([first, memoryview(second), third])
+        assert len(records) == -(-sum(sizes) // 16384)
+        client.add(b"".join(records))
+        assert client.decrypt() == first + second + third
 
 
 def test_without_tls_there_is_no_name() -> None:

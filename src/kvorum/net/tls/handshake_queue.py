@@ -49,6 +49,8 @@ _TIMEOUTS_AT_ONCE: Final = 32
 """Refusing so many connections takes a few milliseconds, with their lines in the log."""
 _WAITING_HELLOS: Final = 128
 """While so many wait, the listener accepts nothing. The time limit does not run in the kernel's backlog."""
+_HELLO_BATCH: Final = 128
+"""Hellos that may overtake a begun handshake. Their clients then compute while the member does."""
 _STALLED_SHARE: Final = 0.3
 """A handshake that has taken this share of the time limit must give its place to a waiting one."""
 _TOO_MANY: Final = "too many handshakes"
@@ -142,6 +144,8 @@ class HandshakeQueue:
         """The handshakes with TLS state, and from when on each counts as stalled."""
         self._ready: Final[deque[PendingHandshake]] = deque()
         """Those of them that have received more bytes."""
+        self._batched = 0
+        """The number of steps since ``_ready`` was empty."""
         self._stall_timer: asyncio.TimerHandle | None = None
         self._is_reloading = False
         self._sweeper: asyncio.TimerHandle | None = None
@@ -213,8 +217,10 @@ class HandshakeQueue:
         return bool(self._ready or self._hellos)
 
     def _next(self) -> "PendingHandshake | None":
-        """Return whose turn it is. One that has begun goes first, so that it frees its place."""
-        while self._ready:
+        """Return whose turn it is. After a batch of hellos, all handshakes that have begun go first."""
+        self._batched = self._batched + 1 if self._ready else 0
+        is_batching = self._hellos and self._batched <= _HELLO_BATCH and len(self._begun) < self._bound
+        while self._ready and not is_batching:
             handshake = self._ready.popleft()
             if handshake in self.pending:
                 return handshake
