@@ -300,6 +300,10 @@ class Backend:
     )
 
     txn: lmdb.Transaction[bytes]
+    is_urgent: bool
+    """Whether members, users, alarms or the like have changed, whose commit is never postponed."""
+    replay_seconds: float
+    """How long the pending entries took to apply. ``ApplyQueue`` adds to it."""
 
     def __init__(
         self,
@@ -341,10 +345,6 @@ class Backend:
         self.holds = 0
         """The number of jobs for which log entries wait."""
         self.must_grow = False
-        self.is_urgent = False
-        """Whether members, users, alarms or the like have changed, which etcd commits at once."""
-        self.replay_seconds = 0.0
-        """How long the pending entries took to apply. ``ApplyQueue`` adds to it."""
         self._last_commit_at = self._postponed_at = clock()
         self._member_sync: Final = member_sync
         self._record: SyncRecord | None = None
