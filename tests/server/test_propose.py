@@ -12,6 +12,7 @@ from kvorum.server import requests
 from kvorum.server.propose import MAX_PROPOSALS_PER_ROUND, Proposals
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
+from kvorum.state.apply.operations import PutOp
 from kvorum.telemetry.logging import Logger
 from tests.support.logs import Lines
 
@@ -207,6 +208,13 @@ def test_a_proposal_that_timed_out_is_not_proposed_later() -> None:
     assert c.errors == [("early", errors.ERR_TIMEOUT())]
     (data,) = c.proposals.take()
     assert c.proposals.begin_applying(data)[2] == "later"
+
+
+def test_a_decoded_request_is_not_copied_out_of_its_entry() -> None:
+    proposals, put = Conversation().proposals, PutOp(b"k", b"")
+    for parsed, body in ((put, b""), (None, b"\n\x01k")):
+        proposals.propose(request_numbers.PUT, b"\n\x01k", lambda result: None, parsed=parsed)
+        assert proposals.begin_applying(*proposals.take()) == (request_numbers.PUT, body, parsed, b"")
 
 
 def test_another_members_entry_with_the_same_id_is_not_matched() -> None:

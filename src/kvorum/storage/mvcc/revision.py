@@ -23,6 +23,8 @@ MAX_MAIN: Final = 1 << 62
 _REVISION: Final = Struct(">QI")
 _unpack_main: Final = Struct(">Q").unpack_from
 _ETCD_KEY: Final = Struct(">QcQ")
+_ETCD_ENDS: Final = [b"_" + (rest >> 1).to_bytes(8, "big") + b"t" * (rest & 1) for rest in range(256)]
+"""What follows the main revision in etcd's form, for the first changes of a transaction."""
 pack_revision: Final = _REVISION.pack
 """``pack_revision(main, sub << 1 | tombstone)``, for hot paths."""
 
@@ -55,8 +57,8 @@ def after_main(main: int) -> bytes:
 
 def etcd_key(packed: bytes) -> bytes:
     """Return a revision in the form of etcd's ``key`` bucket."""
-    if packed.endswith(b"\0\0\0\0"):  # most transactions have one change
-        return packed[:8] + b"_\0\0\0\0\0\0\0\0"
+    if not (packed[8] or packed[9] or packed[10]):
+        return packed[:8] + _ETCD_ENDS[packed[11]]
     main, rest = _REVISION.unpack_from(packed)
     if rest & 1:
         return _ETCD_KEY.pack(main, b"_", rest >> 1) + b"t"

@@ -96,7 +96,8 @@ class WriteTxn:
                 number = varint(main)
                 revisions = self._fresh = b"\x10%b\x18%b\x20\x01" % (number, number)
         else:
-            created, version = unpack_origin(state)
+            origin: tuple[int, int] = unpack_origin(state)
+            created, version = origin
             count = SHORT_VARINTS[version] if version < SHORT else varint(version)
             revisions = b"\x10%b\x18%b\x20%b" % (varint(created), varint(main), count)
         kv = encode_around(key, revisions, value, lease)
