@@ -318,11 +318,14 @@ class GrpcProtocol(CallConnection):
         else:
             call = StreamCall(stream_id, request, send_window, self, self._lanes.requests)
         if timeout_seconds:
-            call.deadline = deadline = self._engine.now + timeout_seconds
-            if deadline < self._next_deadline:
-                self._next_deadline = deadline
-                self._arm(deadline)
+            self._set_deadline(call, self._engine.now + timeout_seconds)
         return call
+
+    def _set_deadline(self, call: GrpcCall, deadline: float) -> None:
+        call.deadline = deadline
+        if deadline < self._next_deadline:
+            self._next_deadline = deadline
+            self._arm(deadline)
 
     def lost(self, streams: list[Stream]) -> None:
         """Cancel the calls of this connection, because it is lost: up to 16,384, some in each turn."""

@@ -62,9 +62,12 @@ def _response(head: bytes, events: list[bytes], events_bytes: int) -> Response:
 
 def _in_pieces(fields: list[bytes]) -> list[bytes]:
     """Join neighbouring events until each piece has some size. A long event is not copied."""
+    if len(fields) == 1:
+        return fields.copy()
     pieces: list[bytes] = []
     begin = size = 0
-    for end, field in enumerate(fields, 1):
+    for at, field in enumerate(fields):  # mypyc does not compile ``enumerate`` with a start
+        end = at + 1
         if size and len(field) > _COPIED_BYTES:
             pieces.append(b"".join(fields[begin : end - 1]))
             begin = end - 1
