@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, Protocol, final
 
 from kvorum.base.limits import WATCH_CATCH_UP_BYTES
+from kvorum.base.subclasses import mypyc_attr
 from kvorum.proto.wire import varint
 from kvorum.state.watch.watcher import NO_DELETE, NO_PUT, PREV_KV, VARIANTS, Watcher, WatcherGroup, encode_id
 from kvorum.storage.mvcc.keyvalue import is_creation, is_delete
@@ -89,6 +90,7 @@ class PreviousValues(Protocol):
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Event:
     """One change of one key, shared by all its watchers.
 
