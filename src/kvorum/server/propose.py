@@ -260,16 +260,20 @@ class Proposals:
         """Note the ID of an entry in ``applying``, and return the arguments of ``Applier.begin``."""
         request_id, number, body, identity = requests.decode(data, self._pending)
         self.applying = request_id
-        waiting = self._pending.get(request_id)
-        if waiting is None:
+        if request_id not in self._pending:
             return number, body, None, identity
-        parsed = waiting[2] if waiting[3] == data else None
+        parsed = self.parsed(request_id, data)
         is_decoded = (
             isinstance(parsed, PutOp) if number == PUT else number == TXN and isinstance(parsed, TxnOp)
         )
         if not body and not is_decoded:
             body = requests.decode(data)[2]
         return number, body, parsed, identity
+
+    def parsed(self, request_id: bytes, data: bytes) -> object:
+        """Return the parsed request of the call that proposed the entry ``data``, or None."""
+        waiting = self._pending.get(request_id)
+        return waiting[2] if waiting is not None and waiting[3] == data else None
 
     def applied(self, request_id: bytes, data: bytes, result: Result) -> None:
         """Answer the call that proposed the entry ``data``, if it is one of this member's and still waits."""
