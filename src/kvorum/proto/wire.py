@@ -30,7 +30,8 @@ def varint(value: int) -> bytes:
     low += low & 0x3F800000
     if value < 1 << 28:
         return (low + 0x808080).to_bytes(4, "little")
-    return (low + 0x80808080).to_bytes(4, "little") + varint(value >> 28)
+    high = value >> 28
+    return (low + 0x80808080).to_bytes(4, "little") + (SHORT_VARINTS[high] if high < SHORT else varint(high))
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:

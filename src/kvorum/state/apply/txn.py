@@ -15,7 +15,7 @@ from kvorum import errors
 from kvorum.base import limits
 from kvorum.base.pieces import Keep, Piece, joined, keep_in_memory
 from kvorum.base.steps import Steps
-from kvorum.proto.wire import varint
+from kvorum.proto.wire import SHORT_VARINTS, varint
 from kvorum.state.apply import compares, kv
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.operations import Condition, DeleteOp, KvOp, PutOp, RangeOp, TxnOp
@@ -398,4 +398,4 @@ def _response_op(tag: bytes, revision: int, body: bytes, more_bytes: int = 0) ->
     size = 3 + len(number) + len(body) + more_bytes
     inner = varint(size)
     outer = varint(1 + len(inner) + size)
-    return b"\x1a%b%b%b\x0a%b\x18%b%b" % (outer, tag, inner, varint(1 + len(number)), number, body)
+    return b"\x1a%b%b%b\x0a%b\x18%b%b" % (outer, tag, inner, SHORT_VARINTS[1 + len(number)], number, body)

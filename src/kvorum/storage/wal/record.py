@@ -22,7 +22,7 @@ from typing import Final, final
 
 from crc32c import crc32c
 
-from kvorum.proto.wire import SHORT_VARINTS, read_varint, varint
+from kvorum.proto.wire import SHORT, SHORT_VARINTS, read_varint, varint
 from kvorum.raft.codec import CodecError, encode_conf_state, encode_hard_state, entry_head
 from kvorum.raft.types import ConfState, Entry, HardState
 
@@ -47,7 +47,8 @@ def encode_frame(record_type: int, crc: int, data: bytes | None) -> bytes:
     if data is None:
         record = b"\x08%c\x10%b" % (record_type, varint(crc))
     else:
-        record = b"\x08%b\x10%b\x1a%b%b" % (SHORT_VARINTS[record_type], varint(crc), varint(len(data)), data)
+        length = SHORT_VARINTS[len(data)] if len(data) < SHORT else varint(len(data))
+        record = b"\x08%b\x10%b\x1a%b%b" % (SHORT_VARINTS[record_type], varint(crc), length, data)
     size = len(record)
     pad = -size & 7
     return b"".join((LENGTH.pack(size | LENGTH_FLAGS[pad]), record, _PADDING[pad]))
