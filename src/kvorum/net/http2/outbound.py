@@ -409,7 +409,7 @@ class Outbound:
         sendable = self.sendable
         if not sendable:
             return
-        unfinished: set[SendQueue] = set()
+        unfinished: dict[SendQueue, None] = {}
         while sendable and self.send_budget > 0 and self.send_window > 0:
             stream = sendable.popitem(last=False)[0]
             outgoing = stream.outgoing
@@ -418,7 +418,7 @@ class Outbound:
                 continue
             self._data_frame(stream, outgoing)
             if outgoing.size:
-                unfinished.add(outgoing)
+                unfinished[outgoing] = None
                 self._enqueue(stream, outgoing)
             elif outgoing.trailers is not None and stream not in self.loading:
                 self._finish(stream, outgoing.trailers)
