@@ -20,7 +20,7 @@ from typing import Final, final
 
 from crc32c import crc32c
 
-from kvorum.proto.wire import read_varint
+from kvorum.proto.wire import read_varint, varint
 from kvorum.raft.codec import CodecError
 from kvorum.storage.wal.record import (
     CRC_TYPE,
@@ -31,7 +31,6 @@ from kvorum.storage.wal.record import (
     METADATA_TYPE,
     SNAPSHOT_TYPE,
     STATE_TYPE,
-    crc_varint,
     decode_state,
 )
 
@@ -157,7 +156,7 @@ class SegmentDecoder:
             return None
         data = segment[body + 11 : end]
         crc = crc32c(data, self.crc)
-        if segment[body + 3 : body + 8] != crc_varint(crc):
+        if segment[body + 3 : body + 8] != varint(crc):
             return None
         self.crc = crc
         self.start = at

@@ -39,7 +39,6 @@ _pack_usual_head: Final = Struct("<I3xIIHH").pack
 """Packs the length field, and ``08 02 10 <a CRC of 5 bytes> 1a <a size of 2 bytes>``."""
 _PADDING: Final = tuple(bytes(n) for n in range(8))
 LENGTH_FLAGS: Final = (0, *(((0x80 | n) << 56) for n in range(1, 8)))
-crc_varint: Final = varint
 
 
 def encode_frame(record_type: int, crc: int, data: bytes | None) -> bytes:
