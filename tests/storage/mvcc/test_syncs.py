@@ -152,7 +152,18 @@ def test_a_small_commit_is_postponed(tmp_path, interval, longest):
     with store.write() as txn:
         txn.put(b"k", b"v")
     assert not store.commit_if_due(longest * 0.7)
+    store.table(b"lease").put(b"2", b"2")
     assert store.commit_if_due(longest)
+    store.close()
+
+
+def test_a_pause_of_the_writes_ends_the_postponement(tmp_path):
+    store = open_deferred(tmp_path / "db")
+    for now in (1, 2, 3):
+        store.table(b"lease").put(b"1", b"1")
+        assert not store.commit_if_due(now)
+    assert not store.commit_if_due(3.3)
+    assert store.commit_if_due(3.5)
     store.close()
 
 

@@ -51,6 +51,7 @@ from kvorum.base.limits import (
     MAX_COMMIT_BYTES,
     MAX_POSTPONED_INTERVALS,
     MAX_REPLAY_SECONDS,
+    QUIET_COMMIT_SECONDS,
     SMALL_COMMIT_BYTES,
 )
 from kvorum.base.tables import V2_TABLE_PREFIX
@@ -264,6 +265,7 @@ class Backend:
     __slots__ = (
         "_batch_interval",
         "_batch_limit",
+        "_changed_at",
         "_clock",
         "_env",
         "_failure",
@@ -276,6 +278,7 @@ class Backend:
         "_page_bytes",
         "_postponed_at",
         "_record",
+        "_seen_pending",
         "_synced",
         "before_commit",
         "changed",
@@ -400,6 +403,7 @@ class Backend:
             failpoint.hit("afterStartDBTxn")
         self.pending = self.pending_bytes = 0
         self.is_urgent, self.replay_seconds = False, 0.0
+        self._seen_pending, self._changed_at = -1, 0.0
 
     def _grow_map(self) -> None:
         """Double the map until it is large enough, between two write transactions."""
@@ -584,6 +588,10 @@ class Backend:
         is_small = self.pending_bytes < SMALL_COMMIT_BYTES and self.pending < self._batch_limit
         is_recent = now < self._last_commit_at + longest and self.replay_seconds < MAX_REPLAY_SECONDS
         if self.is_urgent or self.must_grow or not (self.syncs.is_deferred and is_small and is_recent):
+            return False
+        if self.pending != self._seen_pending:
+            self._seen_pending, self._changed_at = self.pending, now
+        elif now >= self._changed_at + QUIET_COMMIT_SECONDS:
             return False
         self._postponed_at = now
         self.size, self._in_use = max(self.size, self.size_in_use), 0  # the quota and Status do not wait
