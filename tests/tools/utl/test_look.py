@@ -17,6 +17,7 @@ from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.raft.codec import encode_conf_change_v2
 from kvorum.raft.types import ENTRY_CONF_CHANGE, ENTRY_CONF_CHANGE_V2, ConfChangeSingle, ConfChangeV2, Entry
 from kvorum.storage.mvcc.store import Store
+from kvorum.storage.mvcc.sync_record import skip_sync
 from kvorum.storage.snapshot.pending_install import finish_install, received_path
 from kvorum.storage.wal.errors import WalLockedError
 from kvorum.storage.wal.segments import DirectoryLock
@@ -176,13 +177,23 @@ def test_keys(original: Stopped, kvorumutl: Run) -> None:
     assert lines[2] == '2\t22\t3\t0\t"key0"\t"value 20"'
 
 
-def test_keys_that_are_only_in_the_log_are_reported(stopped: Stopped, kvorumutl: Run) -> None:
+@pytest.mark.parametrize("command", ["dump keys", "hashkv", "status"])
+def test_keys_that_are_only_in_the_log_are_reported(stopped: Stopped, kvorumutl: Run, command) -> None:
     """A member that was killed has not committed its last writes to the database."""
-    assert not kvorumutl("dump", "keys", stopped.root).stderr
+    assert not kvorumutl(*command.split(), stopped.root).stderr
     store = Store.open(str(stopped.database), clock=time.monotonic)
     store.consistent_index -= 1
     store.close()
-    assert "may lack the last writes" in kvorumutl("dump", "keys", stopped.root).stderr
+    assert "may lack the last writes" in kvorumutl(*command.split(), stopped.root).stderr
+
+
+def test_the_database_of_a_killed_member_is_no_complete_backup(stopped, kvorumutl, tmp_path) -> None:
+    assert not kvorumutl("snapshot", "status", stopped.database).stderr
+    Store.open(str(stopped.database), clock=time.monotonic, member_sync=skip_sync).backend.abandon()
+    restore = "restore", "--skip-hash-check", f"--data-dir={tmp_path / 'restored'}"
+    for words in (["status"], restore):
+        done = kvorumutl("snapshot", *words, stopped.database)
+        assert (done.status, "may lack the last writes" in done.stderr) == (0, True)
 
 
 def test_some_keys(original: Stopped, kvorumutl: Run) -> None:

@@ -92,6 +92,12 @@ class SyncRecord:
                 self._handle = -1
 
 
+def has_record(path: str) -> bool:
+    """Return whether a file is that of a member which runs, or has not stopped in order. Raises OSError."""
+    with open(path, "rb") as file:
+        return bool(_read(file.fileno()))
+
+
 def needs_roll_back(path: str) -> bool:
     """Return whether a file has commits that are not synced, and no member runs on it. Raises OSError."""
     with open(path, "rb") as file:

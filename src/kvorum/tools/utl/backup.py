@@ -37,6 +37,7 @@ from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.revision import MAX_MAIN, from_etcd_key, is_tombstone, main_of
 from kvorum.storage.mvcc.store import Store
+from kvorum.storage.mvcc.sync_record import has_record
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import BboltReader, check_digest
 from kvorum.storage.snapshot.import_bbolt import import_database
@@ -89,6 +90,11 @@ def as_bbolt(path: Path, folder: Path | None = None) -> Iterator[Path]:
         if done.code:
             reason = "the file is truncated or damaged" if done.code < 0 else done.error
             raise BackupError(f"cannot read {path}: {reason}")
+        if has_record(str(path)):
+            warn(
+                f"{path} may lack the last writes, because its member was not shut down cleanly; to keep"
+                " those in its log, start a copy of the whole data directory with --force-new-cluster"
+            )
         yield Path(file.name)
 
 
@@ -127,7 +133,7 @@ def _damaged(path: Path, error: Exception) -> BackupError:
 
 
 def warn(text: str) -> None:
-    """Print a warning about a restore."""
+    """Print a warning about a backup or its restore."""
     print(f"warning: {text}", file=sys.stderr)
 
 

@@ -4,6 +4,7 @@ import json
 import os
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
@@ -50,6 +51,10 @@ _TROUBLE: Final = (
     BackendError,
     WalError,
     DamageError,
+)
+_LATER_ENTRIES: Final = (
+    "the output may lack the last writes, which are only in the log: start the member and stop it with"
+    " SIGTERM first"
 )
 _LATEST: Final = "latest"
 _COMPACTED: Final = "mvcc: required revision has been compacted"
@@ -149,7 +154,10 @@ def _status(words: Words, params: Params) -> None:
     """Print revision, keys, size, hash and log indexes of a member."""
     data = _data_dir(_path(words), params)
     with data.locked():
-        shown = asdict(read_status(data))
+        status = read_status(data)
+    if status.wal_last_index > status.consistent_index:
+        print(_LATER_ENTRIES, file=sys.stderr)
+    shown = asdict(status)
     names = [name.replace("_", " ") for name in shown]
     if params["write_out"] == "simple":
         width = max(map(len, names))
@@ -233,19 +241,15 @@ def _dump_keys(words: Words, params: Params) -> None:
     data = _data_dir(_path(words), params)
     with data.locked(), data.store() as store:
         (dump_history if params["history"] else dump_keys)(store, chosen, _write)
-        if _has_later_entries(data, store.consistent_index):
-            advice = "start the member and stop it with SIGTERM first"
-            print(
-                f"the output may lack the last writes, which are only in the log: {advice}", file=sys.stderr
-            )
+        _warn_of_later_entries(data, store.consistent_index)
 
 
-def _has_later_entries(data: DataDir, index: int) -> bool:
-    """Return whether the log may have entries after an index. A damaged log must not prevent a dump."""
-    try:
-        return LogScan(data.wal).last_index > index
-    except (WalError, OSError):
-        return True
+def _warn_of_later_entries(data: DataDir, index: int) -> None:
+    """Warn if the log may have entries after an index. A damaged log must not prevent the command."""
+    with suppress(WalError, OSError):
+        if LogScan(data.wal).last_index <= index:
+            return
+    print(_LATER_ENTRIES, file=sys.stderr)
 
 
 def _hash_options() -> list[Flag]:
@@ -259,6 +263,7 @@ def _hashkv(words: Words, params: Params) -> None:
         data = _data_dir(path, params)
         with data.locked(), data.store() as store:
             result = store.hash_kv(params["rev"])
+            _warn_of_later_entries(data, store.consistent_index)
     else:
         result = hash_file(_existing(path), params["rev"])
     numbers = (result.hash, result.hash_revision, result.compact_revision)
