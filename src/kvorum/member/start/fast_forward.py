@@ -4,8 +4,8 @@ A member that has just started has not heard from a leader, so most of the elect
 Two ticks remain, so that an existing leader can send a heartbeat. Source: etcd
 ``server/etcdserver/server.go`` (adjustTicks).
 
-A new cluster has no leader to wait for. Its member with the lowest ID campaigns as soon as it reaches all
-others. Only one does, so that the votes are not split.
+A new cluster has no leader to wait for. Its member with the lowest ID campaigns once it reaches two others,
+if that makes a quorum. Only one does, so that the votes are not split.
 """
 
 from collections.abc import Callable
@@ -74,6 +74,6 @@ class FastForward:
             )
             self._driver.fast_forward(ticks)
             raft, members = self._raft, self._node.cluster.members
-            if raft.term == _FOUNDING_TERM and active == len(members) - 1 and raft.id == min(members):
+            if raft.term == _FOUNDING_TERM and active >= len(members) // 2 and raft.id == min(members):
                 raft.campaign()
                 self._node.ready.schedule_round()
