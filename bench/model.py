@@ -52,7 +52,7 @@ class Sizes:
     nodes: int = 100_000
     failovers: int = 5
     starts: int = 7
-    slow_puts: int = 200
+    slow_puts: int = 400
     puts_before_crash: int = 36_000
     connections: int = 3_000
 

@@ -221,7 +221,6 @@ USUAL: Final = (
         has_tls=True,
         has_rsa_keys=True,
         reads_log=True,
-        rounds=1,
     ),
     Part("crash", _RECOVERY, [recovery.CRASH_RESTART], reads_log=True, rounds=1),
     Part(

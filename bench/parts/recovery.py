@@ -29,8 +29,8 @@ def _seconds_to_serve(cluster: Cluster) -> float:
         cluster.forget(member)  # an old client would add its backoff
     began = time.perf_counter()
     for member in cluster.members:
+        time.sleep(0 if member is cluster.members[0] else _LAUNCH_PAUSE_SECONDS)
         member.start(wait=False)
-        time.sleep(_LAUNCH_PAUSE_SECONDS)
     for member in cluster.members:
         member.wait_ready()
         cluster.client(member).put(b"served", b"")
