@@ -33,7 +33,7 @@ FIRST_SEEDS = {
     "lose-a-callback": 3,
     "old-leader-renews": 5,
     "old-leader-revokes": 8,
-    "open-gate": 12,
+    "open-gate": 17,
     "progress-of-the-future": 2,
     "promise-before-sync": 2,
     "publish-gives-up": 4,

@@ -48,7 +48,8 @@ OPERATOR_BUGS: Final = {
     "open-gate": Bug(
         "members exchange Raft's messages although they have different histories",
         ((PeerGate, "admits", always_true), (monitor.Monitor, "heard", _ignore_nobody)),
-        ("restore-undone", "lost-write", "two-histories"), 20, _doing("restore", founded_as_etcd=True),
+        ("restore-undone", "lost-write", "two-histories"), 20,
+        _doing("restore", founded_as_etcd=True, accidents=1.0),
     ),
     "compare-only-positions": Bug(
         "members take entries with the same term and index for the same entries",
