@@ -132,6 +132,14 @@ def test_a_lost_root_gets_a_new_password_and_authentication_stays_on(purged, rep
         Etcdctl(member.endpoint).run(f"--user=root:{password}", "get", "large")
 
 
+def test_a_refused_write_stays_refused_without_the_state_of_authentication(purged, repair, out):
+    for text in (b"authEnabled", value("new 69"), value("both 50"), value("leased")):
+        zero_around(database_of(purged), text)
+    repair(purged)
+    keys = contents(out).keys
+    assert (b"new/29" in keys, b"refused" in keys) == (True, False)
+
+
 def test_a_damaged_role_is_left_out(purged, repair, out):
     overwrite(database_of(purged), b"permitted-key")
     assert names(repair(purged), "role") == {b"reader"}

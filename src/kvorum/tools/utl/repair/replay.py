@@ -222,8 +222,10 @@ def apply_again(replica: Replica, log: SalvagedLog, indexes: range, kinds: Conta
     for entry in log.entries(indexes.start, indexes.stop - 1):
         while switches and switches[0][0] < entry.index:
             switches.popleft()
-        if request_of(entry)[0] in kinds:
+        number, _, user = request_of(entry)
+        if number in kinds:
             users.enabled, users.revision = switches[0][1] if switches else saved[2], 0
+            users.enabled |= identity.decode(user).username not in ("", ROOT)  # its record may be lost
             replica.apply((entry,))
             store.commit_if_due(time.monotonic())
             yield entry
