@@ -185,6 +185,7 @@ def test_keys_that_are_only_in_the_log_are_reported(stopped: Stopped, kvorumutl:
     store.consistent_index -= 1
     store.close()
     assert "may lack the last writes" in kvorumutl(*command.split(), stopped.root).stderr
+    assert "may lack the last writes" in kvorumutl("snapshot", "status", stopped.database).stderr
 
 
 def test_the_database_of_a_killed_member_is_no_complete_backup(stopped, kvorumutl, tmp_path) -> None:

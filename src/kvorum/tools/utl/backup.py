@@ -40,6 +40,7 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.sync_record import has_record
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import BboltReader, check_digest
+from kvorum.storage.snapshot.export_bbolt import ExportResult
 from kvorum.storage.snapshot.import_bbolt import import_database
 from kvorum.storage.snapshot.schema import KEY, META, STORAGE_VERSION, SchemaError
 from kvorum.storage.wal.disk import OsDisk
@@ -90,12 +91,18 @@ def as_bbolt(path: Path, folder: Path | None = None) -> Iterator[Path]:
         if done.code:
             reason = "the file is truncated or damaged" if done.code < 0 else done.error
             raise BackupError(f"cannot read {path}: {reason}")
-        if has_record(str(path)):
+        if has_record(str(path)) or _is_behind_its_log(path, ExportResult.from_line(done.first_line).index):
             warn(
                 f"{path} may lack the last writes, because its member was not shut down cleanly; to keep"
                 " those in its log, start a copy of the whole data directory with --force-new-cluster"
             )
         yield Path(file.name)
+
+
+def _is_behind_its_log(database: Path, index: int) -> bool:
+    """Return whether a file lies beside a longer log. Another tool may have removed the sign of the crash."""
+    data = DataDir(database.resolve().parent.parent.parent)
+    return data.snap == database.resolve().parent and data.wal.is_dir() and data.may_have_entries_after(index)
 
 
 def read_backup(path: Path) -> BackupStatus:

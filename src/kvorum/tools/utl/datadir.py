@@ -123,6 +123,13 @@ class DataDir:
         finally:
             store.backend.abandon()
 
+    def may_have_entries_after(self, index: int) -> bool:
+        """Return whether the log has entries after an index, or cannot be read."""
+        try:
+            return LogScan(self.wal).last_index > index
+        except (WalError, OSError):
+            return True
+
     def snap_names(self) -> list[str]:
         """Return the names of the ``.snap`` files, oldest first."""
         return sorted(path.name for path in self.snap.glob("*.snap")) if self.snap.is_dir() else []

@@ -4,7 +4,6 @@ import json
 import os
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
@@ -30,7 +29,7 @@ from kvorum.tools.cli.tool import Command, Group, Tool, program_name
 from kvorum.tools.utl import archive, prune
 from kvorum.tools.utl.backup import BackupError, MakeDatabase, Restore, read_backup
 from kvorum.tools.utl.convert import convert_directory, convert_to_etcd
-from kvorum.tools.utl.datadir import DataDir, DataDirError, LogScan
+from kvorum.tools.utl.datadir import DataDir, DataDirError
 from kvorum.tools.utl.directory_backup import back_up_directory
 from kvorum.tools.utl.dump_keys import Selection, dump_history, dump_keys
 from kvorum.tools.utl.dump_wal import ENTRY_TYPES, Filter, dump_wal
@@ -245,11 +244,8 @@ def _dump_keys(words: Words, params: Params) -> None:
 
 
 def _warn_of_later_entries(data: DataDir, index: int) -> None:
-    """Warn if the log may have entries after an index. A damaged log must not prevent the command."""
-    with suppress(WalError, OSError):
-        if LogScan(data.wal).last_index <= index:
-            return
-    print(_LATER_ENTRIES, file=sys.stderr)
+    if data.may_have_entries_after(index):
+        print(_LATER_ENTRIES, file=sys.stderr)
 
 
 def _hash_options() -> list[Flag]:
