@@ -113,3 +113,9 @@ def test_a_clock_that_is_behind_without_a_step_leaves_candidates_whatever_pauses
 def test_a_small_difference_of_clocks_is_ignored():
     times = [10_000, 10_000 - CLOCK_TOLERANCE_MS, 20_000]
     assert candidates_at(times, times, 15_000) == (1, 1)
+
+
+def test_a_clock_may_have_been_behind_by_more_than_the_times_go_back():
+    """A member was killed at 18 s, with its clock 1,000 s behind. Change 1 has the time of its log."""
+    earliest, latest = [1_011_000, 0, 1_019_000], [1_011_000, 18_000, 1_019_000]
+    assert candidates_at(earliest, latest, 1_014_000) == (0, 1)

@@ -7,7 +7,8 @@ ahead before that place, or behind after it, by at least that much, and there ar
 - A member has seen its clock step, and the ranges in between cover both times. The wrong period then began or
   ended with a jump forward, so the nearest pause of that length on each side bounds the doubtful changes.
 - No member has seen a step: a clock was wrong from its start, or two members disagree. Nothing tells how long
-  that has lasted, so all earlier changes may be older, and all later ones newer, by that much.
+  that has lasted, so all earlier changes may be older, and all later ones newer, by that much. Where the
+  clock has also jumped forward, those in between may be wrong by the whole jump.
 """
 
 from collections.abc import Iterator, MutableSequence, Sequence
@@ -32,18 +33,20 @@ def candidates_at(
     """
     low, high = list(earliest), list(latest)
     is_overlap = False
-    unseen: list[tuple[int, int]] = []
+    unseen: list[tuple[int, int, int]] = []
     for peak, back in _steps_back(earliest, latest):
         ms = earliest[peak] - latest[back]
         between = range(peak + 1, back)
         if not any(0 < earliest[at] <= latest[back] and latest[at] >= earliest[peak] for at in between):
-            unseen.append((back, ms))
+            unseen.append((back, peak, ms))
         elif not _widen_to_pauses(low, high, latest, peak, back, ms):
             is_overlap |= latest[back] <= time_ms < earliest[peak]
     if unseen:
-        ms = max(ms for _, ms in unseen)
+        ms = max(ms for _, _, ms in unseen)
         low[: unseen[-1][0]] = [max(min(each, 1), each - ms) for each in low[: unseen[-1][0]]]
         high[unseen[0][0] :] = [each + ms for each in high[unseen[0][0] :]]
+    for back, peak, ms in unseen:
+        _widen_to_pauses(low, high, latest, peak, back, ms)
     places = range(len(low) - 1, -1, -1)
     first = next((at for at in places if high[at] <= time_ms), -1)
     last = max(first, next((at for at in places if 0 < low[at] < time_ms - slack_ms), -1))
