@@ -157,6 +157,7 @@ class SimulatedArchive:
             left = [name.partition("/")[2] for name in self.store.files.keys() - removed if timeline in name]
             oldest = [self._times[each.position.mark.entry] for each in names.snapshots_in(left)[:1]]
             age = self._cluster.loop.now - oldest[0] if oldest else 0.0
+            age *= 1 + self._cluster.profile.clock_drift  # as the fastest monotonic clock measures it
             if age < SCHEDULE.retention_seconds - 2 * SCHEDULE.snapshot_seconds:
                 # The archiver would take an error of this call for one of the store.
                 self._cluster.loop.call_soon(
