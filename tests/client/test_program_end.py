@@ -106,3 +106,22 @@ def test_a_watch_can_be_closed_after_its_client(client: Client, kind: str) -> No
 @pytest.mark.parametrize("threads", ["allowed", "refused"])
 def test_the_first_call_may_come_in_atexit(member: Member, threads: str) -> None:
     assert output_of(FIRST_AT_EXIT, member.client_port, threads) == "yes\n"
+
+
+SLOW_EXIT = """
+import ctypes, sys, time
+from kvorum.client import Client
+
+etcd = Client(sys.argv[1], timeout=60)
+lease = etcd.lease(12).__enter__()
+libc = ctypes.CDLL(None)
+libc.__cxa_atexit(libc.sleep, ctypes.c_void_p(5), None)
+time.sleep(0.2)  # a thread that is still busy would end together with the interpreter
+"""
+
+
+@pytest.mark.long
+def test_a_timer_does_not_crash_a_program_whose_interpreter_has_ended(member):
+    """The C library delays the exit until a renewal is due, as a busy machine may."""
+    ended = subprocess.run([sys.executable, "-c", SLOW_EXIT, member.url], capture_output=True, timeout=120)
+    assert (ended.returncode, ended.stderr) == (0, b"")

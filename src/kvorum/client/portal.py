@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import _thread
 import asyncio
+import atexit
 import os
 import socket
 import sys
@@ -324,7 +325,12 @@ def _pause_loops() -> None:
     pauses = _pauses.setdefault(threading.get_ident(), [])
     for reference in _started.valuerefs():
         portal = reference()
-        if portal is None or (loop := portal._loop) is None or portal._blocks_loop():
+        if (
+            portal is None
+            or (loop := portal._loop) is None
+            or portal._thread is None
+            or portal._blocks_loop()
+        ):
             continue
         paused, resumed = threading.Lock(), threading.Lock()
         paused.acquire()
@@ -351,6 +357,21 @@ def _resume_loops() -> None:
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(before=_pause_loops, after_in_parent=_resume_loops, after_in_child=_pauses.clear)
+
+
+@final
+class _ProgramEnd:
+    """Pauses the event loops when ``atexit`` drops this object, which is after all of its handlers.
+
+    A callback of uvloop crashes the process once the interpreter is gone. A thread at a lock only ends.
+    """
+
+    def __del__(self) -> None:
+        if not (sys.is_finalizing() or has_green_threads() or threading.main_thread().is_alive()):
+            _pause_loops()
+
+
+atexit.register(id, _ProgramEnd())
 
 
 def has_green_threads() -> bool:
