@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import json
+import sys
 
 import pytest
 from hypothesis import given
@@ -14,7 +15,6 @@ from kvorum.api.v2.go_json import error_text, first_value
 from kvorum.api.v2.responses import MessageError
 from kvorum.api.v2.users import GUEST_ROLE, ROOT_ROLE, Permissions, Role, User, with_roles_json
 from kvorum.server.passwords import PasswordHasher
-from tests.support.turns import least_time
 
 names = st.lists(st.sampled_from(["r1", "r2", "r3", "root"]), unique=True).map(tuple)
 
@@ -39,11 +39,17 @@ def test_patterns(pattern: str, key: str, one: bool, below: bool) -> None:
     assert not permissions.allow(key, write=True, recursive=False)
 
 
-def test_many_patterns_are_checked_faster_than_one_by_one() -> None:
+def test_many_patterns_are_not_checked_one_by_one() -> None:
     patterns = tuple(f"/{number}/*" for number in range(100_000))
     permissions = Permissions(patterns, None)
-    one_by_one = least_time(lambda: any("/other".startswith(pattern[:-1]) for pattern in patterns))
-    assert least_time(lambda: permissions.allow("/other", write=False, recursive=False)) < one_by_one / 2
+    assert permissions.allow("/7/a", write=False, recursive=False)  # this prepares the prefixes
+    calls = []
+    sys.setprofile(lambda _frame, event, _argument: calls.append(event))
+    try:
+        assert not permissions.allow("/other", write=False, recursive=False)
+    finally:
+        sys.setprofile(None)
+    assert len(calls) < len(patterns) / 10
 
 
 def test_root_and_by_default_guests_may_do_everything() -> None:
