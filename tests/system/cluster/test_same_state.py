@@ -21,7 +21,7 @@ from tests.support.logs import silent_log
 from tests.support.waiting import wait_until
 from tests.system.cluster.test_releases import replace, wait_version
 from tests.system.cluster.test_scrub import scrubbed
-from tests.system.operating.old_releases import LAST_RELEASE, release
+from tests.system.operating.old_releases import FORMAT_5, release
 from tests.tools.utl.conftest import kvorumutl  # noqa: F401
 from tests.tools.utl.repair.conftest import database_of
 
@@ -137,7 +137,7 @@ def test_members_that_get_snapshots_of_etcd_at_different_positions(form):
 def test_a_member_of_the_last_release_gets_the_index_of_its_equal(form, tmp_path, old_at):
     """It has the same index as one of the two new members: the higher or the lower one."""
     cluster = form([process.etcd37()] * 3, SNAPSHOTS)
-    old = release(LAST_RELEASE, tmp_path / "release")
+    old = release(FORMAT_5, tmp_path / "release")
     for at, member in enumerate(cluster.members):
         if at in (0, 3 - old_at):
             many(member, 60)
@@ -205,7 +205,7 @@ def test_members_of_etcd_apply_the_entries_that_raise_the_index(form):
 @pytest.mark.slow
 def test_a_cluster_that_the_last_release_has_divided_is_repaired(form, tmp_path):
     cluster = form([process.etcd37()] * 3, SNAPSHOTS)
-    convert(cluster, [release(LAST_RELEASE, tmp_path / "release")] * 3)
+    convert(cluster, [release(FORMAT_5, tmp_path / "release")] * 3)
     first, _, wrong = cluster.members
     assert swap(cluster, first, "/owner") == ["new", "new", "old"]
     assert scrubbed(cluster.client(wrong)).damage

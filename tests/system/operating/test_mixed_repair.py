@@ -1,11 +1,12 @@
-"""Self-repair works between members of the last release and of this one."""
+"""Self-repair works between members of earlier releases and of this one."""
 
 import pytest
 
 from tests.support import process
 from tests.support.clients.load import Load
 from tests.support.cluster import forming
-from tests.system.operating.old_releases import LAST_RELEASE, release
+from tests.system.operating.old_releases import FORMAT_5, LAST_RELEASE, release
+from tests.system.operating.support import slow
 from tests.system.repair.support import REPAIR, flip, read, wait_replaced, wait_voters, wipe
 
 pytestmark = pytest.mark.long
@@ -16,9 +17,10 @@ def damage(member):
     flip(member)
 
 
-def test_each_release_repairs_the_other_and_a_change_of_release_keeps_all_ids(tmp_path):
+@pytest.mark.parametrize("commit", [slow(FORMAT_5), LAST_RELEASE])
+def test_each_release_repairs_the_other_and_a_change_of_release_keeps_all_ids(commit, tmp_path):
     """The first member to change is the only one of its release, so the other release leads its repairs."""
-    old = release(LAST_RELEASE, tmp_path / "src")
+    old = release(commit, tmp_path / "src")
     with forming(tmp_path, [old] * 3, REPAIR) as cluster:
         ids = wait_voters(cluster, cluster.members[0], 3)
         cluster.client(cluster.members[0]).put(b"account", b"amount=1000")

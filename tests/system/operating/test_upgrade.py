@@ -17,6 +17,7 @@ from tests.system.operating.old_releases import (
     FORMAT_2,
     FORMAT_3,
     FORMAT_4,
+    FORMAT_5,
     LAST_OF_FORMAT_4,
     LAST_RELEASE,
     LAYOUTS,
@@ -52,7 +53,7 @@ def contents(*folders):
 
 @pytest.mark.parametrize("layout", LAYOUTS)
 @pytest.mark.parametrize(
-    "commit", [FORMAT_1, FORMAT_2, FORMAT_3, slow(FORMAT_4), LAST_OF_FORMAT_4, LAST_RELEASE]
+    "commit", [FORMAT_1, FORMAT_2, FORMAT_3, slow(FORMAT_4), LAST_OF_FORMAT_4, slow(FORMAT_5), LAST_RELEASE]
 )
 def test_the_files_of_a_release_open_whole(commit, layout, tmp_path):
     member = unpack(commit, layout, tmp_path)
