@@ -44,6 +44,16 @@ def copy_of(member):
     return copy
 
 
+def doubt(member):
+    """Make the files count as a copy, also on a file system that cannot tell."""
+    (member.data_dir / "member" / "identity").write_bytes(b"damaged")
+
+
+def listing(members):
+    """Return the value of ``--initial-cluster``."""
+    return ",".join(f"{member.name}={member.peer_url}" for member in members)
+
+
 def mount(member, volume):
     """Put a directory in the place of a member's."""
     if member.data_dir.exists():

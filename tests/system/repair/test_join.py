@@ -15,6 +15,7 @@ from tests.system.repair.support import (
     FAST,
     JOIN,
     REPAIR,
+    listing,
     read,
     started,
     voters,
@@ -24,10 +25,6 @@ from tests.system.repair.support import (
 )
 
 pytestmark = pytest.mark.long
-
-
-def listing(members):
-    return ",".join(f"{one.name}={one.peer_url}" for one in members)
 
 
 def add(cluster, flags=()):

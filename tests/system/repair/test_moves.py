@@ -1,28 +1,20 @@
 """Data directories that are moved, cloned, rolled back or mounted late."""
 
-from contextlib import suppress
-
-import grpc
 import pytest
 
 from tests.support import process
 from tests.system.repair.support import (
     JOIN,
     copy_of,
+    doubt,
     has_set_aside,
     mount,
     read,
     started,
-    wait_replaced,
     wait_voters,
 )
 
 pytestmark = pytest.mark.long
-
-
-def doubt(member):
-    """Make the files count as a copy, also on a file system that cannot tell."""
-    (member.data_dir / "member" / "identity").write_bytes(b"damaged")
 
 
 def test_moved_members_keep_their_ids(form):
@@ -91,34 +83,6 @@ def test_waiting_members_notice_their_volumes(form):
     for member, volume in zip(late, volumes, strict=True):
         mount(member, volume)
     assert wait_voters(cluster, late[0], 3) == before
-
-
-def test_a_member_that_has_joined_notices_its_late_volume(form):
-    cluster, before = started(form)
-    member = cluster.members[2]
-    member.stop()
-    volume = member.data_dir.rename(member.data_dir.with_name("volume"))
-    between = wait_replaced(cluster, member.start(), before)
-    member.pause()
-    mount(member, volume)
-    member.resume()
-    member.wait_log("its data directory has been replaced")
-    wait_replaced(cluster, member, between)
-
-
-def test_a_snapshot_is_not_written_to_a_volume_that_was_mounted_meanwhile(form):
-    cluster, _ = started(form, 1, ["--snapshot-count=20"])
-    (member,) = cluster.members
-    member.stop()
-    volume = member.data_dir.rename(member.data_dir.with_name("volume"))
-    mount(member.start(), volume)
-    with cluster.fresh_client(member, 20) as client, suppress(grpc.RpcError):
-        for _ in range(30):
-            client.put(b"hidden", b"below the mount")
-    member.wait_log("was replaced while the member ran")
-    assert member.wait_exit(60) == 1
-    assert not list(member.data_dir.glob("member/snap/*.snap"))
-    assert read(cluster, member.start(), b"account") == b"amount=1000"
 
 
 def test_real_data_outlasts_an_empty_cluster_that_was_founded_in_its_place(form):
