@@ -88,6 +88,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has found damaged or different data; kvorumctl doctor names the remedy."
 
+      - alert: KvorumTwoHistories
+        expr: kvorum_problem{job=~"kvorum.*", kind="history"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has met a member with another history; both may accept writes until you stop one."
+
+      - alert: KvorumDirectoryReplaced
+        expr: kvorum_problem{job=~"kvorum.*", kind="directory"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The directory of {{ $labels.instance }} was replaced; run kvorumctl doctor before you restart it."
+
       - alert: KvorumRepairStuck
         expr: |
           max by (job, instance) (
@@ -121,7 +133,7 @@ groups:
           summary: "{{ $labels.instance }} has not completed a scrub for two intervals."
 
       - alert: KvorumProblem
-        expr: kvorum_problem{job=~"kvorum.*", kind!~"damage|members-differ|scrub-overdue|join|repair|repair-limit"} == 1
+        expr: kvorum_problem{job=~"kvorum.*", kind!~"damage|members-differ|scrub-overdue|join|repair|repair-limit|history|directory"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final, final
 
 from kvorum.archive.surroundings import replace_text
+from kvorum.storage.own_directory import check_not_replaced
 
 
 @final
@@ -34,4 +35,8 @@ class LagNote:
         self.since_ms = since_ms
         if since_ms:
             return partial(replace_text, self._path, f"{since_ms}\n")
-        return partial(self._path.unlink, missing_ok=True)
+        return self._remove
+
+    def _remove(self) -> None:
+        check_not_replaced(self._path)
+        self._path.unlink(missing_ok=True)

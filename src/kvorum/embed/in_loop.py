@@ -203,6 +203,7 @@ class LoopMember(Served):
             if previous is not None:
                 with suppress(Exception):  # it is logged, and all services have stopped
                     await previous.stop(grace_seconds=0)
+                await previous.wait_for_directory()
             member = previous = self._member = create()
             self._needs_stop, self._stopping = True, None
             member.removed.add_done_callback(partial(_fail_after_removal, member))

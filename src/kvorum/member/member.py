@@ -6,21 +6,24 @@ adds them. The log messages are etcd's, because scripts wait for them. Source: e
 """
 
 import asyncio
+from contextlib import closing
 from functools import partial
 from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.config.settings import Config
 from kvorum.member.ports import Ports
+from kvorum.member.replaced_directory import DirectoryWatch, wait_until_back
 from kvorum.member.running import RunningMember
 from kvorum.member.services import Services
-from kvorum.member.start.bootstrap import MemberParts
+from kvorum.member.start.bootstrap import BootstrapError, MemberParts
 from kvorum.member.start.opening import Opening
 from kvorum.member.starting import StartingMember
 from kvorum.runtime.memory import MemoryBudget
 from kvorum.runtime.system.memory_limit import memory_limit
 from kvorum.server.passwords import PasswordHasher, checked_cost
 from kvorum.storage.damage import DamageError
+from kvorum.storage.own_directory import DirectoryReplacedError, OwnDirectory
 from kvorum.telemetry.logging import Logger
 
 _POOL_IS_FULL: Final = "closed a connection: its client is too slow, or --memory-budget-bytes is too small"
@@ -51,11 +54,15 @@ class Member:
         self._passwords: Final = PasswordHasher(checked_cost(config.bcrypt_cost, log))
         self._opening: Opening | None = None
         self._parts: MemberParts | None = None
+        self._directory: OwnDirectory | None = None
         self.running: RunningMember
 
     @property
     def rejoins(self) -> bool:
-        """Whether the member has failed in order to join anew. The owner must stop it, and start another."""
+        """Whether the member has failed in order to begin again.
+
+        The owner must then call ``stop`` and ``wait_for_directory``, and start another member.
+        """
         return self._opening is not None and self._opening.repair.rejoins
 
     async def start(self) -> None:
@@ -74,14 +81,26 @@ class Member:
         self._services.add("history of the log", stop=opening.repair.close)
         try:
             try:
+                directory = self._guard_directory(parts)
                 self.running = RunningMember(opening, parts, self._passwords, self.failed)
             except BaseException:
                 parts.store.backend.forbid_commits()  # the parts may have loaded half of their state
                 raise
+            watch = DirectoryWatch(directory, self.running.node.problems)
+            self._services.add("checks of the directory", stop=watch.stop)
             await self.running.start(lambda: self._ports.shutdown_clients(self._grace_seconds))
-        except DamageError as error:
+        except (DamageError, DirectoryReplacedError) as error:
             self.fail(error)
             raise
+
+    def _guard_directory(self, parts: MemberParts) -> OwnDirectory:
+        config = self.config
+        if not parts.lock.has_current_file():  # the guard would take the other folders for the member's own
+            raise BootstrapError(
+                f"{config.member_path} was replaced during the start: start the member again"
+            )
+        self._directory = OwnDirectory(config.member_path, config.snap_path, config.wal_path)
+        return self._directory
 
     def fail(self, error: BaseException) -> None:
         """Report a failure that the member cannot recover from.
@@ -106,4 +125,16 @@ class Member:
     async def stop(self, grace_seconds: float = limits.SHUTDOWN_GRACE_SECONDS) -> None:
         """Finish the running calls, then close everything. Acknowledged writes are already on disk."""
         self._grace_seconds = grace_seconds
-        await self._services.stop()
+        try:
+            await self._services.stop()
+        finally:
+            if self._directory is not None:
+                self._directory.release()
+                if not self.rejoins:
+                    self._directory.close()
+
+    async def wait_for_directory(self) -> None:
+        """Return once the next member would open the same files as this one, which has stopped."""
+        if self._directory is not None and self._opening is not None:
+            with closing(self._directory):
+                await wait_until_back(self._directory, self._opening)

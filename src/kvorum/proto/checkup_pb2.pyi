@@ -65,7 +65,7 @@ class VitalsResponse(_message.Message):
     def __init__(self, quota_bytes: _Optional[int] = ..., compact_revision: _Optional[int] = ..., uncompacted_seconds: _Optional[float] = ..., slow_syncs: _Optional[int] = ..., slow_sync_seconds: _Optional[float] = ..., stalled_seconds: _Optional[float] = ..., elections: _Optional[int] = ..., archive_lag_seconds: _Optional[float] = ..., archive_max_lag_seconds: _Optional[float] = ..., is_root: _Optional[bool] = ..., certificates: _Optional[_Iterable[_Union[CertificateInUse, _Mapping]]] = ..., open_client_urls: _Optional[_Iterable[str]] = ..., open_peer_urls: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ..., peers: _Optional[_Iterable[_Union[PeerConnection, _Mapping]]] = ..., other_data: _Optional[_Iterable[_Union[StoredRecords, _Mapping]]] = ..., keyless_leases: _Optional[int] = ..., lost_audit_lines: _Optional[int] = ..., audit_loss_age_seconds: _Optional[float] = ..., is_auth_enabled: _Optional[bool] = ..., v2_ignores_auth: _Optional[bool] = ..., quota_used_bytes: _Optional[int] = ..., encrypts_archive: _Optional[bool] = ..., last_field: _Optional[int] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ...) -> None: ...
 
 class RepairStatus(_message.Message):
-    __slots__ = ("name", "state", "member_id", "cluster_id", "leader_id", "last_term", "last_index", "is_damaged", "members", "auto_join", "auto_repair", "auto_remove_after_seconds", "force_new_cluster", "stays_learner", "recent_repairs", "last_repair_age_seconds", "set_aside_copies", "set_aside_bytes", "set_aside_path", "problems", "waiting", "advice", "survivor")
+    __slots__ = ("name", "state", "member_id", "cluster_id", "leader_id", "last_term", "last_index", "is_damaged", "members", "auto_join", "auto_repair", "auto_remove_after_seconds", "force_new_cluster", "stays_learner", "recent_repairs", "last_repair_age_seconds", "set_aside_copies", "set_aside_bytes", "set_aside_path", "problems", "waiting", "advice", "survivor", "former_id", "empty_join_age_seconds")
     NAME_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -89,6 +89,8 @@ class RepairStatus(_message.Message):
     WAITING_FIELD_NUMBER: _ClassVar[int]
     ADVICE_FIELD_NUMBER: _ClassVar[int]
     SURVIVOR_FIELD_NUMBER: _ClassVar[int]
+    FORMER_ID_FIELD_NUMBER: _ClassVar[int]
+    EMPTY_JOIN_AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
     name: str
     state: str
     member_id: int
@@ -112,7 +114,9 @@ class RepairStatus(_message.Message):
     waiting: _containers.RepeatedCompositeFieldContainer[WaitingMember]
     advice: str
     survivor: str
-    def __init__(self, name: _Optional[str] = ..., state: _Optional[str] = ..., member_id: _Optional[int] = ..., cluster_id: _Optional[int] = ..., leader_id: _Optional[int] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., is_damaged: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[KnownMember, _Mapping]]] = ..., auto_join: _Optional[bool] = ..., auto_repair: _Optional[bool] = ..., auto_remove_after_seconds: _Optional[float] = ..., force_new_cluster: _Optional[bool] = ..., stays_learner: _Optional[bool] = ..., recent_repairs: _Optional[int] = ..., last_repair_age_seconds: _Optional[float] = ..., set_aside_copies: _Optional[int] = ..., set_aside_bytes: _Optional[int] = ..., set_aside_path: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ..., waiting: _Optional[_Iterable[_Union[WaitingMember, _Mapping]]] = ..., advice: _Optional[str] = ..., survivor: _Optional[str] = ...) -> None: ...
+    former_id: int
+    empty_join_age_seconds: float
+    def __init__(self, name: _Optional[str] = ..., state: _Optional[str] = ..., member_id: _Optional[int] = ..., cluster_id: _Optional[int] = ..., leader_id: _Optional[int] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., is_damaged: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[KnownMember, _Mapping]]] = ..., auto_join: _Optional[bool] = ..., auto_repair: _Optional[bool] = ..., auto_remove_after_seconds: _Optional[float] = ..., force_new_cluster: _Optional[bool] = ..., stays_learner: _Optional[bool] = ..., recent_repairs: _Optional[int] = ..., last_repair_age_seconds: _Optional[float] = ..., set_aside_copies: _Optional[int] = ..., set_aside_bytes: _Optional[int] = ..., set_aside_path: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ..., waiting: _Optional[_Iterable[_Union[WaitingMember, _Mapping]]] = ..., advice: _Optional[str] = ..., survivor: _Optional[str] = ..., former_id: _Optional[int] = ..., empty_join_age_seconds: _Optional[float] = ...) -> None: ...
 
 class WaitingMember(_message.Message):
     __slots__ = ("name", "cause", "age_seconds")

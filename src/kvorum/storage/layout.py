@@ -7,7 +7,7 @@
 | ``member/snap/db`` | the database: a bbolt file for etcd, an LMDB file for Kvorum |
 | ``member/revision-times`` | when the revisions were made; the member works without this file |
 | ``member/scrub`` | the scrubber's schedule, and whether it has found the member's data to be wrong |
-| ``set-aside`` and four small files in ``member`` | self-repair (``member/self_repair/records.py``) |
+| ``set-aside`` and five small files in ``member`` | self-repair (``member/self_repair/records.py``) |
 | ``member/etcd-original`` | etcd's files at the time of a takeover; the member never reads them |
 
 The type of the database says whose member it is. So one rename hands a member over, and etcd refuses to start
@@ -33,6 +33,7 @@ ARCHIVE_EMPTY_START_FILE: Final = "archive-empty-start"
 IDENTITY_FILE: Final = "identity"
 HISTORY_FILE: Final = "history"
 PEERS_FILE: Final = "peers"
+REJOINED_FILE: Final = "rejoined"
 RETIRED_FILE: Final = "retired"
 V2_REPLACED_PREFIX: Final = "v2-replaced-"
 SET_ASIDE: Final = "set-aside"

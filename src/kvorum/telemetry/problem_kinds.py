@@ -20,6 +20,11 @@ _UNCOMPARED: Final = Kind(
     "The corruption check cannot compare all members",
     "Check that all members run and keep up. Until then, damaged data stays unnoticed.",
 )
+DIRECTORY: Final = "directory"
+IF_OTHER_FILES_ARE_WANTED: Final = (
+    "If you want the files that are now in their place, restart one member at a time, and only while the"
+    " others have a quorum: without one, a restart loses the newer writes."
+)
 
 KINDS: Final = {
     "archive-changes": Kind(
@@ -103,6 +108,11 @@ KINDS: Final = {
         "Automatic defragmentation fails",
         f"It needs free disk space for a copy of the data. {_RETRIES}",
     ),
+    DIRECTORY: _urgent(
+        "The member's directory was replaced while it ran",
+        "Bring the newer files back: unmount the volume that covers them, mount their own volume again, or"
+        f" undo the move. {IF_OTHER_FILES_ARE_WANTED}",
+    ),
     "disarm-nospace": Kind(
         "The member cannot disarm its NOSPACE alarm", "It retries by itself, or run 'alarm disarm'."
     ),
@@ -111,7 +121,11 @@ KINDS: Final = {
         "Free space on it or enlarge it, because the member stops when a write fails. The quota does not "
         "prevent that: the database file can be larger than the quota.",
     ),
-    "history": _urgent("Another member has a different history", _PLANNED),
+    "history": _urgent(
+        "Another member has a different history",
+        "Self-repair does not choose between histories, so both may be accepting writes. Decide which one to"
+        " keep, and stop the members of the other; kvorumctl doctor shows the steps.",
+    ),
     "join": _urgent("The member waits to join its cluster", _PLANNED),
     "jwt-keys": _urgent(
         "The changed keys of --auth-token cannot be loaded",

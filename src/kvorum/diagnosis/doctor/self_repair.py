@@ -31,6 +31,8 @@ def repair_findings(facts: Facts) -> Iterator[Trouble]:
     yield from map(_unseen, told.values())
     for status in statuses:
         yield from _past_repairs(status)
+        if status.former_id:
+            yield _empty_join(status)
         if status.force_new_cluster and has_flags(status) and status.leader_id:
             name, evidence = printable(status.name), "The flag is meant for one start."
             advice = "Remove it from the member's settings. The member need not be restarted for that."
@@ -87,6 +89,23 @@ def _past_repairs(status: RepairStatus) -> Iterator[Trouble]:
         )
     elif status.set_aside_copies:
         yield Trouble("warning", "set-aside", name, f"{name} keeps its former files", copies, deletion, [])
+
+
+def _empty_join(status: RepairStatus) -> Trouble:
+    """Return a finding, because the member may now run on the disk below its mount point."""
+    name = printable(status.name)
+    return Trouble(
+        "warning",
+        "repaired",
+        name,
+        f"{name} started without its files, and was repaired",
+        f"It joined with an empty data directory {status.empty_join_age_seconds / 60:.0f} min ago, in place"
+        f" of its former ID {status.former_id:x}.",
+        "A missing mount looks like a lost disk, so check that its volume is mounted. If it is not, the"
+        " volume has older files than the member: stop the member, mount the volume, and start it again, one"
+        " member at a time and only while the others have a quorum.",
+        [],
+    )
 
 
 def _different_flags(statuses: Sequence[RepairStatus]) -> Iterator[Trouble]:

@@ -32,10 +32,12 @@ from kvorum.server.maintenance.corruption import CorruptionError
 from kvorum.state.auth.tokens import TokenOptionsError
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
+from kvorum.storage.own_directory import is_caused_by_replacement
 from kvorum.storage.snapshot.pending_install import InterruptedInstallError
 from kvorum.storage.wal.errors import WalError
 from kvorum.telemetry.log_outputs import STREAMS
 from kvorum.telemetry.logging import CONSOLE, Logger
+from kvorum.telemetry.problem_kinds import DIRECTORY, KINDS
 
 SWITCH_INTERVAL_SECONDS: Final = 0.0005
 """How long a busy loop may keep the interpreter from the WAL's thread, which is about to acknowledge a
@@ -162,15 +164,24 @@ async def _stop_to_rejoin(
     member: Member, starting: asyncio.Task[None], received_signal: asyncio.Future[signal.Signals]
 ) -> tuple[int, signal.Signals] | None:
     """Stop a member that must begin again. If that fails, a supervisor's restart continues the repair."""
-    member.log.warn("stopping the member, to join its cluster anew", reason=str(member.failed.result()))
+    reason = member.failed.result()
+    purpose = "to join its cluster anew" if isinstance(reason, DamageError) else "to open its files again"
+    member.log.warn(f"stopping the member, {purpose}", reason=str(reason))
     starting.cancel()
     await asyncio.gather(starting, return_exceptions=True)
+    has_stopped = True
     try:
         async with asyncio.timeout(_REJOIN_STOP_SECONDS):
-            with suppress(OSError, BackendError, WalError):  # logged; these files are set aside anyway
+            with suppress(OSError, BackendError, WalError):  # logged; the next start checks the files
                 await member.stop(grace_seconds=0)
     except Exception as error:
         member.log.error("failed to stop the member", error=error)
+        has_stopped = False
+    waiting = asyncio.create_task(member.wait_for_directory())
+    await asyncio.wait((waiting, received_signal), return_when=asyncio.FIRST_COMPLETED)
+    if waiting.done():
+        waiting.result()  # otherwise a signal ends the process
+    if not has_stopped:
         _exit_now(member.log, member.failed.result())
     return await _release_signals(received_signal)
 
@@ -229,6 +240,10 @@ def _exit_now(log: Logger, error: BaseException) -> NoReturn:
     if isinstance(error, DamageError):
         error.__traceback__ = None
         log.fatal("the member's files are damaged; stopping", error=error)
+    elif is_caused_by_replacement(error):
+        log.fatal(
+            "the member's directory was replaced; stopping", error=str(error), advice=KINDS[DIRECTORY].advice
+        )
     elif isinstance(error, (OSError, BackendError, WalError)):
         log.fatal(
             "the disk failed; stopping without acknowledging anything that may not be on it", error=error

@@ -23,6 +23,7 @@ from kvorum.server.snapshots.transfer import commit_applied
 from kvorum.storage.check.scrub_files import HOLDS_DATABASE, Findings
 from kvorum.storage.check.scrub_log import LogFiles, check_log
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
+from kvorum.storage.own_directory import check_not_replaced
 from kvorum.storage.wal.disk import Disk, OsDisk
 
 _PROGRAM: Final = "kvorum.storage.check.scrub_files"
@@ -73,6 +74,7 @@ class FileCheck:
         missing = [path for path in open_paths() if not exists(path)]
         # The member writes on to a deleted file. It closes a segment before a thread purges it.
         found.faults += [f"the log segment {path} is missing" for path in missing if path in open_paths()]
+        check_not_replaced(self._wal_directory)  # faults of other files are not damage of this member
         return found, failure
 
     async def _read(self) -> tuple[Findings, str]:

@@ -6,6 +6,7 @@
 | ``member/history`` | the marks of the committed entries, and the member's role | the log tells the rest |
 | ``member/peers`` | the others' addresses, and what they have had on disk | it counts as missing |
 | ``member/retired`` | why the member must not start under its ID again | the files count as damaged |
+| ``member/rejoined`` | when the member joined empty, and in place of which ID | it counts as missing |
 """
 
 import fcntl
@@ -30,7 +31,7 @@ from kvorum.member.self_repair.status import (
     encode_seen,
 )
 from kvorum.member.start.bootstrap import has_snapshots
-from kvorum.storage import layout, small_files
+from kvorum.storage import layout, own_directory, small_files
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import Disk
 
@@ -66,6 +67,7 @@ class FileSystem:
     remove_tree: Callable[[str], None] = shutil.rmtree
     free_bytes: Callable[[str], int] = _free_bytes
     wall_clock: Callable[[], float] = time.time
+    is_replaced: Callable[[str], bool] = own_directory.is_replaced
 
 
 class FileCondition(NamedTuple):
@@ -92,6 +94,13 @@ class SavedHistory(NamedTuple):
     cluster_id: int = 0
     history: LogHistory = LogHistory()
     stays_learner: bool = False
+
+
+class EmptyJoin(NamedTuple):
+    """The repair of a member that had no files at all. It does not count towards the limit of repairs."""
+
+    at: float
+    former_id: int
 
 
 @final
@@ -147,6 +156,10 @@ class RepairRecords:
             return stat.st_dev, stat.st_ino
         return None
 
+    def is_replaced(self) -> bool:
+        """Return whether the paths of the running member no longer lead to its own files."""
+        return self._files.is_replaced(str(self._config.member_path))
+
     def identity(self) -> LastStart:
         """Return what the last start has recorded."""
         path = self._config.member_path / layout.IDENTITY_FILE
@@ -196,6 +209,11 @@ class RepairRecords:
         """Record durably that the member must not start under its ID."""
         self.disk.make_dirs(str(self._config.member_path))
         small_files.write(self.disk, self._config.member_path / layout.RETIRED_FILE, [fault, is_damage])
+
+    def save_empty_join(self, former_id: int) -> None:
+        """Record for ``doctor`` that the member has just joined empty, in place of its former ID."""
+        join = EmptyJoin(self._files.wall_clock(), former_id)
+        small_files.write(self.disk, self._config.member_path / layout.REJOINED_FILE, join)
 
     def peers(self) -> tuple[list[tuple[str, ...]], dict[int, Promise]]:
         """Return the peer URLs of the other members, and their promises, as last saved."""

@@ -113,6 +113,10 @@ class RepairReporter:
             set_aside_bytes=sum(copies.values()),
             set_aside_path=encodable(str(self._repair.set_aside.folder.absolute())) if is_root else "",
         )
+        with suppress(OSError):
+            if (join := self._repair.set_aside.recent_empty_join()) is not None:
+                status.former_id = join.former_id
+                status.empty_join_age_seconds = max(0.0, time.time() - join.at)
         for wait in self._repair.waits[:1]:
             status.advice, status.survivor = encodable(wait.why.advice), encodable(wait.why.survivor)
         for one in own.members:

@@ -14,9 +14,10 @@ from typing import Final, final
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
 from kvorum.config.settings import Config
-from kvorum.member.self_repair.records import FileSystem, RepairRecords
+from kvorum.member.self_repair.records import EmptyJoin, FileSystem, RepairRecords
 from kvorum.runtime import failpoint
 from kvorum.storage import layout, small_files
+from kvorum.storage.own_directory import check_not_replaced
 from kvorum.storage.wal.segments import DirectoryLock
 
 
@@ -35,8 +36,20 @@ class SetAside:
 
     def recent_repairs(self) -> list[float]:
         """Return the times of the repairs within REPAIR_WINDOW_SECONDS, also after the clock was set back."""
-        now, times = self._files.wall_clock(), small_files.read(self._disk, self.repairs_path) or []
-        return [at for at in times if abs(now - at) < limits.REPAIR_WINDOW_SECONDS]
+        times = small_files.read(self._disk, self.repairs_path) or []
+        return [at for at in times if self._is_recent(at)]
+
+    def recent_empty_join(self) -> EmptyJoin | None:
+        """Return the last empty join within the same time. A later repair may have set its record aside."""
+        copies = [self.folder / str(number) / layout.MEMBER for number in reversed(self._numbers())]
+        for folder in (self._config.member_path, *copies):
+            if found := small_files.read(self._disk, folder / layout.REJOINED_FILE):
+                join = EmptyJoin(*found)
+                return join if self._is_recent(join.at) else None
+        return None
+
+    def _is_recent(self, at: float) -> bool:
+        return abs(self._files.wall_clock() - at) < limits.REPAIR_WINDOW_SECONDS
 
     def limit_of_repairs(self) -> str:
         """Return why the member must not be repaired again, or an empty text. Waiting a day does not help."""
@@ -131,6 +144,7 @@ class SetAside:
 
     def _delete(self, numbers: list[int]) -> None:
         for number in numbers:
+            check_not_replaced(self._config.member_path)
             for folder in (self._config.wal_path / layout.SET_ASIDE, self.folder):
                 if self._disk.exists(str(folder / str(number))):
                     self._files.remove_tree(str(folder / str(number)))

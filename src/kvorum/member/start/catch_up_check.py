@@ -26,6 +26,7 @@ from kvorum.raft.codec import CodecError, conf_change_of
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_CONF_CHANGE
 from kvorum.storage import small_files
+from kvorum.storage.own_directory import is_replaced
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.telemetry.logging import hex_id
 
@@ -90,7 +91,8 @@ class CatchUpCheck:
                 " this member, and add it again with an empty data directory after the leader has compacted"
                 " its Raft log"
             )
-        self._path.unlink(missing_ok=True)
+        if not is_replaced(self._path):  # otherwise the next start repeats the check
+            self._path.unlink(missing_ok=True)
 
     def _missing(self) -> set[int]:
         return self._expected - self._cluster.applied.keys() - self._cluster.removed

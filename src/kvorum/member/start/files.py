@@ -12,7 +12,6 @@ from kvorum.config.settings import Config
 from kvorum.raft.types import Snapshot
 from kvorum.server.snapshots.local import LoadedState
 from kvorum.server.snapshots.transfer import SnapshotSink
-from kvorum.storage.damage import DamageError
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.record import WalSnapshot
@@ -57,18 +56,9 @@ class MemberFiles:
         self._snapshotter: Final = parts.snapshotter
         self._sink: Final = sink
         self._observe_save: Final = parts.disk_metrics.observe_save
-        self._lock: Final = parts.lock
-        self._folder: Final = config.snap_path.stat()
 
     def save(self, snapshot: Snapshot) -> None:
-        """Write and sync a ``.snap`` file. Raises DamageError if the folder is no longer the member's.
-
-        The next steps replace the database or delete old segments by their paths, and would do that to a
-        volume which was mounted after the start.
-        """
-        folder = self._config.snap_path
-        if not (self._lock.has_current_file() or os.path.samestat(self._folder, folder.stat())):
-            raise DamageError(f"{folder} was replaced while the member ran, as by a mount: start it again")
+        """Write and sync a ``.snap`` file."""
         self._observe_save(self._snapshotter.save(snapshot))
 
     def release_to(self, index: int) -> None:

@@ -15,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from kvorum.storage.own_directory import is_replaced
 from kvorum.storage.wal.expected import LogEnd
 
 _OFFSET: Final = 1024
@@ -57,7 +58,7 @@ def update_note(database: str, *, place: str = "", end: LogEnd | None = None) ->
     """Change a part of the note. A failure is ignored: the database's own writes report a failing disk."""
     old = read_note(database)
     place, end = place or old.place, end or old.end
-    if LogNote(place, end) != old:
+    if LogNote(place, end) != old and not is_replaced(database):
         fields = _NOTE.pack(_MAGIC, end.sequence, end.offset, end.metadata, place.encode())
         with suppress(OSError), open(database, "r+b", buffering=0) as file:
             os.pwrite(file.fileno(), _sealed(fields), _OFFSET)

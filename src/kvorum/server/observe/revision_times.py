@@ -19,6 +19,7 @@ from kvorum.base import limits
 from kvorum.base.time_search import candidates_at
 from kvorum.runtime.system.file_sync import sync_file
 from kvorum.runtime.system.regular_files import check_regular
+from kvorum.storage.own_directory import check_not_replaced
 
 COMPACTED_ROWS: Final = 4096
 """Rows of compacted revisions. Keys that have not changed for long still have these revisions."""
@@ -146,16 +147,19 @@ class TimesFile:
         """Write the whole file. Raises OSError."""
         self._checksum = zlib.crc32(self._header)
         unfinished = self._path.with_suffix(".tmp")
+        check_not_replaced(self._path)
         unfinished.unlink(missing_ok=True)
         with open(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
             file.write(self._header + self._encoded(times))
             if len(times) > 1:  # a crash of the machine must not lose the old rows
                 file.flush()
                 sync_file(file.fileno())
+        check_not_replaced(self._path)
         unfinished.replace(self._path)
 
     def append(self, times: RevisionTimes) -> None:
         """Add rows to the file that ``replace`` has written, without a sync. Raises OSError."""
+        check_not_replaced(self._path)
         with open(os.open(self._path, os.O_WRONLY | os.O_APPEND), "wb") as file:
             file.write(self._encoded(times))
 

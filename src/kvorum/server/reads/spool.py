@@ -27,6 +27,7 @@ from kvorum.base.golang import human_bytes
 from kvorum.base.pieces import Keep, Piece
 from kvorum.errors import DATA_LOSS, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.runtime.memory import MemoryBudget
+from kvorum.storage.own_directory import is_replaced
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
 from kvorum.telemetry.logging import Logger
 
@@ -184,8 +185,9 @@ class Spool:
         return ""
 
     def _folder(self) -> str:
-        """Return the place for a new file. The keys of a deleted data directory must still be readable."""
-        return self._directory if os.path.isdir(self._directory) else tempfile.gettempdir()
+        """Return the place for a new file. The keys of a deleted or replaced directory must stay readable."""
+        is_usable = os.path.isdir(self._directory) and not is_replaced(self._directory)
+        return self._directory if is_usable else tempfile.gettempdir()
 
     def _disk_space(self) -> tuple[int, float]:
         """Return the free bytes, with those in the file, and how many the member needs. Raises OSError."""

@@ -42,6 +42,7 @@ from kvorum.storage.mvcc.errors import BackendError, fault_in
 from kvorum.storage.mvcc.install import PreparedStore, prepare
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.store import Store
+from kvorum.storage.own_directory import check_not_replaced, is_replaced
 from kvorum.storage.snapshot.export_bbolt import ExportResult
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX, received_path
 from kvorum.storage.snapshot.room import room_for_copy
@@ -137,6 +138,7 @@ async def _run_reader(
 
 def _unless_damaged(store: Store, done: process.ProcessResult) -> process.ProcessResult:
     """Return the result of a program. Report and raise the damage that it has found in the database."""
+    check_not_replaced(store.backend.path)  # the program may have read another database
     if done.code == DATABASE_DAMAGED:
         raise store.backend.file.damaged(fault_in(done.error))
     return done
@@ -518,6 +520,7 @@ class SnapshotSink:
     async def _receive(
         self, snapshot: Snapshot, pieces: AsyncIterator[bytes], keep_v2: bool, direct: bool
     ) -> "_ReceivedStore":
+        await self._in_thread(check_not_replaced, self._directory)
         directory = await self._in_thread(tempfile.mkdtemp, "", TEMPORARY_PREFIX, self._directory)
         source, message, target = (os.path.join(directory, name) for name in ("db", "message", "lmdb"))
         path = received_path(self._directory, snapshot.metadata.index)
@@ -559,6 +562,7 @@ class SnapshotSink:
             loaded.append(_load_state(store, self._minimum_ttl))
             return store
 
+        check_not_replaced(path)
         database = prepare(open_checked, path)
         return _ReceivedStore(database, loaded[0])
 
@@ -668,7 +672,8 @@ def _rename(source: str, target: str) -> None:
 def _remove(*paths: str) -> None:
     for path in paths:
         try:
-            os.unlink(path)
+            if not is_replaced(path):  # otherwise the next start removes the member's own file
+                os.unlink(path)
         except FileNotFoundError:
             pass
 

@@ -20,6 +20,7 @@ from kvorum.runtime import failpoint
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage.mvcc.backend import Backend, lock_path
 from kvorum.storage.mvcc.errors import BackendError
+from kvorum.storage.own_directory import check_not_replaced
 
 if TYPE_CHECKING:
     from kvorum.storage.mvcc.store import Store
@@ -57,6 +58,7 @@ def put_in_place(path: str, backend: Backend) -> None:
     try:
         if failpoint.enabled:
             failpoint.hit("install_before_rename")
+        check_not_replaced(target)
         os.rename(path, target)
         if failpoint.enabled:
             failpoint.hit("install_between_renames")

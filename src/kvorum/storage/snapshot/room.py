@@ -12,6 +12,7 @@ from typing import Final
 
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import WAL_SEGMENT_BYTES
+from kvorum.storage.own_directory import check_not_replaced
 
 _reserved: Final[list[int]] = []
 """The sizes of the copies that this process is writing."""
@@ -25,8 +26,9 @@ def room_for_copy(directory: str, copy_bytes: int) -> Iterator[None]:
     That is a quarter of the copy or the log's next segment, but no more than the size of the copy.
 
     Raises:
-        OSError: there is not enough space.
+        OSError: there is not enough space, or the member's directory is replaced.
     """
+    check_not_replaced(directory)
     spare = max(copy_bytes // 4, min(copy_bytes, WAL_SEGMENT_BYTES))
     needed = sum(_reserved) + copy_bytes + spare
     if shutil.disk_usage(directory).free < needed:

@@ -29,6 +29,7 @@ from typing import Final, Protocol, final
 
 from kvorum.runtime.system.file_sync import drop_cache, sync_file, sync_path
 from kvorum.runtime.system.regular_files import check_regular
+from kvorum.storage.own_directory import check_not_replaced
 
 PRIVATE_FILE_MODE: Final = 0o600
 PRIVATE_DIR_MODE: Final = 0o700
@@ -144,6 +145,8 @@ class OsDisk:
 
     def open(self, path: str, *, write: bool = False, create: bool = False) -> int:
         """See :class:`Disk`."""
+        if write or create:
+            check_not_replaced(path)
         try:
             check_regular(path)
         except FileNotFoundError:
@@ -258,6 +261,7 @@ class OsDisk:
         """See :class:`Disk`."""
         if os.path.isdir(path):
             return
+        check_not_replaced(path)
         above = os.path.dirname(path.rstrip("/"))
         if above:
             self.make_dirs(above)
@@ -270,13 +274,16 @@ class OsDisk:
 
     def rename(self, old: str, new: str) -> None:
         """See :class:`Disk`."""
+        check_not_replaced(new)
         os.rename(old, new)
 
     def unlink(self, path: str) -> None:
         """See :class:`Disk`."""
+        check_not_replaced(path)
         os.unlink(path)
 
     def sync_dir(self, path: str) -> None:
         """See :class:`Disk`."""
+        check_not_replaced(path)
         if self._synced:
             sync_path(path)

@@ -33,6 +33,7 @@ from typing import Final, final
 from kvorum.base.limits import SLOW_FSYNC_SECONDS, WAL_SEGMENT_BYTES
 from kvorum.raft.types import Entry, HardState
 from kvorum.runtime import failpoint
+from kvorum.storage.own_directory import is_replaced
 from kvorum.storage.wal import segments as segment_files
 from kvorum.storage.wal.disk import Disk, OsDisk
 from kvorum.storage.wal.errors import SnapshotNotFoundError, TornTailError, WalExistsError, WalFailedError
@@ -632,7 +633,7 @@ class Wal:
                 if segment.handle >= 0:
                     self._disk.close(segment.handle)
                     segment.handle = -1
-            if spare is not None and self._disk.exists(spare.path):  # the folder may have been replaced
+            if spare is not None and self._disk.exists(spare.path) and not is_replaced(spare.path):
                 self._disk.unlink(spare.path)
         return end
 

@@ -40,6 +40,7 @@ from kvorum.storage.mvcc.lmdb.walk import check_in_steps, check_structure
 from kvorum.storage.mvcc.records import RecordFile, TableRecords
 from kvorum.storage.mvcc.revision import main_of
 from kvorum.storage.mvcc.unfinished import without_unfinished
+from kvorum.storage.own_directory import check_not_replaced
 
 BULK_COMMIT_RECORDS: Final = 100_000
 """Records between two commits of a new database. LMDB keeps the pages of a write transaction in memory."""
@@ -64,8 +65,9 @@ class FileIdentity(NamedTuple):
         """Return the identity of the files that now exist at a path.
 
         Raises:
-            OSError: a file does not exist.
+            OSError: a file does not exist, or the member's directory is replaced.
         """
+        check_not_replaced(path)
         try:
             return cls(os.stat(path).st_ino, os.stat(lock_path(path)).st_ino)
         except FileNotFoundError as error:

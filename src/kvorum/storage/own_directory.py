@@ -1,0 +1,146 @@
+"""Keeps a running member out of other files that have taken the place of its own.
+
+A mount, an unmount, a rename or a changed link makes the member's paths lead elsewhere, while its open files
+stay the same. The other files usually have the same names, so a purge or a defragmentation would destroy
+them, and a snapshot would send their old data. Code that reaches a running member's files by path therefore
+calls ``check_not_replaced`` first. The guarded directories are registered for the whole process, so that the
+check needs only the path, and does nothing in the offline tools.
+"""
+
+import errno
+import os
+import weakref
+from contextlib import ExitStack
+from enum import Enum
+from pathlib import Path
+from typing import Final, NamedTuple, final
+
+from kvorum.storage.layout import CONVERTED_SUFFIX, DATABASE_FILE
+
+_guarded: Final[dict["OwnDirectory", None]] = {}
+
+
+class Location(Enum):
+    """Where the member's own files are after a replacement."""
+
+    BELOW_MOUNT = "are below a volume that was mounted over them"
+    MOVED = "are now in"
+    UNMOUNTED = "are on a volume that was unmounted"
+    DELETED = "were deleted"
+    UNKNOWN = "were moved, or are below a mount"
+
+
+class Replacement(NamedTuple):
+    """A folder whose path no longer leads to the member's files."""
+
+    folder: Path
+    location: Location
+    new_path: str = ""
+
+    def __str__(self) -> str:
+        where = f"{self.location.value} {self.new_path}".rstrip()
+        return f"{self.folder} was replaced while the member ran, and the member's newer files {where}"
+
+
+class DirectoryReplacedError(OSError):
+    """An access was refused. This is no damage, because both sets of files are intact."""
+
+    def __str__(self) -> str:
+        return str(self.strerror)
+
+
+@final
+class _OpenFolder:
+    """A folder that is held open, so that it can be found again and no other one gets its inode number."""
+
+    def __init__(self, path: Path, handles: ExitStack) -> None:
+        self.path: Final = path
+        self._real_path: Final = os.path.realpath(path)
+        self._handle: Final = os.open(path, os.O_RDONLY)
+        handles.callback(os.close, self._handle)
+
+    def replacement(self) -> Replacement | None:
+        try:
+            if self._is_at(self.path):
+                return None
+            if self._has_files():
+                return self._locate()
+            # A deletion alone is damage, which self-repair may repair in place.
+            has_other_data = any(self.path.glob("*.wal")) or (self.path / DATABASE_FILE).exists()
+        except OSError:  # a failing disk or a missing permission, which the access itself reports
+            return None
+        return Replacement(self.path, Location.DELETED) if has_other_data else None
+
+    def _is_at(self, path: str | Path) -> bool:
+        try:
+            return os.path.samestat(os.fstat(self._handle), os.stat(path))
+        except (FileNotFoundError, NotADirectoryError):
+            return False
+
+    def _has_files(self) -> bool:
+        try:
+            with ExitStack() as stack:
+                handle = os.open(".", os.O_RDONLY, dir_fd=self._handle)  # threads must not share a position
+                stack.callback(os.close, handle)
+                return bool(os.listdir(handle))
+        except OSError as error:  # without a proof of the deletion, the files count as present
+            return error.errno not in (errno.ENOENT, errno.ESTALE)
+
+    def _locate(self) -> Replacement:
+        try:
+            path = os.readlink(f"/proc/self/fd/{self._handle}")
+            if self._is_at(path):
+                return Replacement(self.path, Location.MOVED, path)
+        except OSError:
+            return Replacement(self.path, Location.UNKNOWN)
+        # Linux keeps the path of a covered folder, and drops the mount point from that of a detached one.
+        return Replacement(self.path, Location.BELOW_MOUNT if path == self._real_path else Location.UNMOUNTED)
+
+
+@final
+class OwnDirectory:
+    """The folders in which a member has opened its files. Any thread may use it until ``close``."""
+
+    def __init__(self, *folders: Path) -> None:
+        """Open the folders, and guard them until ``release``. Raises OSError."""
+        handles = ExitStack()
+        self.close: Final = weakref.finalize(self, handles.close)
+        self._folders: Final = [_OpenFolder(path, handles) for path in folders]
+        # ``layout.member_folder`` returns the name of an old format as soon as the other files have it.
+        self._paths: Final = [f"{path}{suffix}" for path in folders for suffix in ("", CONVERTED_SUFFIX)]
+        _guarded[self] = None
+
+    def contains(self, path: str | Path) -> bool:
+        """Return whether a path is that of one of the folders, or below it."""
+        return any(map(Path(path).is_relative_to, self._paths))
+
+    def replacement(self) -> Replacement | None:
+        """Return the first folder that is replaced now, if any."""
+        return next(filter(None, (folder.replacement() for folder in self._folders)), None)
+
+    def release(self) -> None:
+        """Stop guarding the paths. ``replacement`` still works."""
+        _guarded.pop(self, None)
+
+
+def _replacement_at(path: str | Path) -> Replacement | None:
+    return next((own.replacement() for own in list(_guarded) if own.contains(path)), None)
+
+
+def is_replaced(path: str | Path) -> bool:
+    """Return whether the path belongs to a running member of which a folder is replaced."""
+    return _replacement_at(path) is not None
+
+
+def check_not_replaced(path: str | Path) -> None:
+    """Raise DirectoryReplacedError if ``is_replaced``."""
+    if (replacement := _replacement_at(path)) is not None:
+        raise DirectoryReplacedError(errno.ESTALE, str(replacement))
+
+
+def is_caused_by_replacement(error: BaseException) -> bool:
+    """Return whether a failure goes back to a refused access. The directory may have returned since."""
+    cause = error.__cause__
+    return isinstance(error, DirectoryReplacedError) or (
+        cause is not None and is_caused_by_replacement(cause)
+    )
