@@ -43,7 +43,10 @@ CORES: Final = (
     Core(
         tuple(
             f"member/self_repair/{name}.py"
-            for name in ("history", "status", "evidence", "advice", "states", "planner", "admission_planner")
+            for name in (
+                *("history", "status", "comparison", "evidence", "advice", "states", "admission_planner"),
+                *("planner", "plan_empty", "plan_start", "plan_running"),
+            )
         ),
         IO | TIME_AND_CHANCE,
         "the decisions are a pure function",

@@ -80,6 +80,7 @@ class PeerTransport:
             tls=tls, connect_seconds=connect_seconds, keep_alive=False, local_host=local_host, connect=connect
         )
         self._member: Final = member
+        self._gate: Final = gate or PeerGate()
         self._log: Final = log
         self._clock: Final = clock
         self._tasks: Final = Tasks(log)
@@ -90,7 +91,7 @@ class PeerTransport:
         self.is_terminating = False
         """Whether the streams' heartbeats say that this member only waits for its turn to stop."""
         self._handlers: Final = RaftHandlers(
-            identity, self, member, self.metrics, self._tasks, log, wall_clock, gate or PeerGate()
+            identity, self, member, self.metrics, self._tasks, log, wall_clock, self._gate
         )
         self._heartbeat_timer = asyncio.get_running_loop().call_later(
             limits.PEER_HEARTBEAT_SECONDS, self._send_heartbeats
@@ -101,13 +102,13 @@ class PeerTransport:
         self._handlers.install(server)
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Send each message to its member. Messages to unknown members are dropped."""
+        """Send each message to its member. Messages to unknown members and other histories are dropped."""
         touched: list[Peer] = []
-        peers = self._peers
+        peers, ignored = self._peers, self._gate.ignored
         for message in messages:
             to = message.to
             peer = peers.get(to)
-            if peer is not None:
+            if peer is not None and not (ignored and to in ignored):
                 peer.send(message)
                 if peer not in touched:
                     touched.append(peer)

@@ -4,16 +4,19 @@ Raft is safe only while each member keeps its log and its vote. So the leader re
 has lost either, and adds a new one as a learner, with ordinary membership changes, which need a quorum and
 which etcd can apply. An operator's work can look like such an accident, so every step needs proof.
 
-The decisions are pure functions, which ``sim/repair_model/`` checks exhaustively. Begin with ``planner.py``.
+The decisions are pure functions, which ``sim/repair_model/`` explores in a bounded model.
+Begin with ``planner.py``.
 
 | pure module | contents |
 |---|---|
 | ``history.py`` | a short summary of a log, by which members compare what they have committed |
 | ``status.py`` | the messages: what a member says about itself, and the request to join |
-| ``evidence.py`` | what the statuses prove: which histories exist, and which of them has a quorum |
+| ``comparison.py`` | what the statuses of two members prove about each other |
+| ``evidence.py`` | what all statuses prove: which histories exist, and which of them has a quorum |
 | ``advice.py`` | what an operator can do about a member that waits |
 | ``states.py`` | the states, the observation and the actions |
 | ``planner.py`` | the function from a state and an observation to actions, and the rules that it asserts |
+| ``plan_empty.py``, ``plan_start.py``, ``plan_running.py`` | its three parts |
 | ``admission_planner.py`` | the leader's next step for a request to join |
 
 | other module | contents |

@@ -28,7 +28,7 @@ from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, 
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime import failpoint
 from kvorum.runtime.tasks import Tasks
-from kvorum.server.auto_maintenance.removal import RemoveUnreachable
+from kvorum.server.auto_maintenance.runner import AutomaticMaintenance
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger, hex_id
 
@@ -54,7 +54,7 @@ class Admission:
         node: Node,
         raft: RawNode,
         exchange: StatusExchange,
-        absences: RemoveUnreachable,
+        maintenance: AutomaticMaintenance,
         verify_files: VerifyFiles,
         log: Logger,
         listed: Iterable[str],
@@ -63,7 +63,8 @@ class Admission:
         self._cluster: Final = node.cluster
         self._raft: Final = raft
         self._exchange: Final = exchange
-        self._absences: Final = absences
+        self._absences: Final = maintenance.removal
+        self._learners: Final = maintenance.learners
         self._verify_files: Final = verify_files
         self._log: Final = log
         self._one_at_a_time: Final = asyncio.Lock()
@@ -77,8 +78,6 @@ class Admission:
         """By the ID of a damaged member, the result of the verification for it, and until when it counts."""
         self.steps_total: Final[Counter[str]] = Counter()
         """The completed membership changes, for the metrics."""
-        self.on_promotion: Callable[[int], None] = lambda _member_id: None
-        """Called with a learner's ID before its promotion is proposed."""
 
     def stop(self) -> None:
         """End a running verification."""
@@ -116,10 +115,8 @@ class Admission:
         if known is None:
             await self._replace(request)
         elif known.is_learner and request.is_caught_up:
-            self.on_promotion(known.id)
-            await node.reconfigure.promote_as_leader(known.id)
+            await self._learners.promote(known, "it has joined and caught up")
             self.steps_total["promote"] += 1
-            self._log.info("promoted a member that has joined", name=known.name, member_id=hex_id(known.id))
 
     async def _take_over(self) -> None:
         """Ask for the leadership if the leader admits no members, as one of etcd does."""

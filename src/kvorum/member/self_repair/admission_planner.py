@@ -7,9 +7,8 @@ from typing import final
 from kvorum.base import limits
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import Change, MemberInfo
-from kvorum.member.self_repair.evidence import missing_proof
-from kvorum.member.self_repair.planner import is_permanent_learner
-from kvorum.member.self_repair.status import JoinRequest, PeerStatus
+from kvorum.member.self_repair.comparison import missing_proof
+from kvorum.member.self_repair.status import JoinRequest, PeerStatus, is_permanent_learner
 from kvorum.raft.quorum import majority
 from kvorum.telemetry.logging import hex_id
 

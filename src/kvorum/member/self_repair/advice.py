@@ -9,11 +9,22 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from kvorum.base.survivors import Survivor, last_resort, ranked
-from kvorum.member.self_repair.evidence import Evidence, histories, majority_among, missing_proof
-from kvorum.member.self_repair.status import FileState, PeerStatus
+from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.member.self_repair.comparison import differ, missing_proof
+from kvorum.member.self_repair.evidence import Evidence, Quorum, best_informed, majority_among
+from kvorum.member.self_repair.status import FOREIGN, FileState, PeerStatus
 from kvorum.telemetry.logging import hex_id
 
 RETRIES: Final = "It retries by itself. Check the members that the cause names."
+REPEATED_FORCE: Final = (
+    "the last start had it, too; to force the cluster again, stop the member, delete member/identity in its"
+    " data directory, and start it with the flag"
+)
+UNCERTAIN_FORCE: Final = (
+    "refusing --force-new-cluster, because member/identity in the data directory is damaged or was copied"
+    " after a forced start, so the flag may be left over from an earlier start. If it is, remove the flag."
+    " To force the cluster now, delete that file and start again"
+)
 
 
 class RemedyKind(Enum):
@@ -27,14 +38,15 @@ class RemedyKind(Enum):
     CHOOSE = "choose a history"
     RESTART = "restart"
     EMPTY = "empty the directory"
+    UPDATE_MEMBER = "update the member's address"
     STOP_CLONE = "stop the clone"
     REPLACE_DISK = "replace the disk"
 
 
 _TEXTS: Final = {
     RemedyKind.START: (
-        "First bring back {}: check that the volume is mounted, that the process runs and that it can be"
-        " reached. The cluster then continues by itself."
+        "First bring back {}: check that the volume is mounted and hides no newer files, that the process"
+        " runs and that it can be reached. The cluster then continues by itself."
     ),
     RemedyKind.CONFIRM_COPY: (
         "If the files of {} were copied after the member's last stop, delete member/identity in"
@@ -55,8 +67,13 @@ _TEXTS: Final = {
     RemedyKind.EMPTY: (
         "If the cluster has the right data, stop {}, move its data directory away, and start it."
     ),
+    RemedyKind.UPDATE_MEMBER: (
+        "If {} is meant to run at its new address, announce that with `kvorumctl member update ID"
+        " --peer-urls URL`."
+    ),
     RemedyKind.STOP_CLONE: (
-        "Stop this process. To replace the other one instead, stop that and restart this one."
+        "If this process runs on a copy for a test or a drill, stop it, and restore a snapshot to get a"
+        " separate cluster."
     ),
     RemedyKind.REPLACE_DISK: "Replace the disk. To allow another repair on it, delete that file.",
 }
@@ -88,6 +105,12 @@ class Explanation(NamedTuple):
         return "".join(next(named, ()))
 
 
+NO_FLAGS: Final = Explanation(
+    "no voter that responds has a leader and one of the flags --auto-join, --auto-repair and"
+    " --auto-remove-after"
+)
+
+
 def remedy(kind: RemedyKind, *names: str) -> Remedy:
     """Return a remedy with its usual text."""
     return Remedy(kind, names, _TEXTS[kind].format(", ".join(names)))
@@ -98,32 +121,119 @@ def silence(silent: Mapping[tuple[str, ...], str]) -> str:
     return "; ".join(f"{urls[0]} does not respond ({reason})" for urls, reason in silent.items())
 
 
+def refusal_of_force(with_leader: Sequence[PeerStatus]) -> str:
+    """Return why a forced start is refused, and how to proceed."""
+    members = ", ".join(f"{member.name} at {member.address}" for member in with_leader)
+    return (
+        f"refusing --force-new-cluster, because the cluster {hex_id(with_leader[0].cluster_id)} has a live"
+        f" leader, according to {members}. To stay in that cluster, remove the flag. To continue from this"
+        " member instead, stop those members first. To get a separate cluster with the same data, use"
+        " `kvorumctl snapshot save` and `kvorumutl snapshot restore`"
+    )
+
+
+def original_runs(own: PeerStatus) -> Explanation:
+    """Explain that another process is the member whose files this one has."""
+    cause = (
+        f"its files are a clone of the member {hex_id(own.member_id)}, which runs at its own address and"
+        " must stop before this process can take its place"
+    )
+    return Explanation(cause, (remedy(RemedyKind.STOP_CLONE), remedy(RemedyKind.UPDATE_MEMBER, own.name)))
+
+
+def copy_at_other_address(
+    entry: MemberInfo, evidence: Evidence, silent: Mapping[tuple[str, ...], str]
+) -> Explanation:
+    """Explain that files do not take the place of a member that is listed at another address."""
+    own, source = evidence.own, evidence.source
+    cause = f"it may be a clone, because the address of the member {hex_id(entry.id)} is {entry.peer_urls[0]}"
+    if source is None:  # ``member update`` needs a quorum
+        why = explain(evidence, silent)
+        return why._replace(cause=f"{cause}; {why.cause}")
+    kind = RemedyKind.UPDATE_MEMBER if entry in source.head.members else RemedyKind.EMPTY
+    return Explanation(cause, (remedy(RemedyKind.STOP_CLONE), remedy(kind, own.name)))
+
+
+def survivor_at_other_address(survivor: PeerStatus) -> Explanation:
+    """Explain that a member follows a forced survivor only at the address that the member list has for it."""
+    cause = (
+        f"{survivor.name} ({hex_id(survivor.member_id)}) has been forced and responds at {survivor.address},"
+        " but its member list has another address for it"
+    )
+    return Explanation(cause, (remedy(RemedyKind.UPDATE_MEMBER, survivor.name),))
+
+
+def continued_without(own: PeerStatus, silent: Mapping[tuple[str, ...], str]) -> Explanation:
+    """Explain that a removed member waits for the cluster that would give it a new ID."""
+    cause = "; ".join(filter(None, ["its cluster has continued without it", silence(silent)]))
+    remedies = remedy(RemedyKind.START, "the other members"), remedy(RemedyKind.RESTART, own.name)
+    return Explanation(cause, remedies)
+
+
 def explain(evidence: Evidence, silent: Mapping[tuple[str, ...], str]) -> Explanation:
     """Return why a member has no quorum that it could follow."""
     if several := several_histories(evidence):
         return several
+    if not evidence.own.is_running and {peer.state for peer in evidence.peers} == {FOREIGN}:
+        return NO_FLAGS
+    if source := evidence.source:
+        return Explanation(f"it is not yet connected to the quorum of {source.head.name}")
     members = [evidence.own, *evidence.peers]
-    if evidence.quorum is not None:
-        return Explanation(f"it is not yet connected to the quorum of {evidence.quorum.head.name}")
-    if majority_among([one for one in members if one.can_vote]):
+    voting = [member for member in members if member.can_vote]
+    # Raft dials the listed addresses, so members that have all moved never reach each other.
+    if majority_among(voting) and any(member.is_at_listed_address for member in voting):
         return Explanation("the cluster is electing a leader")
     return _without_quorum(members, silent)
 
 
-def several_histories(evidence: Evidence) -> Explanation | None:
-    """Describe the histories, if there are several. One that the quorum has completely does not count."""
-    rest = [one for one in (evidence.own, *evidence.peers) if not evidence.is_rival(one)]
-    groups = histories(rest) + histories(evidence.rivals)
-    if (quorum := evidence.quorum) is not None:
-        groups = [
-            group
-            for group in groups
-            if any(
-                one.member_id not in quorum.head.returning or missing_proof(one, quorum.head) for one in group
-            )
-        ]
-    if len(groups) < 2:
+def histories_beside_leader(evidence: Evidence) -> Explanation | None:
+    """Describe the histories with the cluster ID of a member that has a leader, if there are several."""
+    own = evidence.own
+    # No decision rests on a copy at another address, but the operator must know if it serves.
+    copies = [peer for peer in filter(own.has_cluster_of, evidence.responses) if peer not in evidence.peers]
+    serving = [copy for copy in copies if copy.leader not in (0, own.leader)]
+    if evidence.other_history:
+        return several_histories(evidence)
+    if not serving:
         return None
+    why = _describe([[own, *evidence.same_history], serving])
+    moved = [member.name for member in (own, *serving) if not member.is_at_listed_address]
+    text = (
+        f"If {', '.join(moved) or 'one of them'} runs on a copy that is meant to be a separate cluster,"
+        " give it its own address there with `kvorumctl member update`."
+    )
+    return why._replace(
+        remedies=(Remedy(RemedyKind.UPDATE_MEMBER, tuple(moved), text), remedy(RemedyKind.CHOOSE))
+    )
+
+
+def several_histories(evidence: Evidence) -> Explanation | None:
+    """Describe the histories, if there are several."""
+    rest = [member for member in (evidence.own, *evidence.peers) if member not in evidence.other_history]
+    groups = _histories(rest) + _histories(evidence.other_history)
+    if source := evidence.source:
+        groups = [group for group in groups if not all(_will_follow(member, source) for member in group)]
+    return _describe(groups) if len(groups) > 1 else None
+
+
+def _will_follow(member: PeerStatus, quorum: Quorum) -> bool:
+    return not member.leader and quorum.head.lets_return(member) and not missing_proof(member, quorum.head)
+
+
+def _histories(statuses: Iterable[PeerStatus]) -> list[list[PeerStatus]]:
+    """Group the members that have data by their history. The result does not depend on their order."""
+    groups: list[list[PeerStatus]] = []
+    with_data = [member for member in statuses if member.cluster_id]
+    with_data.sort(key=lambda member: (not member.leader, -member.last_term, -member.last_index, member.name))
+    for member in with_data:
+        if group := next((group for group in groups if not differ(group[0], member)), None):
+            group.append(member)
+        else:
+            groups.append([member])
+    return groups
+
+
+def _describe(groups: Sequence[Sequence[PeerStatus]]) -> Explanation:
     cause = f"{len(groups)} histories exist: {'; '.join(sorted(map(_history_of, groups)))}"
     return Explanation(cause, (remedy(RemedyKind.FINISH), remedy(RemedyKind.CHOOSE)))
 
@@ -143,14 +253,14 @@ def _history_of(group: Sequence[PeerStatus]) -> str:
 
 
 def _without_quorum(members: Sequence[PeerStatus], silent: Mapping[tuple[str, ...], str]) -> Explanation:
-    newest = max(members, key=lambda one: (bool(one.members), one.committed, one.name))
+    newest = best_informed(members)
     present = {one.member_id for one in members}
     absent = [one for one in newest.members if not one.is_learner and one.id not in present]
     copies = [one for one in members if one.files is FileState.COPY and not one.can_vote]
     survivors = ranked(
         Survivor(one.name, *one.log_end, one.is_damaged, one.member_id in newest.voters)
         for one in members
-        if one.last_index and not (one.is_stranger and one.files is FileState.COPY)
+        if one.last_index
     )
     facts, remedies = ["the cluster has no quorum", silence(silent)], []
     if absent or (silent and not newest.members):

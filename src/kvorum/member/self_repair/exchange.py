@@ -5,7 +5,7 @@ because any process can call, but only one can respond at a member's address.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final, NamedTuple, final
@@ -13,6 +13,7 @@ from typing import Final, NamedTuple, final
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.forward import PeerHttpClient, PeerResponse
 from kvorum.cluster.peer.headers import sender_urls
+from kvorum.member.self_repair.comparison import caller_counts, entry_for
 from kvorum.member.self_repair.status import (
     BLANK,
     FOREIGN,
@@ -43,6 +44,8 @@ class Responses(NamedTuple):
     statuses: list[PeerStatus]
     silent: dict[Urls, str]
     """The members that gave no status, each with the reason."""
+    callers: Sequence[PeerStatus] = ()
+    """The statuses from addresses that the member knows only because it was called from there."""
 
 
 class WaitingPeer(NamedTuple):
@@ -52,6 +55,15 @@ class WaitingPeer(NamedTuple):
     cause: str
     since: float
     heard_at: float
+
+
+def _may_list(peer: PeerStatus, own: PeerStatus) -> bool:
+    """Return whether a peer's member list has this member, or is unknown."""
+    return not peer.members or entry_for(own, peer) is not None
+
+
+def _addresses_in(statuses: Iterable[PeerStatus]) -> list[Urls]:
+    return [member.peer_urls for status in statuses for member in status.members]
 
 
 @final
@@ -81,7 +93,9 @@ class StatusExchange:
         self._heard: Final = heard
         self._callers: Final[dict[Urls, None]] = {}
         """The members with data that have contacted this one. Its flags may not list them."""
-        self.last: Sequence[PeerStatus] = ()
+        self._former_ids: Final[set[int]] = set()
+        """The IDs under which callers have listed this member while it was empty."""
+        self.last = Responses([], {})
         """The responses of the last ``survey``."""
         self.aliases: Final[list[str]] = []
         """The URLs at which this process has reached itself, although its flags spell them differently."""
@@ -98,7 +112,7 @@ class StatusExchange:
                 return error_response(400, str(error))
             own = replace(own, has_removed_asker=self._is_removed(sender.member_id))
             if sender.joins_as != own.joins_as:
-                if sender.state != BLANK:
+                if sender.state != BLANK and _may_list(sender, own):
                     self._note_caller(sender.peer_urls)
                 self._note(sender)
         return HttpResponse(200, own.encode(), (APPLICATION_JSON,))
@@ -124,25 +138,46 @@ class StatusExchange:
                 del self.waiting[next(iter(self.waiting))]
         self._heard(peer)
 
-    async def survey(self, known: Sequence[Urls], unasked: Sequence[Urls] = ()) -> Responses:
-        """Ask the known addresses, the callers, and the members that all of them have named.
+    async def survey(self, known: Sequence[Urls]) -> Responses:
+        """Ask the known addresses and the callers. Without a leader, also ask the members that they list."""
+        own, called_from = self.own(), list(self._callers)
+        others = called_from.copy()
+        if not own.leader:
+            known = [*known, *_addresses_in(self.last.statuses)]
+            others += _addresses_in(caller for caller in self.last.callers if caller_counts(own, caller))
+        statuses, silent, _ = await self.ask_all([*known, *others])
 
-        The leader may be among the latter. ``unasked`` are known too, but are asked only once they call.
-        """
-        own = self.own()
-        naming = [one for one in self.last if not (own.leader and one.leader == own.leader)]
-        named = [(member.peer_urls, one.is_stranger) for one in naming for member in one.members]
-        known = [*known, *(urls for urls, by_stranger in named if not by_stranger)]
-        contacts = [*known, *self._callers, *(urls for urls, _ in named)]
-        if own.is_running:  # those that matter call again, whereas an empty member must not forget any
-            self._callers.clear()
-        statuses, silent = await self.ask_all(contacts)
-        trusted = {url for urls in (*known, *unasked) for url in urls}
-        self.last = statuses = [replace(one, is_stranger=one.address not in trusted) for one in statuses]
-        listed = own.member(own.member_id)
-        for urls in (own.peer_urls, listed.peer_urls if listed else ()):  # it need not reach itself
+        known_urls = {url for urls in known for url in urls}
+        peers = [peer for peer in statuses if peer.address in known_urls or self._awaits_return(own, peer)]
+        callers = [peer for peer in statuses if peer not in peers]
+        self._forget_callers(own, called_from, statuses, silent)
+        for urls in (own.peer_urls, own.entry.peer_urls if own.entry else ()):  # it need not reach itself
             silent.pop(tuple(sorted(urls)), None)
-        return Responses(statuses, silent)
+        self.last = Responses(peers, silent, callers)
+        return self.last
+
+    def _awaits_return(self, own: PeerStatus, caller: PeerStatus) -> bool:
+        """Note under which ID a caller lists an empty member, and return whether it is replacing that ID.
+
+        Between the removal and the addition no list has the member, which must not found a cluster then.
+        """
+        if own.member_id or not caller.is_at_listed_address:
+            return False
+        if entry := entry_for(own, caller):
+            self._former_ids.add(entry.id)
+        return not self._former_ids.isdisjoint(caller.returning)
+
+    def _forget_callers(
+        self, own: PeerStatus, asked: Sequence[Urls], statuses: Sequence[PeerStatus], silent: Container[Urls]
+    ) -> None:
+        """Forget the callers that no longer list this member."""
+        listing = {
+            peer.address for peer in statuses if _may_list(peer, own) or self._awaits_return(own, peer)
+        }
+        for urls in asked:
+            may_have_the_data = urls in silent and not own.is_running
+            if listing.isdisjoint(urls) and not may_have_the_data:
+                self._callers.pop(urls, None)
 
     async def ask_all(self, contacts: Iterable[Sequence[str]]) -> Responses:
         """Ask several members at once. Each process counts once, and this one never."""

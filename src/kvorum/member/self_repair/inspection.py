@@ -18,27 +18,16 @@ from kvorum.member.self_repair.status import FileState, PeerStatus, Promise
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import CodecError, conf_change_of
-from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_CONF_CHANGE, Entry
-from kvorum.server import requests
-from kvorum.state import request_numbers
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.store import Store
-from kvorum.storage.v2.request import MalformedRequestError, V2Request
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.errors import WalError
 from kvorum.storage.wal.reader import LogReader
 from kvorum.storage.wal.record import WalSnapshot
 
-_BY_TIMERS: Final = (
-    request_numbers.LEASE_REVOKE,
-    request_numbers.LEASE_CHECKPOINT,
-    request_numbers.COMPACTION,
-    request_numbers.ALARM,
-)
-"""Requests that a cluster also logs while it has no clients."""
 _UNREADABLE: Final = (WalError, BackendError, DamageError, DecodeError, ValueError, FileNotFoundError)
 
 
@@ -101,24 +90,6 @@ def with_log(status: PeerStatus, log: LogHistory, promise: Promise) -> PeerStatu
     )
 
 
-def last_write(raft: RawNode, earlier: PeerStatus) -> tuple[int, ...]:
-    """Return ``PeerStatus.last_write``. Entries that the log has dropped unseen count as writes."""
-    log = raft.core.log
-    is_continued = bool(earlier.last_write) and log.matches(earlier.last_index, earlier.last_term)
-    for entry in reversed(raft.entries_after(earlier.last_index if is_continued else 0)):
-        if requests.changes_data(entry) and not _is_by_timer(entry):
-            return entry.term, entry.index
-    return earlier.last_write if is_continued else (log.offset_term, log.offset)
-
-
-def _is_by_timer(entry: Entry) -> bool:
-    _, number, body, _ = requests.decode(entry.data)
-    with suppress(MalformedRequestError):
-        if number == request_numbers.V2:
-            return V2Request.decode(body).method == "SYNC"
-    return number in _BY_TIMERS
-
-
 def describe(process: PeerStatus, parts: MemberParts, history: LogHistory) -> tuple[PeerStatus, set[int]]:
     """Return the status of a member that has opened its files, and the IDs that it knows to be removed."""
     raft, cluster = parts.raft, parts.cluster
@@ -136,7 +107,6 @@ def describe(process: PeerStatus, parts: MemberParts, history: LogHistory) -> tu
         cluster_id=cluster.id,
         members=tuple(members[one] for one in sorted(members)),
         returning=returning,
-        last_write=last_write(raft, process),
     )
     whole = history.extended(raft.entries_after(history.end))
     return with_log(status, whole, Promise(raft.term, raft.synced_state.vote, 0, raft.commit)), removed

@@ -8,13 +8,12 @@ from typing import Final, final
 from kvorum.cluster import request_ids
 from kvorum.config.settings import Config
 from kvorum.member.cluster_services import ClusterServices
-from kvorum.member.self_repair.evidence import may_talk
+from kvorum.member.self_repair.comparison import may_talk
 from kvorum.member.self_repair.history import EMPTY, FIRST_TERM, LogHistory, mark_at
-from kvorum.member.self_repair.inspection import history_of, last_write, with_log
-from kvorum.member.self_repair.planner import is_permanent_learner
+from kvorum.member.self_repair.inspection import history_of, with_log
 from kvorum.member.self_repair.records import RepairRecords, SavedHistory
 from kvorum.member.self_repair.states import Directory
-from kvorum.member.self_repair.status import RUNNING, PeerStatus, Promise
+from kvorum.member.self_repair.status import RUNNING, PeerStatus, Promise, is_permanent_learner
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.server.driver import Driver
 
@@ -85,7 +84,6 @@ class Monitor:
         self._place: Final = records.place()
         self._saved = records.history(), records.peers()
         self._saved_at = -math.inf
-        self._described: PeerStatus | None = None
         self._tracker: HistoryTracker | None = None
 
     @property
@@ -112,13 +110,12 @@ class Monitor:
                 )
         promise = Promise(synced.term, synced.vote, 0, min(raft.commit, raft.durable_index))
         is_connected = self.services.connections.active_since
-        self._described = replace(
+        return replace(
             with_log(at_start, history.extended(raft.entries_after(history.end)), promise),
             member_id=cluster.local_id,
             cluster_id=cluster.id,
             term=current.term,
             vote=current.vote,
-            last_write=last_write(raft, self._described or at_start),
             # A restored cluster is in the first term, too, but its log begins after a snapshot.
             is_pristine=raft.term == FIRST_TERM and raft.first_index == 1 and node.store.revision == 1,
             founds=request_ids.cluster_id(cluster.members),
@@ -130,7 +127,6 @@ class Monitor:
             connected=tuple(one.id for one in cluster.others() if is_connected(one.id) is not None),
             returning={**at_start.returning, **cluster.returning},
         )
-        return self._described
 
     def _note(self, member_id: int, promise: Promise) -> None:
         self._seen[member_id] = self._seen.get(member_id, promise).merged(promise)

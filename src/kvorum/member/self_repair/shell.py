@@ -15,9 +15,10 @@ from kvorum.errors import EtcdError
 from kvorum.member.cluster_services import ClusterServices
 from kvorum.member.self_repair import inspection, planner, states
 from kvorum.member.self_repair.admission import Admission, VerifyFiles
-from kvorum.member.self_repair.advice import Explanation, RemedyKind
+from kvorum.member.self_repair.advice import REPEATED_FORCE, Explanation, RemedyKind
 from kvorum.member.self_repair.exchange import NotAdmittedError, Responses, StatusExchange, Urls
 from kvorum.member.self_repair.monitor import BesideLoop, Monitor
+from kvorum.member.self_repair.plan_empty import LISTENING_AGE
 from kvorum.member.self_repair.records import FileCondition, FileSystem, LastStart, RepairRecords
 from kvorum.member.self_repair.set_aside import SetAside
 from kvorum.member.self_repair.states import (
@@ -47,6 +48,8 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.runtime import failpoint
 from kvorum.runtime.tasks import Tasks
 from kvorum.server.driver import Driver
+from kvorum.server.proposer import ignore_result
+from kvorum.state import request_numbers
 from kvorum.storage.damage import DamageError
 from kvorum.telemetry.logging import Logger, hex_id
 from kvorum.telemetry.problem_kinds import JOIN_AS_LEARNER, JOIN_WITHOUT_LEADER, KINDS
@@ -100,6 +103,8 @@ class _Reading:
     removed: set[int]
     parts: MemberParts | None = None
     """The files while they are open. A member that waits closes them, so that they can be replaced."""
+    force: Force = Force.OFF
+    """What ``--force-new-cluster`` means for these files, until the member has opened them."""
     listing: object = None
     changed_at: float | None = None
     """When the listing was last found to be different."""
@@ -209,16 +214,13 @@ class SelfRepair:
         self._monitor = Monitor(config, parts, driver, services, self.records, self._read.seen)
         http.router.fallback = None
         if config.manages_membership:
-            names, removal = (
-                config.initial_members() if config.initial_cluster else (),
-                services.maintenance.removal,
-            )
+            names = config.initial_members() if config.initial_cluster else ()
             self.admission = Admission(
-                driver.node, parts.raft, self.exchange, removal, verify_files, self._log, names
+                driver.node, parts.raft, self.exchange, services.maintenance, verify_files, self._log, names
             )
             http.route("POST", JOIN_PATH, self.admission.answer)
             own = self.status()
-            for peer in self.exchange.last:
+            for peer in (*self.exchange.last.statuses, *self.exchange.last.callers):
                 self._monitor.heard(own, peer)
             self._task = Tasks(self._log).spawn(self._run())
 
@@ -311,18 +313,20 @@ class SelfRepair:
             self._running.heard(self.status(), peer)
 
     async def _observe(self) -> Observation:
-        config, force, responses = self._config, Force.OFF, Responses([], {})
-        if self.state is RepairState.UNREAD:
-            force = self._begin_reading()
-        before = self.status()
+        config, responses = self._config, Responses([], {})
+        if self.state is RepairState.UNREAD and self._read.force is Force.OFF:
+            self._begin_reading()
+        before, force = self.status(), self._read.force
         listed = config.initial_members() if config.initial_cluster else {}
-        known = [tuple(map(str, urls)) for name, urls in listed.items() if name != config.name]
-        members = [one.peer_urls for one in before.members if one.id != before.member_id]
-        if before.leader and len(members) >= len(known):  # the flags may list members that are long gone
-            responses = await self.exchange.survey(members, known)
+        former = [tuple(map(str, urls)) for name, urls in listed.items() if name != config.name]
+        former += self._read.addresses
+        # At its own address, it may find the original whose copy it is, or itself under another host name.
+        members = [entry.peer_urls for entry in before.members]
+        others = [entry.peer_urls for entry in before.members if entry.id != before.member_id]
+        if before.leader:  # its member list is current, and the former addresses may have been reused
+            responses = await self.exchange.survey(others if before.is_at_listed_address else members)
         elif self.state is not RepairState.UNREAD or force is Force.ASKED:
-            known += [] if before.leader else self._read.addresses
-            responses = await self.exchange.survey([*(one.peer_urls for one in before.members), *known])
+            responses = await self.exchange.survey(members + former)
         directory = await self._directory()
         own = replace(
             self.status(),
@@ -335,12 +339,14 @@ class SelfRepair:
         return Observation(
             own=own,
             peers=responses.statuses,
+            callers=responses.callers,
             silent=responses.silent,
-            knows_peers=bool(known or members),
+            knows_peers=bool(former or others),
             age=self._age(self._read.at),
             directory=directory,
             fault=self._fault,
             auto_repair=config.auto_repair,
+            listed_names=tuple(listed),
             only_joins=config.initial_cluster_state == "existing",
             force=force,
             stays_learner=self._stays_learner,
@@ -367,17 +373,22 @@ class SelfRepair:
             status=process, condition=condition, at=self._time(), addresses=[], seen={}, removed=set()
         )
 
-    def _begin_reading(self) -> Force:
-        """Forget the last reading, and return whether the files are to be forced."""
+    def _begin_reading(self) -> None:
+        """Forget the last reading, and find out whether the files are to be forced."""
         self._close()
         read = self._read = self._unread()
         read.addresses, read.seen = self.records.peers()
         if not (self._may_force and self.records.has_data):
-            return Force.OFF
-        self._may_force, identity = False, self.records.identity()
-        if identity.condition.files is FileState.INTACT and self.records.retirement() is None:
-            read.status = replace(read.status, member_id=identity.member_id)  # its vote counts for a quorum
-        return Force.REPEATED if identity.was_forced else Force.ASKED
+            return
+        self._may_force, last = False, self.records.identity()
+        if last.was_forced and last.condition.files is not FileState.COPY:
+            read.force = Force.REPEATED
+            return
+        # Opening the files would either force them or fail where only a forced start succeeds.
+        found = inspection.describe_remains(read.status, self._config, self.records)
+        read.status, read.at = replace(read.status, cluster_id=found.cluster_id), self._time()
+        read.addresses += [entry.peer_urls for entry in found.members if entry.id != found.member_id]
+        read.force = Force.UNCERTAIN if last.was_forced and read.addresses else Force.ASKED
 
     async def _directory(self) -> Directory:
         read = self._read
@@ -411,7 +422,7 @@ class SelfRepair:
         before, (self.state, actions) = self.state, planner.decide(self.state, seen)
         if self.state is RepairState.REPLACING and before is not RepairState.REPLACING:
             self._log.warn("the member will join its cluster anew, under a new ID", reason=self._fault)
-        elif self.state is RepairState.UNREAD:
+        elif self.state is RepairState.UNREAD and before is not RepairState.UNREAD:
             self._log.info("the data directory has changed, so the member reads it again")
         waits = [action for action in actions if isinstance(action, Wait)]
         try:
@@ -439,6 +450,9 @@ class SelfRepair:
                 await self._join(action)
             case states.Promote() | states.HandOver():
                 await self._change_role(action)
+            case states.PassFork():
+                with suppress(EtcdError):  # the next check repeats it; an empty request only lists the alarms
+                    self._running.node.proposer.propose(request_numbers.ALARM, b"", ignore_result)
             case states.RecordState():
                 self._record(FileCondition(action.files, action.cause))
             case states.Restart():
@@ -466,7 +480,7 @@ class SelfRepair:
                 problems.clear(kind, line=ended)
             elif kind == states.REPAIR_LIMIT:
                 problems.report(kind, why.cause, entry._replace(advice=why.advice))
-            elif monitor is None and self._age(self._read.at) >= planner.LISTENING_AGE:
+            elif monitor is None and self._age(self._read.at) >= LISTENING_AGE:
                 fault = self._read.condition.fault
                 cause = f"{why.cause}. It cannot continue: {fault}" if fault else why.cause
                 problems.report(kind, cause, entry._replace(advice=why.advice))
@@ -479,8 +493,9 @@ class SelfRepair:
 
     async def _read_files(self, action: states.ReadFiles) -> None:
         config, records, read = self._config, self.records, self._read
-        if action.why_not_forced:
-            self._log.warn("ignored --force-new-cluster; remove the flag", reason=action.why_not_forced)
+        force, read.force = read.force, Force.OFF
+        if force is Force.REPEATED:
+            self._log.warn("ignored --force-new-cluster; remove the flag", reason=REPEATED_FORCE)
         if action.is_forced:
             await self._open(None, is_forced=True)
             return

@@ -50,7 +50,7 @@ TRANSITIONS: Final[Mapping[RepairState, tuple[RepairState, ...]]] = {
     RepairState.UNCONFIRMED: (RepairState.UNREAD, *_WITH_FILES),
     RepairState.REPLACING: (RepairState.UNREAD, *_WITH_FILES),
     RepairState.OTHER_HISTORY: (RepairState.UNREAD, *_WITH_FILES),
-    RepairState.CLONE: (RepairState.UNREAD,),
+    RepairState.CLONE: (RepairState.UNREAD, *_WITH_FILES),
     RepairState.RECOVERING: (RepairState.RUNNING,),
     RepairState.RUNNING: (),
 }
@@ -86,6 +86,8 @@ class Force(Enum):
     ASKED = "asked"
     REPEATED = "repeated"
     """The last start had the flag too, so it was probably forgotten."""
+    UNCERTAIN = "uncertain"
+    """The record of the last start is damaged, or has been copied from a member that had the flag."""
 
 
 @final
@@ -97,6 +99,9 @@ class Observation:
     """Its log is described as it is after the exchange, and its commits, its members and the others' promises
     as they were before. So neither side seems to lack what the other one has learned meanwhile."""
     peers: Sequence[PeerStatus] = ()
+    """The responses from the addresses in its flags, its files, and the member lists of such peers."""
+    callers: Sequence[PeerStatus] = ()
+    """The responses from addresses that it knows only because it was called from there."""
     silent: Mapping[tuple[str, ...], str] = field(default_factory=dict)
     """The peer URLs of the members that gave no status, each with the reason."""
     knows_peers: bool = True
@@ -108,6 +113,8 @@ class Observation:
     """What is wrong with its files."""
 
     auto_repair: bool = True
+    listed_names: Sequence[str] = ()
+    """The names in ``--initial-cluster``."""
     only_joins: bool = False
     """Whether ``--initial-cluster-state`` is ``existing``."""
     force: Force = Force.OFF
@@ -122,7 +129,7 @@ class Observation:
     """Why it must not be repaired again."""
 
     floor: tuple[int, int] = (0, 0)
-    """That of its ``Start``."""
+    """The member votes only for logs that reach this term and index."""
     has_lost_entries: bool = False
     """Whether a heartbeat has committed entries that the member has acknowledged, but lacks."""
     told_removed: float | None = None
@@ -134,7 +141,6 @@ class ReadFiles:
     """Open the files, or find out what is left of them."""
 
     is_forced: bool = False
-    why_not_forced: str = ""
 
 
 @dataclass(frozen=True)
@@ -191,6 +197,11 @@ class HandOver:
 
 
 @dataclass(frozen=True)
+class PassFork:
+    """Log an entry that changes nothing, as a durable record that this history has continued after a fork."""
+
+
+@dataclass(frozen=True)
 class RecordState:
     """Store the condition of the files durably, because the evidence may be gone at the next start."""
 
@@ -215,7 +226,7 @@ class Restart:
 
 @dataclass(frozen=True)
 class Exit:
-    """End with an error, because the member needs a repair that it cannot or may not make."""
+    """End with an error, because the member refuses a forced start, or cannot make a repair that it needs."""
 
     cause: str
 
@@ -227,7 +238,7 @@ class StayOut:
 
 Action: TypeAlias = (
     ReadFiles | ReadArchive | Start | Found | TakeId | Join | Promote | HandOver | RecordState | Wait
-    | Restart | Exit | StayOut
+    | PassFork | Restart | Exit | StayOut
 )  # fmt: skip
 
 
@@ -236,3 +247,8 @@ class Decision(NamedTuple):
 
     state: RepairState
     actions: tuple[Action, ...] = ()
+
+
+def become(state: RepairState, *actions: Action) -> Decision:
+    """Return the decision to enter a state, or to stay in it, and to carry out some actions."""
+    return Decision(state, actions)

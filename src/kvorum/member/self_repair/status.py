@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple, TypeVar, final
 
 from kvorum.base.golang import MAX_UINT64, json_text
 from kvorum.cluster.conf_changes import MemberInfo, read_response
+from kvorum.cluster.request_ids import is_self_chosen
 from kvorum.member.self_repair.history import FIRST_TERM, LogMark, Marks
 
 STATUS_PATH: Final = "/members/standing"
@@ -116,8 +117,6 @@ class PeerStatus:
     """The term of the entry ``promise.committed``."""
     last_term: int = 0
     last_index: int = 0
-    last_write: tuple[int, ...] = ()
-    """The term and index after which its log has no write of a client, if it knows them."""
     marks: Marks = ()
     is_restored: bool = False
     """With ``marks`` and ``last_index``, the ``LogHistory`` of its whole log."""
@@ -137,8 +136,6 @@ class PeerStatus:
     # What the receiver adds.
     address: str = ""
     """The URL at which it has responded."""
-    is_stranger: bool = False
-    """Whether the receiver knows that URL only because it was called from there."""
     is_removed: bool = False
     """Whether the receiver's own data says that it was removed."""
 
@@ -146,6 +143,41 @@ class PeerStatus:
     def voters(self) -> list[int]:
         """The IDs of the voters that it knows."""
         return [member.id for member in self.members if not member.is_learner]
+
+    @property
+    def names(self) -> list[str]:
+        """The names in its member list."""
+        return [member.name for member in self.members if member.name]
+
+    @property
+    def entry(self) -> MemberInfo | None:
+        """Its own entry in its member list."""
+        return self.member(self.member_id)
+
+    @property
+    def is_voter(self) -> bool:
+        """Whether its member list has it as a voter."""
+        return self.member_id in self.voters
+
+    @property
+    def is_only_voter(self) -> bool:
+        """Whether it is a quorum by itself."""
+        return self.voters == [self.member_id]
+
+    @property
+    def is_at_listed_address(self) -> bool:
+        """Whether it has the address that its member list gives it, which a copy on another host has not."""
+        return self.is_at(self.entry)
+
+    @property
+    def agrees_to_found(self) -> bool:
+        """Whether it would found a cluster, or has just done so."""
+        return self.may_found or self.is_pristine
+
+    @property
+    def has_usable_files(self) -> bool:
+        """Whether Raft could start with its files, be they old or not."""
+        return self.files not in (FileState.DAMAGED, FileState.GIVEN_UP)
 
     @property
     def committed(self) -> int:
@@ -176,6 +208,35 @@ class PeerStatus:
     def can_vote(self) -> bool:
         """Whether its Raft runs, or is about to."""
         return self.member_id != 0 and (self.is_running or self.state == STARTING)
+
+    @property
+    def could_vote(self) -> bool:
+        """Whether its Raft runs, or nothing in its own files keeps it from starting."""
+        return self.is_running or self.files is FileState.INTACT
+
+    def is_at(self, entry: MemberInfo | None) -> bool:
+        """Return whether the process has an address of an entry in a member list."""
+        return entry is not None and not {self.address, *self.peer_urls}.isdisjoint(entry.peer_urls)
+
+    def has_cluster_of(self, other: "PeerStatus") -> bool:
+        """Return whether both have data with the same cluster ID."""
+        return self.cluster_id == other.cluster_id != 0
+
+    def has_id_of(self, other: "PeerStatus") -> bool:
+        """Return whether both claim to be the same member, so that one of them is a copy."""
+        return self.has_cluster_of(other) and self.member_id == other.member_id != 0
+
+    def lets_return(self, other: "PeerStatus") -> bool:
+        """Return whether it has removed a member automatically or by a forced start, and lets it rejoin."""
+        return other.member_id in self.returning
+
+    def fork_from(self, other: "PeerStatus") -> tuple[int, ...]:
+        """Return the term and index after which a forced start has removed a member, if one has."""
+        return self.returning.get(other.member_id, ())
+
+    def named(self, name: str) -> MemberInfo | None:
+        """Return the member with a name, or None."""
+        return next((member for member in self.members if member.name == name), None)
 
     def member(self, member_id: int) -> MemberInfo | None:
         """Return one of the members that it knows, or None."""
@@ -262,6 +323,11 @@ class Admitted(NamedTuple):
             raise ValueError(f"not a list of members: {error!r}") from None
 
 
+def is_permanent_learner(member: MemberInfo) -> bool:
+    """Return whether a member is a learner that does not ask for its promotion."""
+    return member.is_learner and not is_self_chosen(member.id)
+
+
 def fingerprint(token: str) -> str:
     """Return what members compare instead of their ``--initial-cluster-token``."""
     return hashlib.sha256(token.encode("utf-8", "surrogateescape")).hexdigest()[:16]
@@ -318,7 +384,7 @@ _READERS: Final[Mapping[object, Any]] = {
 """For each type of field, the function that checks and converts its value in JSON."""
 
 
-_NOT_SENT: Final = ("address", "is_stranger", "is_removed")
+_NOT_SENT: Final = ("address", "is_removed")
 _Message = TypeVar("_Message", PeerStatus, JoinRequest)
 
 

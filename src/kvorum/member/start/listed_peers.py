@@ -155,7 +155,7 @@ class ListedPeers:
     async def _missing_members(self) -> str:
         """Return which members do not answer, or have no data."""
         others = self._node.cluster.others()
-        statuses, silent = await self._exchange.ask_all(one.peer_urls for one in others)
+        statuses, silent, _ = await self._exchange.ask_all(one.peer_urls for one in others)
         causes = [
             f"{one.name} has lost its data ({one.waits_for or 'it can join only a cluster with a quorum'})"
             for one in statuses

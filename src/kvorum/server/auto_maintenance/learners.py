@@ -1,8 +1,9 @@
-"""``--auto-promote-learners``: the leader promotes a learner that has stayed caught up."""
+"""The automatic promotion of learners, for ``--auto-promote-learners`` and for self-repair."""
 
 from collections.abc import Callable
 from typing import Final, final
 
+from kvorum import errors
 from kvorum.base import limits
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.raft.rawnode import RawNode
@@ -19,7 +20,7 @@ class PromoteLearners(MaintenanceTask):
 
     A learner is caught up if its disk has all that was committed at the last check. In an idle cluster that
     is also true of a dead learner, whose vote the quorum might then need. So it must answer at each check,
-    too.
+    too. A learner that has joined by itself shows both by asking for its promotion.
     """
 
     action = "promote_learner"
@@ -49,21 +50,29 @@ class PromoteLearners(MaintenanceTask):
         if due:
             member_id = due[-1]  # it has answered last
             seconds = (self._good_checks.pop(member_id) - 1) * node.options.election_seconds
-            self.on_request(member_id)
-            await node.reconfigure.promote_as_leader(member_id)
-            self._done(
-                "promoted a learner", f"it stayed caught up for {seconds:g}s", member_id=hex_id(member_id)
-            )
+            if learner := node.cluster.member(member_id):
+                await self.promote(learner, f"it stayed caught up for {seconds:g}s")
+
+    async def promote(self, learner: MemberInfo, reason: str) -> None:
+        """Promote a learner that has caught up. Raises EtcdError."""
+        if not self._may_vote(learner):
+            raise errors.ERR_LEARNER_NOT_READY
+        self.on_request(learner.id)
+        await self._node.reconfigure.promote_as_leader(learner.id)
+        self._done("promoted a learner", reason, name=learner.name, member_id=hex_id(learner.id))
+
+    def _may_vote(self, learner: MemberInfo) -> bool:
+        return learner.is_started and not self._has_alarm(learner.id, CORRUPT)
 
     def _is_needed(self) -> bool:
         return self._position.is_leader and any(member.is_learner for member in self._node.cluster.listed())
 
     async def _is_ready(self, learner: MemberInfo, committed: int) -> bool:
         progress = self._raft.status().progress.get(learner.id)
-        if progress is None or progress.match < committed or not learner.is_started:
+        if progress is None or progress.match < committed or not self._may_vote(learner):
             return False
         note = await self._peers.of(learner)
         if note is not None and note.stays_learner:
             self._held_back(f"learner {hex_id(learner.id)} runs with --auto-promote-learners=false")
             return False
-        return note is not None and not self._has_alarm(learner.id, CORRUPT)
+        return note is not None

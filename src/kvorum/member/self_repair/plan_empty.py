@@ -1,0 +1,113 @@
+"""The decisions of ``planner.py`` for a member without data: whether it founds or joins a cluster."""
+
+from typing import Final
+
+from kvorum.member.self_repair.advice import NO_FLAGS, Explanation, explain, several_histories, silence
+from kvorum.member.self_repair.evidence import Evidence, Quorum, best_informed, only
+from kvorum.member.self_repair.states import (
+    JOIN,
+    Decision,
+    Found,
+    Join,
+    Observation,
+    ReadArchive,
+    RepairState,
+    TakeId,
+    Wait,
+    become,
+)
+from kvorum.member.self_repair.status import BLANK, FileState, PeerStatus, is_permanent_learner
+
+LISTENING_AGE: Final = 1.0
+"""Election timeouts for which a member waits for calls. Members that its flags do not list dial it ten times
+a second, if it was one of them."""
+
+
+def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decision:
+    """Return the next state and the actions of a member without data."""
+    if seen.own.files is FileState.BLANK:
+        if all(peer.state == BLANK or peer.is_pristine for peer in evidence.peers):
+            return _found(state, seen, evidence)
+        if announced := _added_by_operator(seen, evidence):
+            return become(RepairState.RUNNING, announced)
+    # The cluster that lists this member comes first, because its flags may name a reused address (rule 4).
+    quorums = evidence.quorums
+    if listed_in := {peer.cluster_id for peer in evidence.peers if seen.own.name in peer.names}:
+        quorums = [quorum for quorum in quorums if quorum.head.cluster_id in listed_in]
+    elif seen.age < LISTENING_AGE:
+        return become(RepairState.EMPTY)
+    if quorum := only(quorums):
+        return become(RepairState.EMPTY, join(seen, quorum))
+    return become(RepairState.EMPTY, Wait(explain(evidence, seen.silent)))
+
+
+def _found(state: RepairState, seen: Observation, evidence: Evidence) -> Decision:
+    """Found a cluster once all founders agree. Each checks for itself, as it may know more than the rest."""
+    peers = evidence.peers
+    if seen.age < LISTENING_AGE:
+        return become(RepairState.EMPTY)
+    if obstacle := _obstacle_to_founding(seen, evidence):
+        return become(RepairState.EMPTY, Wait(Explanation(obstacle)))
+    if state is not RepairState.FOUNDING:
+        # If all disks are lost, only the archive shows that this is no first installation.
+        if seen.archive_obstacle is None:
+            return become(RepairState.EMPTY, ReadArchive())
+        if seen.archive_obstacle:
+            return become(RepairState.EMPTY, Wait(Explanation(seen.archive_obstacle)), ReadArchive())
+    if undecided := [peer for peer in peers if not peer.agrees_to_found]:
+        peer = max(undecided, key=lambda peer: bool(peer.waits_for))
+        if peer.waits_for:
+            return become(RepairState.FOUNDING, Wait(Explanation(f"{peer.name} waits: {peer.waits_for}")))
+        return become(RepairState.FOUNDING)
+    # The founder with the first name chooses a random ID. With etcd's, which follows from the flags, a
+    # volume from before an earlier founding could win an election.
+    chosen = [peer.cluster_id for peer in peers if peer.is_pristine]
+    if chosen or all(seen.own.name < peer.name for peer in peers):
+        return become(RepairState.RUNNING, Found(min(chosen, default=0)))
+    return become(RepairState.FOUNDING)
+
+
+def _obstacle_to_founding(seen: Observation, evidence: Evidence) -> str:
+    if seen.silent:  # it may be the one that still has the data
+        return f"a new cluster needs all members that are listed or have called, but {silence(seen.silent)}"
+    if seen.only_joins:
+        return "no listed member has data, but --initial-cluster-state is existing"
+    for peer in evidence.peers:
+        if peer.founds != seen.own.founds:
+            return (
+                f"{peer.name} would not bootstrap the same cluster: give all members the same "
+                "--initial-cluster, --initial-cluster-token and --initial-cluster-state"
+            )
+    return ""
+
+
+def _added_by_operator(seen: Observation, evidence: Evidence) -> TakeId | None:
+    """Return the ID that ``member add`` has given this member, if no process has run under it.
+
+    A cluster that has just got its second voter has no quorum for a replacement.
+    """
+    # A silent member may know that the ID has voted.
+    if not seen.only_joins or seen.silent or several_histories(evidence):
+        return None
+    newest = best_informed(evidence.peers)
+    for member in newest.members:
+        has_run = member.is_started or any(member.id in peer.seen for peer in evidence.peers)
+        if not has_run and set(member.peer_urls) == set(seen.own.peer_urls):
+            return TakeId(newest, member)
+    return None
+
+
+def admitting(quorum: Quorum) -> PeerStatus | None:
+    """Return the leader, or another voter that can take over from a leader without the flags."""
+    able = [member for member in quorum.members if member.admits and member.address and member.is_voter]
+    return max(able, key=lambda member: (member.is_leader, not member.is_damaged), default=None)
+
+
+def join(seen: Observation, quorum: Quorum, kind: str = JOIN) -> Join | Wait:
+    """Return the request for a new ID, with the role that the member had before."""
+    own, head, asked = seen.own, quorum.head, admitting(quorum)
+    if asked is None:
+        return Wait(NO_FLAGS, kind)
+    # ``member add`` announces an address, but no name.
+    former = head.named(own.name) or next(filter(own.is_at, head.members), own.entry)
+    return Join(asked, seen.stays_learner if former is None else is_permanent_learner(former))

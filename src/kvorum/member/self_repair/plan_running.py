@@ -1,0 +1,126 @@
+"""The decisions of ``planner.py`` for a member whose Raft runs: whether it stops, and what it asks for."""
+
+from kvorum.base import limits
+from kvorum.member.self_repair.advice import NO_FLAGS, Explanation, explain, histories_beside_leader
+from kvorum.member.self_repair.comparison import missing_proof
+from kvorum.member.self_repair.evidence import Evidence
+from kvorum.member.self_repair.plan_empty import admitting, join
+from kvorum.member.self_repair.plan_start import at_limit
+from kvorum.member.self_repair.states import (
+    HISTORY,
+    REPAIR,
+    Action,
+    Decision,
+    HandOver,
+    Observation,
+    PassFork,
+    Promote,
+    RecordState,
+    RepairState,
+    Restart,
+    StayOut,
+    Wait,
+    become,
+)
+from kvorum.member.self_repair.status import RUNNING, FileState
+from kvorum.telemetry.logging import hex_id
+
+
+def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decision:
+    """Return the next state and the actions of a running member."""
+    own = seen.own
+    if ending := _ending(seen, evidence):
+        return become(RepairState.ENDED, *ending)
+    if state is RepairState.RECOVERING:
+        if own.is_current and own.log_end >= seen.floor:
+            return become(RepairState.RUNNING, RecordState(FileState.INTACT))
+        members = own, *evidence.same_history
+        if not any(member.has_usable_files and member.log_end >= seen.floor for member in members):
+            # It would refuse its vote to every candidate that is left.
+            return become(
+                RepairState.ENDED, Restart("the member with the most complete log no longer responds")
+            )
+    elif evidence.is_left_behind:
+        return become(RepairState.ENDED, Restart(explain(evidence, seen.silent).cause))
+    if not own.leader:
+        return become(state, Wait(explain(evidence, seen.silent)))
+    return become(state, *_beside_other_history(evidence), *_requests(seen, evidence))
+
+
+def _ending(seen: Observation, evidence: Evidence) -> list[Action]:
+    """Return the last actions of a member that must stop because of its own history, or none."""
+    own = seen.own
+    if original := evidence.original:  # two processes with one ID could vote twice in a term
+        return [Restart(f"another process has its ID at {original.address}")]
+    if evidence.must_rejoin:
+        restart = Restart(f"the cluster has removed the member {hex_id(own.member_id)}")
+        if own.is_damaged and seen.auto_repair:  # the next start may not come across the damage
+            return [RecordState(FileState.DAMAGED, seen.fault), restart]
+        return [restart]
+    if evidence.loss or seen.has_lost_entries:
+        loss = evidence.loss or "the leader has committed entries that the member had, and has lost"
+        return [RecordState(FileState.OUTDATED, loss), Restart(loss)]
+    return [StayOut()] if _is_removed_by_operator(seen, evidence) else []
+
+
+def _is_removed_by_operator(seen: Observation, evidence: Evidence) -> bool:
+    """Return whether a report of Raft's transport that the member was removed is true and final."""
+    if seen.told_removed is None:
+        return False
+    if seen.own.is_removed:
+        return True
+    if evidence.has_majority:  # a forced copy gives that response to a healthy cluster, too
+        return False
+    reporting = [peer for peer in evidence.responses if peer.is_running and peer.has_removed_asker]
+    of_own_history = [peer for peer in reporting if peer in evidence.same_history]
+    if reporting and not of_own_history:
+        return False
+    # A member that has applied the removal would have said if this one may return. Neither silence nor a
+    # member of etcd tells that, so the others get time to respond.
+    is_confirmed = any(peer.state == RUNNING for peer in of_own_history)
+    return is_confirmed or seen.told_removed >= limits.REPLACE_AFTER_CHECKS
+
+
+def _beside_other_history(evidence: Evidence) -> list[Action]:
+    """Return what a member with a leader does about another history: it reports it, and serves (rule 3)."""
+    own = evidence.own
+    actions: list[Action] = []
+    if histories := histories_beside_leader(evidence):
+        actions.append(Wait(histories, HISTORY))
+    # An idle cluster has nothing beyond the fork, so it would follow a forced copy at its next restart.
+    could_follow = any(
+        peer.fork_from(own) and not missing_proof(own, peer) for peer in evidence.other_history
+    )
+    if could_follow and evidence.quorum:
+        actions.append(PassFork())
+    return actions
+
+
+def _requests(seen: Observation, evidence: Evidence) -> list[Action]:
+    """Return what a member needs from its leader: a repair, a promotion, or nothing."""
+    own = seen.own
+    if own.is_damaged:
+        has_peers = len(own.members) > 1
+        return [_repair(seen, evidence)] if seen.auto_repair and has_peers else []
+    if own.entry is None or own.is_voter or own.stays_learner:
+        return []
+    if evidence.quorum and (asked := admitting(evidence.quorum)):
+        return [Promote(asked)]
+    return [Wait(NO_FLAGS)]
+
+
+def _repair(seen: Observation, evidence: Evidence) -> Action:
+    """Return the next step of a damaged member, which votes until the leader can spare it (rule 1)."""
+    own, quorum = seen.own, evidence.quorum
+    if own.is_leader:  # the leader is the source of the new files
+        healthy = [peer for peer in evidence.same_history if peer.is_running and not peer.is_damaged]
+        if voters := [peer for peer in healthy if peer.member_id in own.voters]:
+            return HandOver(max(voters, key=lambda peer: peer.last_index).member_id)
+        return Wait(Explanation("no other voter is healthy"), REPAIR)
+    if seen.repair_limit:
+        return at_limit(seen)
+    if quorum is None:
+        return Wait(Explanation("it does not reach the leader and a majority of the voters"), REPAIR)
+    if obstacle := seen.move_obstacle or missing_proof(own, quorum.head):
+        return Wait(Explanation(obstacle), REPAIR)
+    return join(seen, quorum, REPAIR)

@@ -1,0 +1,204 @@
+"""The decisions of ``planner.py`` before Raft starts: whether a member uses or replaces its files."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.member.self_repair import advice
+from kvorum.member.self_repair.advice import Explanation, RemedyKind, explain, remedy
+from kvorum.member.self_repair.comparison import missing_proof
+from kvorum.member.self_repair.evidence import Evidence, Quorum, best_informed, majority_among
+from kvorum.member.self_repair.plan_empty import LISTENING_AGE, join
+from kvorum.member.self_repair.states import (
+    REPAIR_LIMIT,
+    Decision,
+    Exit,
+    Observation,
+    RecordState,
+    RepairState,
+    Start,
+    Wait,
+    become,
+)
+from kvorum.member.self_repair.status import FOREIGN, FileState, PeerStatus
+from kvorum.storage.damage import REMEDY
+
+SUCCESSOR_AGE: Final = 5.0
+"""Election timeouts for which a former leader waits for an election without it."""
+FOLLOWING_AGE: Final = 5.0
+"""Election timeouts for which a member waits for its own majority before it follows a forced survivor."""
+
+_NEED_REPAIR: Final = (FileState.DAMAGED, FileState.OUTDATED)
+
+
+def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decision:
+    """Return the next state and the actions of a member that has read its files."""
+    own = seen.own
+    if evidence.original is not None:
+        return become(RepairState.CLONE, Wait(advice.original_runs(own)))
+    if entry := _entry_at_other_address(state, evidence):
+        return become(RepairState.CLONE, Wait(advice.copy_at_other_address(entry, evidence, seen.silent)))
+    if not own.has_usable_files or evidence.must_rejoin or evidence.forced_quorum:
+        return _replace(state, seen, evidence)
+    if own.files is FileState.OUTDATED:
+        return _replace(state, seen, evidence) if evidence.quorum else _recover(seen, evidence)
+    if _waits_for_own_history(state, evidence):
+        return become(RepairState.OTHER_HISTORY, Wait(explain(evidence, seen.silent)))
+    if _waits_for_new_id(state, seen, evidence):
+        return become(state, Wait(advice.continued_without(own, seen.silent)))
+    if loss := evidence.loss:
+        return become(RepairState.UNCONFIRMED, RecordState(FileState.OUTDATED, loss))
+    if evidence.quorum is None:
+        # Beside a quorum, a copy is as good as the original: the leader knows what its followers have
+        # acknowledged, and has reported no loss.
+        if own.files is FileState.COPY:
+            return _recover(seen, evidence)
+    elif _would_revive_removed_members(evidence, evidence.quorum.head):
+        cause = (
+            f"{evidence.quorum.head.name} has removed it and others, which would continue as a second cluster"
+        )
+        return become(
+            RepairState.UNCONFIRMED, Wait(Explanation(cause, (remedy(RemedyKind.EMPTY, own.name),)))
+        )
+    if seen.age < SUCCESSOR_AGE and evidence.awaits_successor:
+        return become(state)
+    return become(RepairState.RUNNING, Start())
+
+
+def _entry_at_other_address(state: RepairState, evidence: Evidence) -> MemberInfo | None:
+    """Return the member whose place these files would take, if it is listed at another address (rule 4).
+
+    Otherwise a copy that was made for a test would serve, and change, the data of the real cluster.
+    """
+    own, source = evidence.own, evidence.source
+    if own.files is FileState.INTACT and state is not RepairState.CLONE:
+        return None  # nothing shows a copy, so the host has a new address, with which etcd starts too
+    newest = source.head if source else best_informed([own, *evidence.same_history])
+    if newest.voters == [own.member_id]:
+        return None  # no other member could carry out ``member update``
+    entry = newest.member(own.member_id) or newest.named(own.name) or own.entry
+    return None if own.is_at(entry) else entry
+
+
+def _waits_for_own_history(state: RepairState, evidence: Evidence) -> bool:
+    """Return whether the member stays away from another history, also while that one restarts (rule 3)."""
+    if evidence.own.files is FileState.COPY:
+        return False  # it starts only with a quorum or all voters of its own history anyway
+    if state is RepairState.OTHER_HISTORY:
+        return not evidence.can_continue
+    return evidence.is_left_behind
+
+
+def _waits_for_new_id(state: RepairState, seen: Observation, evidence: Evidence) -> bool:
+    """Return whether the members that have reported this one's removal may only be restarting.
+
+    Removed members that started meanwhile could elect a leader by their old member list.
+    """
+    if state is not RepairState.REPLACING or any(peer.is_running for peer in evidence.same_history):
+        return False
+    return bool(seen.silent) or any(peer.files is FileState.UNREAD for peer in evidence.peers)
+
+
+def _would_revive_removed_members(evidence: Evidence, head: PeerStatus) -> bool:
+    """Return whether this member and other removed ones are a majority by their old member list."""
+    removed = [peer for peer in evidence.same_history if head.member(peer.member_id) is None]
+    return head.has_removed_asker and bool(removed) and majority_among([evidence.own, *removed])
+
+
+# --- files that may be old, without a quorum ----------------------------------------------------------------
+
+
+def _recover(seen: Observation, evidence: Evidence) -> Decision:
+    """Start with files that may be old, where the cluster cannot elect a leader without them.
+
+    Once all voters have responded, the most complete log has every acknowledged entry that still exists, and
+    no forgotten vote is from a later term than the highest. This is how Viewstamped Replication recovers.
+    """
+    members = [seen.own, *(peer for peer in evidence.same_history if not peer.is_removed)]
+    best = _most_complete_voter(seen.own, members)
+    if best is None:
+        return become(RepairState.UNCONFIRMED, Wait(explain(evidence, seen.silent)))
+    return become(RepairState.RECOVERING, Start(max(member.term for member in members) + 1, best.log_end))
+
+
+def _most_complete_voter(own: PeerStatus, members: Sequence[PeerStatus]) -> PeerStatus | None:
+    """Return the voter whose log the next leader must have, or None if a recovery is unsafe or needless."""
+    voters = set(best_informed(members).voters)
+
+    # A silent voter may have the only copy of an acknowledged entry, or know of a later term.
+    have_all_responded = voters <= {member.member_id for member in members}
+    if not have_all_responded:
+        return None
+
+    # A member of etcd does not describe its log, which may have the entries that this one is known to lack.
+    described = [member for member in members if member.state != FOREIGN]
+    if own.files is FileState.OUTDATED and len(described) < len(members):
+        return None
+
+    # Intact members elect a leader by themselves, and that one knows exactly what this member must have.
+    intact = [member for member in described if member.can_vote and member.files is FileState.INTACT]
+    if majority_among(intact):
+        return None
+
+    # Without a usable majority no election can follow, and the start would only change the files.
+    usable = [member for member in members if member.member_id in voters and member.has_usable_files]
+    if voters and not majority_among(usable):
+        return None
+
+    # A damaged member or a learner cannot be elected, so entries that only it has would be lost.
+    best = max(usable, key=lambda member: member.log_end, default=own)
+    is_most_complete = all(member.log_end <= best.log_end for member in members)
+
+    # A longer log from after a rollback would overwrite what this member has committed.
+    has_own_commits = best is own or not missing_proof(own, best)
+    return best if is_most_complete and has_own_commits else None
+
+
+# --- files that must be replaced ----------------------------------------------------------------------------
+
+
+def _replace(state: RepairState, seen: Observation, evidence: Evidence) -> Decision:
+    """Give up the ID and the files, if a live quorum has everything that they hold (rule 1)."""
+    own = seen.own
+    if own.files in _NEED_REPAIR:
+        if not seen.auto_repair:
+            return _give_up(seen)
+        is_alone = not (seen.knows_peers or evidence.peers or seen.silent)
+        if is_alone:
+            return become(state) if seen.age < LISTENING_AGE else _give_up(seen)
+    if forced := evidence.forced_quorum:
+        return _follow(seen, evidence, forced)
+    if evidence.quorum is None:
+        return become(RepairState.REPLACING, Wait(explain(evidence, seen.silent)))
+    if doubt := missing_proof(own, evidence.quorum.head):
+        return become(RepairState.REPLACING, Wait(Explanation(doubt, (remedy(RemedyKind.EMPTY, own.name),))))
+    return _set_aside_and_join(seen, evidence.quorum)
+
+
+def _follow(seen: Observation, evidence: Evidence, forced: Quorum) -> Decision:
+    """Follow a forced survivor, if this member has nothing beyond the fork (rule 3)."""
+    if missing_proof(seen.own, forced.head):
+        return become(RepairState.OTHER_HISTORY, Wait(explain(evidence, seen.silent)))
+    if not forced.head.is_at_listed_address:  # it may be a copy for a test (rule 4)
+        return become(RepairState.OTHER_HISTORY, Wait(advice.survivor_at_other_address(forced.head)))
+    if seen.age < FOLLOWING_AGE:  # members that start together must find each other first
+        return become(RepairState.OTHER_HISTORY)
+    return _set_aside_and_join(seen, forced)
+
+
+def _set_aside_and_join(seen: Observation, quorum: Quorum) -> Decision:
+    if seen.move_obstacle:
+        return become(RepairState.ENDED, Exit("; ".join(filter(None, (seen.fault, seen.move_obstacle)))))
+    if seen.own.files in _NEED_REPAIR and seen.repair_limit:
+        return become(RepairState.REPLACING, at_limit(seen))
+    return become(RepairState.REPLACING, join(seen, quorum))
+
+
+def _give_up(seen: Observation) -> Decision:
+    return become(RepairState.ENDED, Exit(seen.fault if REMEDY in seen.fault else f"{seen.fault}; {REMEDY}"))
+
+
+def at_limit(seen: Observation) -> Wait:
+    """Return the problem of a member whose disk has needed too many repairs."""
+    cause = f"{seen.repair_limit}, and now {seen.fault}"
+    return Wait(Explanation(cause, (remedy(RemedyKind.REPLACE_DISK, seen.own.name),)), REPAIR_LIMIT)
