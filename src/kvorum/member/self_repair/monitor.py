@@ -81,7 +81,6 @@ class Monitor:
         self.services: Final = services
         self._records: Final = records
         self._seen: Final = seen
-        self._place: Final = records.place()
         self._saved = records.history(), records.peers()
         self._saved_at = -math.inf
         self._tracker: HistoryTracker | None = None
@@ -169,8 +168,10 @@ class Monitor:
 
         def check() -> None:
             nonlocal has_log, is_replaced
-            has_log = records.has_log
-            is_replaced = has_log and self.is_replaced()
+            # Asked twice, so that a directory which leaves or returns meanwhile does not count as deleted.
+            is_replaced = records.is_replaced()
+            has_log = is_replaced or records.has_log
+            is_replaced = is_replaced or records.is_replaced()
             if has_log and is_due and not is_replaced:
                 if peers != old_peers:
                     records.save_peers(*peers)
@@ -184,13 +185,15 @@ class Monitor:
             node.problems.report("peers-file", error)
         else:
             node.problems.clear("peers-file")
+        if is_replaced:
+            return Directory.CHANGED
         if not has_log and cluster.others() and not node.damage.cause:
             node.damage.found(f"the log in {self._config.wal_path} was deleted while the member ran")
-        return Directory.CHANGED if is_replaced else Directory.SAME
+        return Directory.SAME
 
     def close(self) -> None:
         """Save the history if the next start could not derive its end from the log. Raises OSError."""
-        if self._lags_snapshot() and self._records.has_log and not self.is_replaced():
+        if self._lags_snapshot() and self._records.has_log and not self._records.is_replaced():
             self._records.save_history(history := self._durable_history())
             self._saved = history, self._saved[1]
 
@@ -202,10 +205,3 @@ class Monitor:
         cluster, durable = self.node.cluster, self._history.committed().until(self.parts.raft.durable_index)
         stays_learner = cluster.local is not None and is_permanent_learner(cluster.local)
         return SavedHistory(cluster.local_id, cluster.id, durable, stays_learner)
-
-    def is_replaced(self) -> bool:
-        """Return whether the path of the member's folder now leads to other files. Raises OSError."""
-        records = self._records
-        return (
-            records.place() not in (None, self._place) and records.identity().run != self.parts.peer_gate.run
-        )

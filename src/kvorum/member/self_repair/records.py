@@ -67,7 +67,6 @@ class FileSystem:
     remove_tree: Callable[[str], None] = shutil.rmtree
     free_bytes: Callable[[str], int] = _free_bytes
     wall_clock: Callable[[], float] = time.time
-    is_replaced: Callable[[str], bool] = own_directory.is_replaced
 
 
 class FileCondition(NamedTuple):
@@ -149,16 +148,9 @@ class RepairRecords:
                         found.append((stat.st_ino, stat.st_size, stat.st_mtime_ns))
         return found
 
-    def place(self) -> tuple[int, int] | None:
-        """Return the device and the inode of the member's folder, or None if it is missing."""
-        with suppress(FileNotFoundError):
-            stat = self._config.member_path.stat()
-            return stat.st_dev, stat.st_ino
-        return None
-
     def is_replaced(self) -> bool:
         """Return whether the paths of the running member no longer lead to its own files."""
-        return self._files.is_replaced(str(self._config.member_path))
+        return own_directory.is_replaced(self._config.member_path)
 
     def identity(self) -> LastStart:
         """Return what the last start has recorded."""

@@ -51,6 +51,7 @@ from kvorum.server.driver import Driver
 from kvorum.server.proposer import ignore_result
 from kvorum.state import request_numbers
 from kvorum.storage.damage import DamageError
+from kvorum.storage.own_directory import is_caused_by_replacement
 from kvorum.telemetry.logging import Logger, hex_id
 from kvorum.telemetry.problem_kinds import JOIN_AS_LEARNER, JOIN_WITHOUT_LEADER, KINDS
 from kvorum.telemetry.problems import Problems
@@ -142,6 +143,8 @@ class SelfRepair:
         self.admission: Admission | None = None
         self._stays_learner = config.stays_learner
         self._joins_as = self._new_id()
+        self._namesake_id = 0
+        """The listed member whose place this one asks for. An attempt that fails may already remove it."""
         self._may_force = config.force_new_cluster
         """Whether the flag is still undecided. Once ignored, it must not take effect by itself later."""
         self._read = self._unread()
@@ -259,13 +262,16 @@ class SelfRepair:
                 self._running.close()
 
     def failed(self, error: BaseException) -> None:
-        """Prepare a repair if a member that has opened its files cannot continue because of damage."""
-        parts, monitor = self._read.parts, self._monitor
-        is_repairable = self._config.auto_repair and parts is not None and parts.cluster.others()
-        if isinstance(error, DamageError) and is_repairable and self.state in WITH_RAFT:
+        """Decide whether a member that has opened its files and cannot continue begins again, or exits."""
+        config, parts = self._config, self._read.parts
+        if parts is None or self.state not in WITH_RAFT or not config.manages_membership:
+            return
+        if is_caused_by_replacement(error) or self.records.is_replaced():
+            # Its owner waits for the directory. After an exit, a supervisor would start it on other files.
+            self.state, self.rejoins = RepairState.ENDED, True
+        elif isinstance(error, DamageError) and config.auto_repair and parts.cluster.others():
             with suppress(OSError):  # the member then ends with the first error
-                if monitor is None or not monitor.is_replaced():
-                    self.records.retire(str(error))
+                self.records.retire(str(error))
                 self.state, self.rejoins = RepairState.ENDED, True
 
     def removed(self) -> None:
@@ -487,9 +493,8 @@ class SelfRepair:
             elif monitor is not None and age >= limits.MAINTENANCE_STEADY_CHECKS:
                 if kind == states.JOIN:
                     entry = JOIN_AS_LEARNER if monitor.node.position.leader else JOIN_WITHOUT_LEADER
-                problems.report(
-                    kind, why.cause, entry._replace(advice=why.advice, is_urgent=bool(why.remedies))
-                )
+                is_urgent = kind == states.HISTORY or bool(why.remedies)
+                problems.report(kind, why.cause, entry._replace(advice=why.advice, is_urgent=is_urgent))
 
     async def _read_files(self, action: states.ReadFiles) -> None:
         config, records, read = self._config, self.records, self._read
@@ -581,6 +586,10 @@ class SelfRepair:
         request = replace(
             self._request(self._joins_as), former_id=self.status().member_id, is_running=is_running
         )
+        for member in join.asked.members:
+            is_namesake = member.name == request.name or set(member.peer_urls) & set(request.peer_urls)
+            if is_namesake and member.client_urls:  # without them, it has never served
+                self._namesake_id = member.id
         admitted = await self._send(request, join.asked)
         if await self._directory() is not Directory.SAME or self.state is RepairState.ENDED:
             return
@@ -599,6 +608,9 @@ class SelfRepair:
             self._log.warn("set the member's old files aside", path=str(folder), reason=self._fault)
         self.set_aside.prune()
         await self._create(admitted.cluster_id, request.member_id, admitted.members)
+        if folder is None and self._namesake_id:
+            with suppress(OSError):  # only doctor reads it
+                self.records.save_empty_join(self._namesake_id)
 
     async def _change_role(self, action: states.Promote | states.HandOver) -> None:
         node, began = self._running.node, self._time()
