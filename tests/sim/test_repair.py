@@ -157,7 +157,7 @@ def test_a_new_leader_takes_out_no_member_while_another_one_is_between_its_ids()
         second.require().process.run(lambda: second.require().node.damage.found("a bit is flipped"))
 
     trace = _tell(story, "repair_before_addition", members=5)
-    assert trace.count("promoted a member") == 2
+    assert trace.count("the cluster has added this member") == 2
 
 
 @pytest.mark.parametrize("step", ["repair_before_set_aside", "repair_after_set_aside"])

@@ -5,6 +5,7 @@ import dataclasses
 import multiprocessing
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from typing import Any, Final
@@ -16,7 +17,12 @@ from kvorum.sim.bugs.source_imports import prefer_source
 from kvorum.sim.run import Verdict, run
 
 TAIL_SHOWN: Final = 60
-_DRAW: Final = {"": profiles.draw, "repair": profiles.draw_repair, "operator": profiles.draw_operator}
+_DRAW: Final = {
+    "": profiles.draw,
+    "repair": profiles.draw_repair,
+    "operator": profiles.draw_operator,
+    "paired": profiles.draw_paired,
+}
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -48,6 +54,7 @@ def _parser() -> argparse.ArgumentParser:
     for mode, text in (
         ("repair", "run storms with failing disks and self-repair"),
         ("operator", "let an operator move, restore and force members with self-repair"),
+        ("paired", "run an operator's task with and without self-repair, and compare the results"),
     ):
         modes.add_argument(f"--{mode}", dest="mode", action="store_const", const=mode, default="", help=text)
     parser.add_argument("--processes", type=int, default=1, help="how many seeds to run at a time")
@@ -124,6 +131,7 @@ def _run_many(seeds: range, options: argparse.Namespace, changes: dict[str, Any]
         for task in tasks:
             failed += _one_of_many(_run(task), options, verdicts)
     took = time.perf_counter() - started
+    _report_exemptions(verdicts)
     _print(
         f"{len(verdicts)} seeds, {failed} failed; {sum(v.operations for v in verdicts)} operations,"
         f" {sum(v.entries for v in verdicts)} entries, {sum(v.terms for v in verdicts)} terms,"
@@ -132,6 +140,12 @@ def _run_many(seeds: range, options: argparse.Namespace, changes: dict[str, Any]
         f" {sum(v.simulated_seconds for v in verdicts):.0f} s simulated in {took:.1f} s"
     )
     return 1 if failed else 0
+
+
+def _report_exemptions(verdicts: Iterable[Verdict]) -> None:
+    """Count the seeds that have passed without all checks, so that a growing number is noticed."""
+    for name, count in sorted(Counter(name for verdict in verdicts for name in verdict.exemptions).items()):
+        _print(f"seeds with the exemption {name}: {count}")
 
 
 def _one_of_many(verdict: Verdict, options: argparse.Namespace, verdicts: list[Verdict]) -> int:
@@ -158,6 +172,7 @@ def _report(verdict: Verdict, options: argparse.Namespace) -> None:
             _print("\n".join(verdict.tail[-TAIL_SHOWN:]))
         _print(f"\nseed {verdict.seed} FAILED  {verdict.what}\n  {verdict.profile}")
         _print(f"  replay: {_replay(verdict, options)} --verbose")
+    _report_exemptions([verdict])
     _print(
         f"seed {verdict.seed} trace {verdict.digest}: {verdict.operations} operations,"
         f" {verdict.entries} entries, {verdict.terms} terms, {verdict.starts} starts,"

@@ -59,6 +59,8 @@ class SimulatedCluster:
         self.trace: Final = Trace(loop.time, echo)
         self.members: Final[list[SimulatedMember]] = []
         self.by_id: Final[dict[int, SimulatedMember]] = {}
+        self.moved_to: Final[dict[str, str]] = {}
+        """The host name of each machine whose address has changed. Nothing responds at its former ones."""
         self.oracle: Final = Oracle()
         raft_checker = UncheckedRaft if profile.operator_tasks else RaftChecker
         self.raft_checker: Final[RaftChecker] = raft_checker(self.trace, self.by_id, profile.members)
@@ -66,7 +68,7 @@ class SimulatedCluster:
         self.network: Final = Network(
             loop, random.Random(dice.random()), self._deliver, self._lost, self._deliver_snapshot
         )
-        self.wires: Final = Wires(self.network, random.Random(dice.random()), self._at_host)
+        self.wires: Final = Wires(self.network, random.Random(dice.random()), self.at_host)
         self.tls: Final = SimulatedTls()
         self.archive: Final = (
             SimulatedArchive(self, random.Random(dice.random())) if profile.archive else None
@@ -243,9 +245,11 @@ class SimulatedCluster:
 
         process.run(lambda: process.create_task(receive()))
 
-    def _at_host(self, host: str) -> SimulatedMember | None:
+    def at_host(self, host: str) -> SimulatedMember | None:
         """Return the member at a host name of ``_peer_url``."""
         name = host.partition(".")[0].partition("-")[0]
+        if self.moved_to.get(name, host) != host:
+            return None
         return next((member for member in self.members if member.name == name), None)
 
     def _connect(self) -> None:
@@ -315,7 +319,7 @@ class SimulatedCluster:
     def left(self, member: SimulatedMember) -> None:
         """Stop a member for good, because it learned that it was removed."""
         self.trace.fault(f"{member.name} was removed, and stops")
-        if self.profile.self_repair:  # its supervisor starts it again
+        if self.profile.self_repair or self.profile.operator_tasks:  # its supervisor starts it again
             self.crashed(member, power=False)
             return
         member.removed = True

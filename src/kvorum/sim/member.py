@@ -27,6 +27,7 @@ from kvorum.server.options import NodeOptions
 from kvorum.server.publish import Publisher
 from kvorum.server.versions.cluster_version import LOCAL_VERSION
 from kvorum.sim.faults.memory import Memory, is_injected
+from kvorum.sim.operator.plain_start import find_cluster
 from kvorum.sim.parts import (
     DISK_ERRORS,
     BackgroundThread,
@@ -47,6 +48,7 @@ from kvorum.state.watch.stream import WatchStream
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.wal.recovery import read_log
+from kvorum.telemetry.logging import Logger
 
 if TYPE_CHECKING:
     from kvorum.sim.clients.watches import SimulatedWatcher
@@ -122,6 +124,8 @@ class SimulatedMember:
         """What the member knows of the cluster before its first start. None for the founding members."""
         self.stopping = False
         """Whether the member was asked to stop and has not ended yet."""
+        self.waits_for_directory = False
+        """Whether the member has failed below a mount, and begins again only when its own files are back."""
         self.removed = False
         """Whether the member was removed from the cluster. It never starts again."""
         self.calls: Final[dict[object, Callable[[], None]]] = {}
@@ -160,6 +164,7 @@ class SimulatedMember:
             self.before_start.pop(0)()
         cluster = self._cluster
         self.starts += 1
+        self.waits_for_directory = False
         rate = 1.0 + cluster.dice.uniform(-1, 1) * cluster.profile.clock_drift
         turn_seconds = cluster.dice.choice((0.0002, 0.001, 0.004)) if cluster.profile.small_steps else 0.0
         process = Process(cluster.loop, rate, lambda: cluster.stepped(self), self, turn_seconds)
@@ -173,21 +178,27 @@ class SimulatedMember:
             self._limit_raft,
             self.machine.database.sync,
         )
-        if cluster.profile.self_repair:
+        if self.config.auto_repair:
             with process.inside():
                 self.self_repair = SimulatedRepair(cluster, self, process, bootstrap_machine)
                 process.create_task(self.self_repair.enter(partial(self._opened, process)))
             return
         config = cluster.configure(self.name, [self.name], "existing", alone=True) if alone else self.config
-        bootstrap = Bootstrap(config, silent_log(), clock=process.time, machine=bootstrap_machine)
+        log = Logger(()) if self._may_exit else silent_log()
+        bootstrap = Bootstrap(config, log, clock=process.time, machine=bootstrap_machine)
         try:
+            if self._may_exit:
+                self.joined = None if bootstrap.has_data else find_cluster(cluster, self)
             parts = bootstrap.begin(self.joined)
-        except DISK_ERRORS as error:
+        except (*DISK_ERRORS, DamageError, LogLostError, BootstrapError) as error:
             self._could_not_start(error)
             return
-        except (LogLostError, BootstrapError) as error:
-            raise ViolationError("recovery", f"{self.name} cannot start: {error}") from error
         self._opened(process, parts, bootstrap.open_store, alone)
+
+    @property
+    def _may_exit(self) -> bool:
+        """Whether the member meets an operator's mistakes without self-repair. It then exits like etcd."""
+        return bool(self._cluster.profile.operator_tasks) and not self.config.auto_repair
 
     def _opened(
         self, process: Process, parts: MemberParts, open_store: Callable[[str], Store], alone: bool
@@ -284,9 +295,10 @@ class SimulatedMember:
                 watcher.readable()
 
     def _could_not_start(self, error: Exception) -> None:
-        if self.machine.disk.fail_at == 0 or self.machine.disk.capacity_bytes == 0:
+        is_failing = self.machine.disk.fail_at == 0 or self.machine.disk.capacity_bytes == 0
+        if self._may_exit or (is_failing and isinstance(error, DISK_ERRORS)):
             self._trace.fault(f"{self.name} could not start: {type(error).__name__}")
-            self._cluster.crashed(self, power=True)
+            self._cluster.crashed(self, power=not self._may_exit)
             return
         raise ViolationError("recovery", f"{self.name} cannot start: {error}") from error
 
@@ -419,7 +431,7 @@ class SimulatedMember:
         if isinstance(error, ViolationError):
             raise error
         is_damage = self.self_repair is not None and isinstance(error, DamageError)
-        if not isinstance(error, DISK_ERRORS) and not is_injected(error) and not is_damage:
+        if not isinstance(error, DISK_ERRORS) and not (is_injected(error) or is_damage or self._may_exit):
             raise ViolationError("program", f"{self.name} has an internal error: {error!r}") from error
         running = self.running
         if running is None or running.failed.done():
@@ -429,6 +441,7 @@ class SimulatedMember:
         running.parts.store.backend.forbid_commits()
         if self.self_repair is not None:
             self.self_repair.shell.failed(error)
+            self.waits_for_directory = self.self_repair.shell.rejoins and not is_damage
         running.failed.set_result(error)
         dice = self.machine.dice
         if self.machine.loses_power:
@@ -568,6 +581,7 @@ class SimulatedMember:
         """Remove the database's directory after the run."""
         if self.process is not None:
             self.crash(power=False)
+        self.volume.forget_hidden()
         shutil.rmtree(self.machine.directory, ignore_errors=True)
 
     @property

@@ -24,7 +24,8 @@ REPAIR_FAULTS: Final = (
 """Every fault that ``faults/self_repair.py`` can cause."""
 OPERATOR_TASKS: Final = (
     "move", "old_copy", "roll_back", "roll_back_unseen", "mount_late", "never_mount", "clone", "restore",
-    "lose_verdict", "mistype", "remove_and_add", "replace_host", "force",
+    "lose_verdict", "mistype", "remove_and_add", "replace_host", "force", "force_a_copy", "drill",
+    "reuse_host", "change_address", "change_all_addresses", "mount_over", "fill_disk",
 )  # fmt: skip
 """Every task of ``operator/tasks.py``."""
 OPERATOR_DEFAULTS: Final[dict[str, Any]] = {
@@ -143,6 +144,12 @@ class Profile:
     """The probability that a member fails during a task."""
     founded_as_etcd: bool = False
     """Whether the cluster's ID follows from the flags, so that a restore with the old token repeats it."""
+    idle: bool = False
+    """Whether the operator's cluster gets writes only between the tasks, and from the tasks themselves."""
+    paired: bool = False
+    """Whether the operator's first task runs with and without self-repair (``operator/comparison.py``)."""
+    etcd_members: int = 0
+    """In a paired run, how many members behave as etcd does: they have no self-repair and no status route."""
 
 
 USUAL_SIZES: Final = 3 * ((limits.MAX_REQUEST_BYTES, 0.0),)
@@ -254,6 +261,18 @@ def draw_operator(seed: int) -> Profile:
         sync_seconds=dice.choice((0.002, 0.02)),
         delay_seconds=dice.choice((0.0005, 0.002, 0.02)),
         step_crashes=dice.choice((0.0, 0.0, 0.2)),
+        idle=dice.random() < 0.3,
+    )
+
+
+def draw_paired(seed: int) -> Profile:
+    """Return the profile of a seed that runs with and without self-repair. Seeds take the tasks in turn."""
+    return replace(
+        draw_operator(seed),
+        paired=True,
+        operator_tasks=(OPERATOR_TASKS[seed % len(OPERATOR_TASKS)],),
+        etcd_members=random.Random(f"paired {seed}").choice((0, 0, 0, 0, 1, 2)),
+        step_crashes=0.0,
     )
 
 

@@ -17,7 +17,7 @@ import tempfile
 import warnings
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final, final
 
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest
@@ -41,8 +41,10 @@ from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.faults.nemesis import Nemesis
 from kvorum.sim.faults.self_repair import RepairFaults
 from kvorum.sim.member import SimulatedMember
+from kvorum.sim.operator import comparison
 from kvorum.sim.operator.rounds import Rounds
 from kvorum.sim.platform.loop import DeadlockError, SimulatedLoop
+from kvorum.sim.platform.volume import guarded_disks
 from kvorum.sim.profile import Profile
 from kvorum.sim.self_repair import failpoints
 from kvorum.sim.small_steps import hasty_maintenance, small_limits, small_steps
@@ -85,6 +87,8 @@ class Verdict:
     checker: str = ""
     what: str = ""
     tail: tuple[str, ...] = ()
+    exemptions: tuple[str, ...] = ()
+    """The reasons for which a check was left out, by their names in ``docs/design/simulator.md``."""
 
 
 def run(
@@ -94,7 +98,18 @@ def run(
     echo: Callable[[str], None] | None = None,
 ) -> Verdict:
     """Run one seed, with the seed's own profile unless another one is given."""
-    return Run(seed, profile or profiles.draw(seed), echo).verdict()
+    profile = profile or profiles.draw(seed)
+    first = Run(seed, profile, echo)
+    verdict = first.verdict()
+    if verdict.checker or not profile.paired:
+        return verdict
+    control = Run(seed, replace(profile, self_repair=False), echo)
+    if (control_verdict := control.verdict()).checker:
+        return control_verdict
+    try:
+        return replace(verdict, exemptions=comparison.compare(first.outcome, control.outcome))
+    except ViolationError as error:
+        return replace(verdict, checker=error.checker, what=str(error), tail=tuple(first.cluster.trace.tail))
 
 
 @final
@@ -117,6 +132,9 @@ class Run:
         self._clients: list[SimulatedClient] = []
         self._v2_steps: Final[dict[str, list[linearizability.Step]]] = {}
         self._v2_streams: V2Streams | None = None
+        self._exemptions: tuple[str, ...] = ()
+        self.outcome = comparison.Outcome()
+        """What the clients have seen in one half of a paired run."""
 
     def verdict(self) -> Verdict:
         """Run the seed and return its verdict."""
@@ -135,6 +153,7 @@ class Run:
                 small_limits() if self._profile.small_limits else nullcontext(),
                 hasty_maintenance() if self._profile.care else nullcontext(),
                 failpoints(self.cluster.at_step) if self._profile.self_repair else nullcontext(),
+                guarded_disks() if self._profile.operator_tasks else nullcontext(),
             ):
                 self._loop.run_until_complete(self._guarded())
         except (ViolationError, AssertionError, DeadlockError) as error:
@@ -150,7 +169,7 @@ class Run:
             garbage.collect_all()  # without it, a thousand runs take gigabytes
         if isinstance(failure, HistoryLostError):
             self.cluster.trace.note(f"done: {failure}")
-            failure = None
+            failure, self._exemptions = None, ("history-lost",)
         if failure is not None and not isinstance(failure, ViolationError):
             failure = ViolationError("program", repr(failure)).with_traceback(failure.__traceback__)
         return self._make_verdict(failure)
@@ -180,6 +199,7 @@ class Run:
             checker=failure.checker if failure else "",
             what=str(failure) if failure else "",
             tail=tuple(cluster.trace.tail) if failure else (),
+            exemptions=self._exemptions,
         )
 
     def _fail(self, error: BaseException) -> None:
@@ -209,7 +229,8 @@ class Run:
         cluster, profile = self.cluster, self._profile
         cluster.trace.note(f"seed {self._seed}: {profile}")
         if profile.operator_tasks:
-            await Rounds(cluster, random.Random(self._dice.random())).run()
+            rounds = Rounds(cluster, random.Random(self._dice.random()))
+            await (rounds.run_without_advice(self.outcome) if profile.paired else rounds.run())
             return
         cluster.create()
         self._start_workload()
@@ -223,6 +244,7 @@ class Run:
         if profile.self_repair and not await self._repairs.recover():
             linearizability.check(cluster.oracle.operations)
             cluster.trace.note("done: the cluster has no healthy majority, and has given no wrong answer")
+            self._exemptions = ("majority-lost",)
             return
         if profile.loses_majority:
             await self._lose_majority()

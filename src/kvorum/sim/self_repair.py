@@ -91,6 +91,7 @@ class SimulatedRepair:
         self.shell: Final = SelfRepair(member.config, host, self._log)
         self._unused: MemberParts | None = None
         """The files while they are open, but have no node."""
+        self.has_force_flag: Final = member.config.force_new_cluster
         self._is_forced = False
         self._bootstrap: Bootstrap
         self._scrubber: Scrubber | None = None
@@ -137,7 +138,6 @@ class SimulatedRepair:
         if is_new:
             self._cluster.at_step("bootstrap_before_wal")
         parts = self._unused = self._bootstrap.begin(joined)
-        self._cluster.raft_checker.opened(self._member, parts.raft.core)
         object.__setattr__(parts, "close", partial(self._close, parts.close))
         return parts
 
@@ -178,9 +178,6 @@ class SimulatedRepair:
         assert isinstance(running.peers, StreamPeers), "self-repair needs connections"
         assert self._scrubber is not None, "attached before"
         self.shell.begin(self.http, running.driver, running.peers.services, self._scrubber.verify_files)
-        assert self.shell.admission is not None, "the member has the flags"
-        promotions = self._cluster.oracle.promotions
-        self.shell.admission.on_promotion = lambda member_id: promotions.update([member_id])
 
     def published(self) -> None:
         """Finish the start of a member that has caught up. Raises CatchUpCheckError."""

@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from kvorum.member.self_repair import admission_planner, planner
+from kvorum.member.self_repair import admission_planner, plan_empty, planner
 from kvorum.member.self_repair.evidence import Evidence
 from kvorum.member.self_repair.monitor import Monitor
 from kvorum.member.self_repair.records import RepairRecords
@@ -50,12 +50,12 @@ REPAIR_BUGS: Final = {
     ),
     "found-without-all": Bug(
         "a blank member founds a cluster although a listed member does not answer",
-        ((planner, "_found", patches.ignore_silence), _NO_RULES),
+        ((plan_empty, "_found", patches.ignore_silence), _NO_RULES),
         ("founding",), 20, _storm("wipe", faults=("isolate",), fault_lasts=2.0, leader_share=0.0),
     ),
     "found-beside-archive": Bug(
         "blank members found an empty cluster beside an archive with history",
-        ((planner, "_found", patches.ignore_archive),),
+        ((plan_empty, "_found", patches.ignore_archive),),
         ("founding",), 10, _storm("wipe", harms_majority=True, history=True, repair_fault_seconds=0.3),
     ),
     "force-by-itself": Bug(
@@ -101,7 +101,7 @@ REPAIR_BUGS: Final = {
     "return-after-removal": Bug(
         "a member that an operator has removed joins again by itself",
         (
-            (Evidence, "is_dismissed", patches.return_after_any_removal),
+            (Evidence, "must_rejoin", patches.return_after_any_removal),
             (admission_planner, "_predecessors", patches.forget_former_id),
         ),
         ("stays-removed",), 10, _storm("operator_removes"),

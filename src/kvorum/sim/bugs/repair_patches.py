@@ -47,12 +47,12 @@ def forget_floor(original: Function) -> Function:
 
 def ignore_silence(original: Function) -> Function:
     """Take members that do not answer for blank ones."""
-    return lambda state, seen: original(state, replace(seen, silent={}))
+    return lambda state, seen, evidence: original(state, replace(seen, silent={}), evidence)
 
 
 def ignore_archive(original: Function) -> Function:
     """Do not look at the archive."""
-    return lambda state, seen: original(state, replace(seen, archive_obstacle=""))
+    return lambda state, seen, evidence: original(state, replace(seen, archive_obstacle=""), evidence)
 
 
 def force_when_alone(original: Function) -> Function:

@@ -153,8 +153,6 @@ class RaftChecker:
         self._losses: Final[dict[int, str]] = {}
         self._floors: Final[dict[int, tuple[int, int]]] = {}
         """For the members that have recovered, the end of the shortest log for which they vote."""
-        self._opened: Final[dict[int, tuple[object, tuple[int, int]]]] = {}
-        """The process that has last opened each member's log, and the end of that log."""
 
     # --- steps of a member ----------------------------------------------------------------------------------
 
@@ -392,10 +390,6 @@ class RaftChecker:
             if index > self.last_committed:
                 del self._entries[term, index]
 
-    def opened(self, member: "SimulatedMember", raft: Raft) -> None:
-        """Record what a member finds in its log, even if it then waits."""
-        self._opened[member.id] = member.process, (raft.log.last_term, raft.log.last_index)
-
     def started(self, member: "SimulatedMember", is_durable: bool) -> None:
         """Check a restarted member. ``is_durable``: no power cut can undo what it has recovered."""
         running = member.running
@@ -466,11 +460,11 @@ class RaftChecker:
         return False
 
     def _readable_end(self, member_id: int) -> tuple[int, int]:
+        """Return the term and index of the last entry that a voter could still contribute."""
         member = self._members[member_id]
         if member_id not in self.harmed:
             return self.newest_entry(member_id)
-        process, end = self._opened.get(member_id, (None, (0, 0)))
-        return end if process is member.process else (0, 0)
+        return member.volume.log_end() if member.id == member_id else (0, 0)
 
     def _compare(self, member: "SimulatedMember", before: SyncedLog, found: SyncedLog) -> None:
         """Check that a member recovered what it had synced, or what an unfinished write replaced it with."""

@@ -410,4 +410,8 @@ class RepairFaults:
             self._checker.harmed.add(survivor.id)
             survivor.volume.flip_in_records(self._dice, IDENTITY_FILE)
         survivor.start()
+        if is_record_damaged:  # so the member refuses to start, and asks whether the flag is left over
+            await asyncio.sleep(OPERATOR_SECONDS)
+            self._note(f"an operator removes --force-new-cluster from {survivor.name}")
+            survivor.config = replace(survivor.config, force_new_cluster=False)
         await self._wait_for_full_strength()

@@ -5,12 +5,23 @@ from typing import Any, Final
 
 from kvorum.cluster.peer.gate import PeerGate
 from kvorum.member.scrub import record
-from kvorum.member.self_repair import admission_planner, advice, evidence, monitor, planner
+from kvorum.member.self_repair import (
+    admission_planner,
+    advice,
+    comparison,
+    evidence,
+    monitor,
+    plan_start,
+    planner,
+)
 from kvorum.member.self_repair.records import RepairRecords
+from kvorum.member.self_repair.shell import SelfRepair
+from kvorum.member.self_repair.states import ReadFiles, RepairState, become
 from kvorum.sim.bugs.bug import Bug
 from kvorum.sim.bugs.bug_patches import Function, always_false, do_nothing
-from kvorum.sim.bugs.repair_patches import always_true
+from kvorum.sim.bugs.repair_patches import always_true, false_property
 from kvorum.sim.profile import OPERATOR_DEFAULTS
+from kvorum.storage import own_directory
 
 
 def _doing(*tasks: str, **changes: Any) -> dict[str, Any]:
@@ -34,6 +45,25 @@ def _ignore_nobody(original: Function) -> Function:
     return heard
 
 
+def _start_as_usual(original: Function) -> Function:
+    def force(*arguments: object) -> object:
+        decision = original(*arguments)
+        return become(RepairState.CHECKING, ReadFiles()) if decision.state is RepairState.ENDED else decision
+
+    return force
+
+
+def _call_former_members(original: Function) -> Function:
+    async def observe(repair: SelfRepair) -> object:
+        if repair.status().leader:
+            await repair.exchange.ask_all(
+                [tuple(map(str, urls)) for urls in repair._config.initial_members().values()]
+            )
+        return await original(repair)
+
+    return observe
+
+
 OPERATOR_BUGS: Final = {
     "ignore-unreadable-verdict": Bug(
         "a member that cannot read the scrubber's verdict serves its data again",
@@ -53,7 +83,7 @@ OPERATOR_BUGS: Final = {
     ),
     "compare-only-positions": Bug(
         "members take entries with the same term and index for the same entries",
-        ((evidence, "first_conflict", always_false),),
+        ((comparison, "first_conflict", always_false),),
         ("two-histories",), 20, _doing("roll_back_unseen"),
     ),
     "advise-itself": Bug(
@@ -63,7 +93,32 @@ OPERATOR_BUGS: Final = {
     ),
     "join-without-proof": Bug(
         "a member sets its files aside for a quorum that lacks some of their writes",
-        ((planner, "missing_proof", always_false), (admission_planner, "missing_proof", always_false)),
+        tuple((module, "missing_proof", always_false) for module in (planner, plan_start, admission_planner)),
         ("lost-write",), 20, _doing("force"),
+    ),
+    "drop-a-refused-force": Bug(
+        "a member whose --force-new-cluster is refused starts as if it did not have the flag",
+        ((planner, "_force", _start_as_usual), (planner, "_check", do_nothing)),
+        ("force-ignored",), 10, _doing("force_a_copy", paired=True, idle=True),
+    ),
+    "yield-to-another-history": Bug(
+        "a quorum stops serving when the copy from a recovery drill appears",
+        ((evidence.Evidence, "can_continue", false_property),),
+        ("quorum-stopped",), 10, _doing("drill", paired=True, idle=True),
+    ),
+    "claim-a-former-address": Bug(
+        "a cluster takes in the empty host at an address of its old --initial-cluster",
+        ((SelfRepair, "_observe", _call_former_members), (evidence, "caller_counts", always_true)),
+        ("foreign-data",), 10, _doing("reuse_host", paired=True, idle=True),
+    ),
+    "overlook-a-mount": Bug(
+        "a member takes the volume that was mounted over its files for its own",
+        ((own_directory.OwnDirectory, "replacement", do_nothing),),
+        ("older-files",), 10, _doing("mount_over", paired=True),
+    ),
+    "distrust-every-copy": Bug(
+        "members that were all moved to new disks wait for an operator, although all of them respond",
+        ((plan_start, "_most_complete_voter", do_nothing),),
+        ("serves-less",), 20, _doing("move", paired=True, idle=True),
     ),
 }  # fmt: skip

@@ -8,14 +8,25 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Final, final
 
+from kvorum.base.urls import parse_url
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.platform.volume import VolumeCopy
+from kvorum.sim.trace import ViolationError
 
 
 def keys_in(content: bytes) -> set[bytes]:
     """Return the keys of ``writes.py`` in the bytes of logs, databases or backups."""
     return set(re.findall(rb"write-\d{5}", content))
+
+
+def initial_cluster(hosts: list[SimulatedMember]) -> str:
+    """Return the ``--initial-cluster`` that lists these hosts."""
+    return ",".join(f"{host.config.name}={host.config.advertise_peer_urls[0]}" for host in hosts)
+
+
+def _is_leader(host: SimulatedMember) -> bool:
+    return host.running is not None and host.running.parts.raft.is_leader
 
 
 @final
@@ -32,6 +43,12 @@ class Round:
     """Whether the operator has made a second history possible, and may have to give up one."""
     has_new_ids: bool = False
     """Whether the operator has restored or forced the cluster."""
+    copied: set[str] = field(default_factory=set)
+    """The hosts whose files were copied one by one, which a member notices."""
+    unannounced: set[str] = field(default_factory=set)
+    """The hosts that run at another address than the member list says."""
+    forced_beside_leader: set[str] = field(default_factory=set)
+    """The hosts that were forced while they could reach a leader."""
 
 
 @final
@@ -41,10 +58,15 @@ class Hosts:
     def __init__(self, cluster: SimulatedCluster, dice: random.Random) -> None:
         self.cluster: Final = cluster
         self.dice: Final = dice
+        """The operator's choices. No draw may depend on what members do, or paired runs would differ."""
         self.note: Final = cluster.trace.fault
         self.members: Final = list(cluster.members)
         """The hosts that should be voters."""
         self.clones: Final[list[SimulatedMember]] = []
+        self.separate: Final[dict[SimulatedMember, set[bytes]]] = {}
+        """The hosts that are meant to be clusters of their own, each with the keys that it may serve."""
+        self._mounted: Final[dict[SimulatedMember, dict[str, bytes]]] = {}
+        """The content of the volumes that were mounted over running members."""
         self.stopped: Final[dict[SimulatedMember, None]] = {}
         self.volumes: Final[dict[SimulatedMember, tuple[VolumeCopy, set[bytes]]]] = {}
         """The volumes that are not mounted, each with its keys."""
@@ -81,10 +103,16 @@ class Hosts:
 
     def _supervise(self, host: SimulatedMember) -> None:
         def restart() -> None:
-            if host.process is None and host not in self.stopped and not self.cluster.is_over:
-                host.start()
+            if host.process is not None or host in self.stopped or self.cluster.is_over:
+                return
+            if host.waits_for_directory and host.volume.hidden is not None:
+                self._supervise(host)
+                return
+            if not host.config.auto_repair:
+                self.abandon_hidden_files(host)
+            host.start()
 
-        self.cluster.loop.call_later(self.dice.uniform(0.05, 1.0), restart)
+        self.cluster.loop.call_later(self.cluster.dice.uniform(0.05, 1.0), restart)
 
     def stop(self, *hosts: SimulatedMember) -> None:
         """End processes until the operator starts them."""
@@ -93,6 +121,7 @@ class Hosts:
             if host.process is not None:
                 self._change(f"stops {host.name}")
                 host.crash(power=False)
+            self.abandon_hidden_files(host)
 
     def start(self, *hosts: SimulatedMember, is_forced: bool = False) -> None:
         """Start the processes that do not run."""
@@ -100,9 +129,12 @@ class Hosts:
             self.stopped.pop(host, None)
             if host.process is None:
                 self._change(f"starts {host.name}{' with --force-new-cluster' if is_forced else ''}")
+                if is_forced and any(map(_is_leader, self.reached_by(host))):
+                    self.round.forced_beside_leader.add(host.name)
                 host.config = replace(host.config, force_new_cluster=is_forced)
                 host.start()
-                host.config = replace(host.config, force_new_cluster=False)
+                if host not in self.separate:  # whose supervisor repeats a refused start
+                    host.config = replace(host.config, force_new_cluster=False)
 
     def force(self, host: SimulatedMember) -> None:
         """Restart a member once with ``--force-new-cluster``."""
@@ -143,11 +175,52 @@ class Hosts:
         self.round.unmounted.add(host.name)
         host.volume.wipe()
 
+    def mount(self, host: SimulatedMember) -> None:
+        """Mount a host's volume, even if its member runs on the files below the mount point."""
+        with self.changing(host, "gets its volume mounted"):
+            volume, _ = self.volumes.pop(host)
+            if host.running is None:
+                host.volume.mount(volume)
+            else:
+                host.volume.cover(volume)
+                self._mounted[host] = host.volume.visible_files()
+
+    def uncover(self, host: SimulatedMember) -> None:
+        """Unmount a volume that hides the files of a running member."""
+        self._change(f"unmounts the volume of {host.name}")
+        host.volume.uncover()
+
+    def abandon_hidden_files(self, host: SimulatedMember) -> None:
+        """Note that a process is killed below a mount. The next one cannot know of the hidden files."""
+        if host.volume.hidden is not None:
+            self.round.lost.add(host.name)
+            with self.changing(host, "leaves its files below the mount"):
+                host.volume.forget_hidden()
+
+    def check_mounted_volumes(self) -> None:
+        """Check that no member has changed a volume that was mounted over its files."""
+        for host, files in self._mounted.items():
+            if host.config.auto_repair and host.volume.hidden and host.volume.visible_files() != files:
+                raise ViolationError("older-files", f"{host.name} writes to the volume that hides its files")
+
     # --- links ----------------------------------------------------------------------------------------------
 
     def reached_by(self, host: SimulatedMember) -> list[SimulatedMember]:
         """Return the members to which a host has a link, and itself."""
         return [one for one in self.members if not self.cluster.network.is_cut(host.address, one.address)]
+
+    def give_new_address(self, host: SimulatedMember) -> None:
+        """Move a stopped host to another address, and put that into the flags of all members."""
+        name = self.cluster.moved_to[host.name] = f"{host.name}-{host.starts}.sim"
+        self._change(f"{host.name} gets a new address")
+        self.round.unannounced.add(host.name)
+        host.config = replace(host.config, advertise_peer_urls=(parse_url(f"http://{name}:2380"),))
+        self.update_flags()
+
+    def update_flags(self) -> None:
+        """Put the current members into the ``--initial-cluster`` of each of them."""
+        for host in self.members:
+            host.config = replace(host.config, initial_cluster=initial_cluster(self.members))
 
     def isolate(self, host: SimulatedMember) -> None:
         """Cut all links of a host."""
@@ -165,10 +238,9 @@ class Hosts:
             self._change(f"connects {host.name}")
             network.cuts -= cuts
         if host in self.volumes:
-            if host.running is not None and self.dice.random() < 0.5:
+            if self.dice.random() < 0.5 and host.running is not None:
                 self.stop(host)
-            with self.changing(host, "gets its volume mounted"):
-                host.volume.mount(self.volumes.pop(host)[0])
+            self.mount(host)
         if host in self.stopped:
             self.start(host)
         return was_away

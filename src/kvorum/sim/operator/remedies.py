@@ -6,10 +6,12 @@ from typing import Final, final
 
 from kvorum.member.self_repair.advice import Explanation, Remedy, RemedyKind
 from kvorum.sim.member import SimulatedMember
+from kvorum.sim.operator.commands import member_update
 from kvorum.sim.operator.hosts import Hosts
 from kvorum.sim.operator.writes import WriteChecker
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.layout import IDENTITY_FILE
+from kvorum.telemetry.problems import Problem
 
 READING_SECONDS: Final = 5.0
 """For so long, neither the hosts nor the advice must change before the operator acts."""
@@ -21,10 +23,14 @@ def _advice_of(host: SimulatedMember) -> Explanation | None:
     return next((one.why for one in waits if one.why.remedies), None)
 
 
+def _problems(host: SimulatedMember) -> list[Problem]:
+    if host.running is not None:
+        return list(host.running.node.problems.current())
+    return [] if host.self_repair is None else list(host.self_repair.shell.problems.current())
+
+
 def _has_printed(host: SimulatedMember, advice: Explanation) -> bool:
-    assert host.self_repair is not None, "it has advice"
-    problems = host.self_repair.shell.problems if host.running is None else host.running.node.problems
-    return any(one.advice == advice.advice for one in problems.current())
+    return any(problem.advice == advice.advice for problem in _problems(host))
 
 
 def _text(remedies: tuple[Remedy, ...]) -> str:
@@ -50,12 +56,25 @@ class Remedies:
         if now < max(self._since, hosts.changed_at) + READING_SECONDS:
             return
         self._compare()
+        self._end_mounts()
         for host, why in hosts.dice.sample(list(advice.items()), len(advice)):
             for remedy in why.remedies if _has_printed(host, why) else ():
                 if self._take(host, remedy, why.cause):
                     hosts.note(f"operator: has followed the advice of {host.name}: {_text((remedy,))}")
                     self._since = now
                     return
+
+    def _end_mounts(self) -> None:
+        """Do what the problem ``directory`` advises. The report of that problem is not simulated."""
+        hosts = self._hosts
+        for host in hosts.members:
+            if host.volume.hidden is None:
+                continue
+            if hosts.round.is_forked:  # the members have founded an empty cluster, and the volumes are wanted
+                hosts.stop(host)
+                hosts.start(host)
+            else:
+                hosts.uncover(host)
 
     def _compare(self) -> None:
         hosts, last = self._hosts, self._last
@@ -85,6 +104,8 @@ class Remedies:
                 self._choose(cause)
             case RemedyKind.EMPTY:
                 self._empty([host], cause)
+            case RemedyKind.UPDATE_MEMBER if hosts.cluster.leader() is not None:
+                hosts.cluster.spawn(member_update(hosts, (named or [host])[0]))
             case RemedyKind.RESTART:
                 hosts.stop(host)
                 hosts.start(host)

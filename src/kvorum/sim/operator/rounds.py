@@ -2,15 +2,18 @@
 
 import asyncio
 import random
+from dataclasses import replace
 from typing import Final, final
 
 from kvorum.member.self_repair.states import RepairState
 from kvorum.member.start.bootstrap import Bootstrap, Machine
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
+from kvorum.sim.operator.commands import member_remove
+from kvorum.sim.operator.comparison import Outcome, Sample
 from kvorum.sim.operator.hosts import Hosts, Round
 from kvorum.sim.operator.remedies import Remedies
-from kvorum.sim.operator.tasks import OperatorTasks, change_members
+from kvorum.sim.operator.tasks import EXCHANGE_SECONDS, OBSERVED_SECONDS, OperatorTasks
 from kvorum.sim.operator.writes import WriteChecker
 from kvorum.sim.parts import silent_log
 from kvorum.sim.platform.machine import SEGMENT_BYTES
@@ -24,7 +27,11 @@ ABSENCE_SECONDS: Final = (1.0, 4.0, 8.0, 18.0)
 
 def _has_recovered(host: SimulatedMember) -> bool:
     is_running = host.self_repair is not None and host.self_repair.shell.state is RepairState.RUNNING
-    return is_running and not host.volume.is_mounted_over
+    return is_running and host.volume.hidden is None
+
+
+def _can_describe_log(host: SimulatedMember) -> bool:
+    return host.config.auto_repair and host.volume.exists(str(host.config.wal_path))
 
 
 @final
@@ -41,10 +48,7 @@ class Rounds:
     async def run(self) -> None:
         """Do the tasks of the profile. Raises ViolationError."""
         cluster, hosts = self._cluster, self._hosts
-        if cluster.profile.founded_as_etcd:
-            for host in hosts.members:
-                self._found_as_etcd(host)
-        hosts.start(*hosts.members)
+        self._found()
         cluster.spawn(self._writes.keep_writing())
         cluster.spawn(self._writes.keep_comparing())
         await self._recover()
@@ -56,8 +60,71 @@ class Rounds:
             self._check_ids(ids)
         cluster.trace.note(f"done: {len(self._writes.required)} writes are kept")
 
+    async def run_without_advice(self, outcome: Outcome) -> None:
+        """Do the first task as one half of a paired run, and record what the hosts serve."""
+        cluster, hosts, writes = self._cluster, self._hosts, self._writes
+        for host in hosts.dice.sample(hosts.members, cluster.profile.etcd_members):
+            hosts.note(f"{host.name} behaves as etcd")
+            host.config = replace(host.config, auto_repair=False)
+        self._found()
+        await self._elect(hosts.members[0])
+        cluster.spawn(writes.keep_writing())
+        cluster.spawn(self._keep_sampling(outcome))
+        hosts.note(f"operator: begins the task {cluster.profile.operator_tasks[0]}")
+        await getattr(OperatorTasks(hosts, writes), cluster.profile.operator_tasks[0])()
+        await asyncio.sleep(OBSERVED_SECONDS)
+        were_away = [host for host in hosts.members if hosts.bring_back(host)]
+        if were_away:
+            await asyncio.sleep(OBSERVED_SECONDS)
+        outcome.destroyed = len(writes.required.difference(*map(hosts.keys_of, hosts.members)))
+        outcome.next_choice = hosts.dice.random()
+
+    async def _elect(self, host: SimulatedMember) -> None:
+        """Make a host the leader of a cluster that serves, so that both runs of a pair begin alike."""
+        cluster = self._cluster
+        while cluster.loop.now < RECOVERY_SECONDS:
+            await asyncio.sleep(1.0)
+            if await self._writes.check() and (leader := cluster.leader()):
+                if leader is host:
+                    await asyncio.sleep(EXCHANGE_SECONDS)
+                    return
+                running = leader.require()
+                running.process.create_task(running.peers.leader_transfer.move_leader(host.id))
+        raise ViolationError("full-strength", "the founders do not serve")
+
+    async def _keep_sampling(self, outcome: Outcome) -> None:
+        hosts = self._hosts
+        while True:
+            hosts.check_mounted_volumes()
+            outcome.seconds.append({})
+            for host in (*hosts.members, *hosts.clones):
+                if host not in hosts.stopped:
+                    self._cluster.spawn(self._sample(host, outcome.seconds[-1]))
+            await asyncio.sleep(1.0)
+
+    async def _sample(self, host: SimulatedMember, samples: dict[str, Sample]) -> None:
+        hosts, done = self._hosts, self._hosts.round
+        reached = [member for member in hosts.reached_by(host) if member not in hosts.stopped]
+        trusted = {member.name for member in reached} - done.lost - done.copied - done.unmounted
+        is_copy = host in hosts.clones or host.name in done.copied & done.unannounced
+        samples[host.name] = Sample(
+            await self._writes.sample(host),
+            was_forced_beside_leader=host.name in done.forced_beside_leader,
+            is_unannounced_copy=is_copy and host not in hosts.separate,
+            lacks_trusted_majority=2 * len(trusted) <= len(hosts.members) < 2 * len(reached),
+            misses_a_status=sum(map(_can_describe_log, reached)) < len(hosts.members),
+            waits_for_directory=host.waits_for_directory,
+            is_forked=done.is_forked,
+        )
+
+    def _found(self) -> None:
+        if self._cluster.profile.founded_as_etcd or self._cluster.profile.etcd_members:
+            for host in self._hosts.members:
+                self._found_as_etcd(host)
+        self._hosts.start(*self._hosts.members)
+
     def _found_as_etcd(self, host: SimulatedMember) -> None:
-        disk, dice = host.machine.disk, self._hosts.dice
+        disk, dice = host.machine.disk, host.machine.dice
         machine = Machine(disk, SEGMENT_BYTES, dice.randrange, lambda raft: raft, host.machine.database.sync)
         Bootstrap(host.config, silent_log(), clock=self._cluster.loop.time, machine=machine).begin(
             None
@@ -98,9 +165,8 @@ class Rounds:
         """Remove the member of a host that another one has replaced. Returns whether any other is listed."""
         hosts = self._hosts
         extra = hosts.members[0].require().node.cluster.members.keys() - {one.id for one in hosts.members}
-        gone = extra & {one.id for one in hosts.stopped}
-        if gone:
-            await change_members(hosts, lambda members: members.remove_member(min(gone)))
+        if gone := [host for host in hosts.stopped if host.id in extra]:
+            await member_remove(hosts, gone[0])
         return bool(extra)
 
     def _check_ids(self, before: dict[SimulatedMember, int]) -> None:

@@ -5,40 +5,25 @@ volumes: the operator brings those back on the members' advice, or after a while
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine
-from contextlib import suppress
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, final
+from typing import Final, final
 
-from kvorum.cluster.reconfigure import Reconfigure
-from kvorum.errors import EtcdError
 from kvorum.proto.rpc_pb2 import RangeRequest
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.operator import backups
-from kvorum.sim.operator.hosts import Hosts, keys_in
+from kvorum.sim.operator.commands import member_add, member_remove, member_update
+from kvorum.sim.operator.comparison import TOLERATED_SECONDS, Service
+from kvorum.sim.operator.hosts import Hosts, initial_cluster, keys_in
 from kvorum.sim.operator.writes import NOTICE_SECONDS, WriteChecker
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.mvcc.store import Store
 
 EXCHANGE_SECONDS: Final = 3.0
 """After so long, all members have seen each other's state."""
-_COMMAND_SECONDS: Final = 3.0
-
-
-async def change_members(hosts: Hosts, change: Callable[[Reconfigure], Coroutine[Any, Any, object]]) -> None:
-    """Send a membership change to the leader, if there is one. It may fail."""
-    if (leader := hosts.cluster.leader()) is not None:
-        running = leader.require()
-        task = running.process.create_task(_try(change, running.node.reconfigure))
-        until = hosts.cluster.loop.now + _COMMAND_SECONDS
-        while not task.done() and hosts.cluster.loop.now < until:  # noqa: ASYNC110 - the process may die
-            await asyncio.sleep(0.1)
-
-
-async def _try(change: Callable[[Reconfigure], Coroutine[Any, Any, object]], members: Reconfigure) -> None:
-    with suppress(EtcdError):
-        await change(members)
+OBSERVED_SECONDS: Final = TOLERATED_SECONDS + 4.0
+"""For so long, the operator leaves a situation as it is, so that a paired run can notice an outage."""
 
 
 @final
@@ -85,6 +70,7 @@ class OperatorTasks:
         if host.process is not None and self._hosts.round is during and not self._cluster.is_over:
             self._hosts.changed_at = self._cluster.loop.now
             self._cluster.crashed(host, power=True)
+            self._hosts.abandon_hidden_files(host)
 
     async def _each(self, members: list[SimulatedMember], work: Callable[[SimulatedMember], None]) -> None:
         """Change the files of some members, which stop together or one after the other."""
@@ -99,6 +85,7 @@ class OperatorTasks:
     # --- directories ----------------------------------------------------------------------------------------
 
     def _copy(self, host: SimulatedMember) -> None:
+        self._hosts.round.copied.add(host.name)
         with self._hosts.changing(host, "is copied to a new disk"):
             host.volume.restore(host.volume.copy(), leaves_trace=True)
 
@@ -163,20 +150,57 @@ class OperatorTasks:
         await self._accident(may_harm=False)
         await self._each(self._majority() if self._maybe() else self._hosts.some(1), self._hosts.wipe)
 
-    async def clone(self) -> None:
-        """Boot a copy of a member at another address, sometimes after a recovery drill in isolation."""
+    async def mount_over(self) -> None:
+        """Reboot one host after the other without its volume, and later mount all volumes at once."""
+        hosts = self._hosts
+        for host in hosts.some(len(hosts.members)):
+            hosts.stop(host)
+            hosts.unmount(host)
+            hosts.start(host)
+            await asyncio.sleep(TOLERATED_SECONDS)
+            if await self._writes.read(host) is None:  # so the operator notices the missing volume
+                hosts.stop(host)
+                hosts.mount(host)
+                hosts.start(host)
+            await asyncio.sleep(EXCHANGE_SECONDS)
+        await self._writes.put(hosts.members[0])
+        for host in list(hosts.volumes):
+            hosts.mount(host)
+
+    async def fill_disk(self) -> None:
+        """Fill the disks of any number of members for a while, during which they may restart."""
+        hosts, members = self._hosts, self._hosts.some()
+        await self._accident()
+        for host in members:
+            hosts.note(f"the disk of {host.name} is full")
+            host.machine.keep_full(True)
+            if self._maybe():
+                hosts.stop(host)
+                hosts.start(host)
+        await asyncio.sleep(OBSERVED_SECONDS)
+        for host in members:
+            hosts.note(f"operator: makes room on {host.name}")
+            host.machine.keep_full(False)
+
+    def _new_clone(self, *, has_own_address: bool) -> SimulatedMember:
         hosts, (original,) = self._hosts, self._hosts.some(1)
-        clone = self._cluster.new_twin(original, has_own_address=self._maybe())
+        clone = self._cluster.new_twin(original, has_own_address=has_own_address)
         clone.config = replace(clone.config, initial_cluster_token=original.config.initial_cluster_token)
         hosts.clones.append(clone)
         hosts.note(
             f"operator: {clone.name} is a clone of {original.name} at {clone.config.advertise_peer_urls[0]}"
         )
         clone.volume.mount(original.volume.copy())
+        return clone
+
+    async def clone(self) -> None:
+        """Boot a copy of a member at another address, sometimes after a recovery drill in isolation."""
+        hosts, clone = self._hosts, self._new_clone(has_own_address=self._maybe())
         if self._maybe():
             self._copy(clone)
         if self._maybe():
             hosts.isolate(clone)
+            hosts.separate[clone] = hosts.keys_of(clone)
             hosts.start(clone, is_forced=True)
             await asyncio.sleep(NOTICE_SECONDS)
             await self._writes.put(clone)
@@ -221,6 +245,8 @@ class OperatorTasks:
             store.close()
         hosts.start(host)
         await asyncio.sleep(2.0)
+        if not all(member.config.auto_repair for member in hosts.members):  # only those have a scrubber here
+            return
         if host.running is not None and host.self_repair is not None:
             host.running.process.create_task(host.self_repair.scrub())
         for _ in range(1000):
@@ -230,7 +256,7 @@ class OperatorTasks:
         else:
             raise ViolationError("wrong-data", f"no scrub outvotes {host.name}")
         hosts.stop(host)
-        host.volume.flip_in_records(self._dice, "scrub")
+        host.volume.flip_in_records(host.machine.dice, "scrub")
         hosts.start(host)
         for _ in range(20):
             await asyncio.sleep(0.1)
@@ -258,15 +284,11 @@ class OperatorTasks:
     async def remove_and_add(self) -> None:
         """Replace a member as with etcd: ``member remove``, an empty directory, and often ``member add``."""
         hosts, (host,) = self._hosts, self._hosts.some(1)
-        hosts.note(f"operator: removes {host.name}")
-        await change_members(hosts, lambda members: members.remove_member(host.id))
+        await member_remove(hosts, host)
         await hosts.pause()
         hosts.wipe(host)
         if self._dice.random() < 0.7:
-            hosts.note(f"operator: adds {host.name}")
-            urls = list(map(str, host.config.advertise_peer_urls))
-            await change_members(hosts, lambda members: members.add_member(urls, is_learner=False))
-            host.config = replace(host.config, initial_cluster_state="existing")
+            await member_add(hosts, host)
         await self._accident(may_harm=False)
         hosts.start(host)
 
@@ -279,9 +301,8 @@ class OperatorTasks:
         name = f"m{len(self._cluster.members) + 1}"
         new = self._cluster.add(name, [*(one.name for one in hosts.members), name], "new")
         hosts.members.append(new)
-        listed, token = new.config.initial_cluster, old.config.initial_cluster_token
-        for host in hosts.members:
-            host.config = replace(host.config, initial_cluster=listed, initial_cluster_token=token)
+        new.config = replace(new.config, initial_cluster_token=old.config.initial_cluster_token)
+        hosts.update_flags()
         hosts.start(new)
 
     async def force(self) -> None:
@@ -297,3 +318,105 @@ class OperatorTasks:
             hosts.isolate(host)
         hosts.force(host)
         await hosts.pause()
+
+    # --- addresses ------------------------------------------------------------------------------------------
+
+    async def change_address(self) -> None:
+        """Move a member or its copy to a new address, with ``member update`` before or after its start."""
+        hosts, (host,) = self._hosts, self._hosts.some(1)
+        hosts.stop(host)
+        hosts.give_new_address(host)
+        if self._maybe():
+            self._copy(host)
+        await asyncio.sleep(NOTICE_SECONDS)
+        if self._maybe():
+            hosts.start(host)
+            await asyncio.sleep(OBSERVED_SECONDS)
+        await member_update(hosts, host)
+        hosts.start(host)
+
+    async def change_all_addresses(self) -> None:
+        """Give all hosts new addresses. ``member update`` then finds no leader, so force the last one."""
+        hosts = self._hosts
+        survivor = self._cluster.leader() or hosts.members[0]
+        hosts.stop(*hosts.members)
+        for host in hosts.members:
+            hosts.give_new_address(host)
+        hosts.start(*hosts.members)
+        await asyncio.sleep(NOTICE_SECONDS)
+        hosts.round.is_forked = True
+        hosts.force(survivor)
+        await asyncio.sleep(OBSERVED_SECONDS)
+        await member_update(hosts, survivor)
+        joined = [survivor]
+        for host in (member for member in hosts.members if member is not survivor):
+            if await self._writes.read(host) is None:
+                hosts.wipe(host)
+                await member_add(hosts, host)
+                host.config = replace(host.config, initial_cluster=initial_cluster([*joined, host]))
+                hosts.start(host)
+            joined.append(host)
+            await asyncio.sleep(NOTICE_SECONDS)
+        hosts.update_flags()
+
+    # --- second clusters ------------------------------------------------------------------------------------
+
+    async def _run_second_cluster(self, host: SimulatedMember, *, is_forced: bool) -> None:
+        """Run a host as a cluster of its own, and write to it. The first cluster must not be disturbed."""
+        hosts = self._hosts
+        others = {member: member.running for member in hosts.members if member is not host}
+        hosts.separate.setdefault(host, hosts.keys_of(host))
+        hosts.start(host, is_forced=is_forced)
+        await asyncio.sleep(OBSERVED_SECONDS)
+        await self._writes.put(host)
+        await asyncio.sleep(EXCHANGE_SECONDS)
+        # Members of etcd accept any peer with their cluster's ID.
+        if all(member.config.auto_repair for member in hosts.members):
+            if await self._writes.sample(host) is Service.FOREIGN:
+                raise ViolationError("foreign-data", f"{host.name} has become part of the first cluster")
+            for member, running in others.items():
+                if member.running is not running:
+                    raise ViolationError("quorum-stopped", f"{member.name} has stopped beside {host.name}")
+        hosts.stop(host)
+
+    async def force_a_copy(self) -> None:
+        """Make a test cluster with real data: force a copy under a new name, address and token."""
+        clone = self._new_clone(has_own_address=True)
+        if self._maybe():
+            self._copy(clone)
+        if self._maybe():
+            self._hosts.stop(*(host for host in self._hosts.members if host.name == clone.config.name))
+            await asyncio.sleep(NOTICE_SECONDS)
+        clone.config = replace(clone.config, name="test", initial_cluster_token=clone.name)
+        clone.config = replace(clone.config, initial_cluster=initial_cluster([clone]))
+        await self._run_second_cluster(clone, is_forced=True)
+
+    async def drill(self) -> None:
+        """Force a copy on an isolated host, and boot it once on the network before the real files return."""
+        hosts, (host,) = self._hosts, self._hosts.some(1)
+        hosts.stop(host)
+        hosts.isolate(host)
+        real = host.volume.copy()
+        host.volume.restore(real, leaves_trace=True)
+        await self._run_second_cluster(host, is_forced=True)
+        hosts.bring_back(host)
+        await self._run_second_cluster(host, is_forced=False)
+        del hosts.separate[host]
+        hosts.note(f"operator: {host.name} gets its real files back")
+        host.volume.restore(real, leaves_trace=False)
+        hosts.start(host)
+
+    async def reuse_host(self) -> None:
+        """Remove a member, and run a new cluster at its address, which the others' flags still list."""
+        hosts, (host,) = self._hosts, self._hosts.some(1)
+        await member_remove(hosts, host)
+        hosts.wipe(host)
+        config, name = host.config, self._dice.choice(("solo", host.name))
+        host.config = replace(config, name=name, initial_cluster_state="new")
+        host.config = replace(host.config, initial_cluster=initial_cluster([host]))
+        await self._run_second_cluster(host, is_forced=False)
+        hosts.wipe(host)
+        del hosts.separate[host]
+        host.config = config
+        await member_add(hosts, host)
+        hosts.start(host)

@@ -1,9 +1,10 @@
-"""Replacements for the checkers that assume one history. They only count, for the verdict."""
+"""Replacements for the checkers that assume one history. Most of them only count."""
 
 from typing import TYPE_CHECKING, final
 
 from kvorum.sim.checkers.raft_invariants import RaftChecker
 from kvorum.sim.checkers.self_repair import RepairChecker
+from kvorum.sim.trace import ViolationError
 
 if TYPE_CHECKING:
     from kvorum.raft.types import Message
@@ -39,9 +40,19 @@ class UncheckedRaft(RaftChecker):
 
 @final
 class UncheckedRepairs(RepairChecker):
-    """Accepts each founding and each forced start."""
+    """Accepts each founding and each forced start. Checks only which files a member starts on."""
 
-    opens = started = _ignore
+    started = _ignore
+    _has_forced = False
+
+    def opens(self, member: "SimulatedMember", *, is_forced: bool, **_options: object) -> None:
+        """Check that a member opens its own files, and forces them if it was told to."""
+        self._has_forced |= is_forced
+        if member.volume.hidden is not None:
+            raise ViolationError("older-files", f"{member.name} restarts on the volume that hides its files")
+        # After the first forced start of a run, files may rightly make a member ignore the flag.
+        if member.self_repair is not None and member.self_repair.has_force_flag and not self._has_forced:
+            raise ViolationError("force-ignored", f"{member.name} neither obeys nor refuses a forced start")
 
     def is_harmed(self, _member: "SimulatedMember") -> bool:
         """Return True, so that any member may refuse to start. It must still serve in the end."""

@@ -5,14 +5,18 @@ import random
 from itertools import combinations, count
 from typing import Final, final
 
+from kvorum.member.self_repair.states import HISTORY
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest, RangeResponse
 from kvorum.sim.clients.kv import METHODS, Connection
 from kvorum.sim.member import SimulatedMember
+from kvorum.sim.operator.comparison import Service
 from kvorum.sim.operator.hosts import Hosts
 from kvorum.sim.trace import ViolationError
 
 NOTICE_SECONDS: Final = 5.0
 """The time after a start or a new link within which members must have compared their histories."""
+REPORT_SECONDS: Final = 10.0
+"""The time within which two members that serve different histories must report that."""
 _ALL: Final = RangeRequest(key=b"write-", range_end=b"write.", keys_only=True)
 
 
@@ -24,13 +28,17 @@ class WriteChecker:
         self._hosts: Final = hosts
         self._cluster: Final = hosts.cluster
         self._dice: Final = dice
-        self._connection: Final = Connection(hosts.cluster, dice)
+        self._connection: Final = Connection(hosts.cluster, random.Random(dice.random()))
         self._numbers: Final = count()
         self.acknowledged: Final[set[bytes]] = set()
         self.restored: set[bytes] = set()
         """The keys of the backup that was restored in this round."""
         self.unwanted: Final[set[bytes]] = set()
         """The keys that a restore has taken back."""
+        self._foreign: Final[set[bytes]] = set()
+        """The keys that were sent to a second cluster."""
+        self._unreported: dict[tuple[SimulatedMember, SimulatedMember], float] = {}
+        """Since when two members serve different histories, and do not both report that."""
 
     @property
     def required(self) -> set[bytes]:
@@ -44,15 +52,17 @@ class WriteChecker:
         return outcome.body if outcome.decided and not (outcome.refused or outcome.error) else None
 
     async def put(self, host: SimulatedMember) -> bool:
-        """Write a new key, and return whether that was acknowledged. The writes of a clone need not stay."""
+        """Write a new key, and return whether that was acknowledged. Those of a second cluster may go."""
         key = b"write-%05d" % next(self._numbers)
+        is_separate = host in self._hosts.separate
+        if is_separate:
+            self._hosts.separate[host].add(key)
+            self._foreign.add(key)
         if await self._call(host, "put", PutRequest(key=key).SerializeToString()) is None:
             return False
         self._cluster.trace.note(f"{host.name} acknowledges {key.decode()}")
-        if host not in self._hosts.clones:
+        if not is_separate:
             self.acknowledged.add(key)
-        if any(one.volume.is_mounted_over for one in self._cluster.up):  # it writes to hidden files
-            self._hosts.excuse_if_gone({key})
         return True
 
     async def read(self, host: SimulatedMember, request: RangeRequest = _ALL) -> RangeResponse | None:
@@ -62,42 +72,72 @@ class WriteChecker:
 
     async def keep_writing(self) -> None:
         """Write until the end of the run."""
-        while True:
+        while not self._cluster.profile.idle:
             await asyncio.sleep(self._dice.expovariate(1 / self._cluster.profile.think_seconds))
-            await self.put(self._dice.choice(self._hosts.members))
+            self._cluster.spawn(self.put(self._dice.choice(self._hosts.members)))
+
+    async def sample(self, host: SimulatedMember) -> Service:
+        """Read all keys from a host, and judge the response."""
+        required, own_keys = self.required, self._hosts.separate.get(host)
+        if (response := await self.read(host)) is None:
+            return Service.NONE
+        keys = set(_history(response))
+        if own_keys is not None:
+            return Service.CORRECT if keys <= own_keys else Service.FOREIGN
+        if keys & self._foreign:
+            return Service.FOREIGN
+        return Service.INCOMPLETE if required - keys - self._hosts.excused else Service.CORRECT
 
     async def keep_comparing(self) -> None:
-        """Compare linearizable reads of all processes until the end of the run."""
-        cluster = self._cluster
+        """Check until the end of the run that members report it if they serve different histories."""
+        hosts = self._hosts
         while True:
             await asyncio.sleep(1.0)
-            if cluster.loop.now >= self._hosts.changed_at + NOTICE_SECONDS:
-                await self._compare(cluster.up)
-
-    async def _compare(self, hosts: list[SimulatedMember]) -> dict[SimulatedMember, RangeResponse]:
-        cuts = set(self._cluster.network.cuts)
-        responses = zip(hosts, await asyncio.gather(*map(self.read, hosts)), strict=True)
-        served = {host: response for host, response in responses if response is not None}
-        for one, other in combinations(served, 2):
-            is_same_cluster = served[one].header.cluster_id == served[other].header.cluster_id
-            if not is_same_cluster or (one.address, other.address) in cuts:
-                continue
-            for first, second in zip(_history(served[one]), _history(served[other]), strict=False):
-                if first != second:
-                    what = f"{one.name} serves {first.decode()} where {other.name} serves {second.decode()}"
+            hosts.check_mounted_volumes()
+            conflicts, now = (
+                self._conflicts(await self._read_all(list(hosts.members))),
+                self._cluster.loop.now,
+            )
+            self._unreported = {
+                pair: self._unreported.get(pair, now)
+                for pair in conflicts
+                if not all(map(_reports_history, pair))
+            }
+            for (first, second), since in self._unreported.items():
+                if now > since + REPORT_SECONDS:
+                    what = f"{first.name} and {second.name} serve different keys, and do not both report that"
                     raise ViolationError("two-histories", what)
-        return served
+
+    async def _read_all(self, hosts: list[SimulatedMember]) -> dict[SimulatedMember, RangeResponse]:
+        responses = zip(hosts, await asyncio.gather(*map(self.read, hosts)), strict=True)
+        return {host: response for host, response in responses if response is not None}
+
+    def _conflicts(
+        self, served: dict[SimulatedMember, RangeResponse]
+    ) -> list[tuple[SimulatedMember, SimulatedMember]]:
+        """Return the pairs that have one cluster ID and reach each other, but serve different histories."""
+        return [
+            (first, second)
+            for first, second in combinations(served, 2)
+            if served[first].header.cluster_id == served[second].header.cluster_id
+            and not self._cluster.network.is_cut(first.address, second.address)
+            and any(map(bytes.__ne__, _history(served[first]), _history(served[second])))
+        ]
 
     async def check(self) -> bool:
         """Check the data at the end of a round. Returns False if a member does not serve yet."""
         members = self._hosts.members
         if not await self.put(members[0]):
             return False
-        required, served = self.required, await self._compare(members)
+        required, served = self.required, await self._read_all(members)
+        if self._conflicts(served):
+            return False
         for host, response in served.items():
             keys = set(_history(response))
             if wrong := (keys & self.unwanted) | (self.restored - keys):
                 raise ViolationError("restore-undone", f"{host.name} and the backup differ in {_text(wrong)}")
+            if foreign := keys & self._foreign:
+                raise ViolationError("foreign-data", f"{host.name} has {_text(foreign)} of another cluster")
             if lost := required - keys:
                 raise ViolationError("lost-write", f"{host.name} lacks {_text(lost)}")
         if len(served) < len(members):
@@ -105,6 +145,11 @@ class WriteChecker:
         self.restored = set()
         self._hosts.excused.difference_update(_history(served[members[0]]))
         return True
+
+
+def _reports_history(host: SimulatedMember) -> bool:
+    problems = host.running.node.problems.current() if host.running else []
+    return any(problem.kind == HISTORY for problem in problems)
 
 
 def _history(response: RangeResponse) -> list[bytes]:

@@ -51,6 +51,7 @@ class SimulatedMachine:
         "has_power",
         "loop",
         "stalled_until",
+        "stays_full",
         "stop_at_save",
         "sync_seconds",
         "wall_error_seconds",
@@ -68,6 +69,8 @@ class SimulatedMachine:
         self.stalled_until = 0.0
         self.has_power = True
         """False from a power cut to the next start."""
+        self.stays_full = False
+        """Whether the disk is full until an operator makes room. Other faults end with the process."""
         self.stop_at_save = False
         """Whether the member is asked to stop when it begins to save a ``.snap`` file."""
         self.wall_error_seconds = 0.0
@@ -142,9 +145,14 @@ class SimulatedMachine:
     def _clear_faults(self) -> None:
         self.disk.fail_at = -1
         self.disk.fail_errno = errno.EIO
-        self.disk.capacity_bytes = 1 << 40
+        self.keep_full(self.stays_full)
         self.fail_next_sync = self.fail_next_install = self.fail_next_commit = False
         self.database = DatabaseDisk()
+
+    def keep_full(self, is_full: bool) -> None:
+        """Fill the disk for all later processes, or make room on it."""
+        self.stays_full = is_full
+        self.disk.capacity_bytes = 0 if is_full else 1 << 40
 
     def fill(self) -> None:
         """Fill the disk."""

@@ -7,16 +7,22 @@ It also does to the files what failing disks and mistaken operators do.
 import os
 import random
 import shutil
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, Final, cast, final
+from unittest.mock import patch
 
 from kvorum.config.settings import Config
 from kvorum.member.self_repair.records import FileSystem
 from kvorum.sim.platform.machine import SimulatedMachine
 from kvorum.storage.layout import RETIRED_FILE
+from kvorum.storage.own_directory import OwnDirectory, check_not_replaced
 from kvorum.storage.wal.decoder import SECTOR_BYTES
 from kvorum.storage.wal.disk import Disk
+from kvorum.storage.wal.errors import WalError
 from kvorum.storage.wal.memdisk import MemoryDisk
+from kvorum.storage.wal.recovery import read_log
 
 PAGE_BYTES: Final = 4096
 _META_PAGES: Final = 2
@@ -48,13 +54,14 @@ class Volume:
         self._copies = 0
         self.repairs = 0
         """How often damaged files were set aside."""
-        self.is_mounted_over = False
-        """Whether a mount hides the files that were opened last."""
+        self.hidden: VolumeCopy | None = None
+        """The files of a running member that a mount hides. The member still writes to the open ones."""
+        self._guard: OwnDirectory | None = None
         self.files: Final = FileSystem(
             cast("Disk", self),
             generation_of=lambda _path: self._generation,
             remove_tree=self.remove_tree,
-            free_bytes=lambda _path: 1 << 40,
+            free_bytes=lambda _path: 0 if machine.stays_full else 1 << 40,
             wall_clock=machine.wall_seconds,
         )
 
@@ -107,7 +114,7 @@ class Volume:
         """Sync the data directory, as the bootstrap does when it creates the member's folder."""
         if not self._config.member_path.exists():
             self._machine.disk.sync_dir(self._config.data_dir)
-        self._moved, self.is_mounted_over = None, False
+        self._moved = None
 
     # --- faults ---------------------------------------------------------------------------------------------
 
@@ -139,23 +146,61 @@ class Volume:
         self._copies += 1
         self._generation = 1 + self._copies if leaves_trace else copy.generation
 
-    def mount(self, copy: VolumeCopy) -> None:
-        """Hide the data directory behind a copy, also of another machine. Open files stay as they are."""
+    def mount(self, copy: VolumeCopy) -> VolumeCopy:
+        """Hide the data directory behind a copy, also of another machine, and return the hidden files."""
         disk, folder, source = self._machine.disk, self._config.data_dir, copy.folder.rpartition(".")[0]
         self._copies += 1
-        os.rename(folder, f"{folder}.{self._copies}")
+        hidden = VolumeCopy(MemoryDisk(), f"{folder}.{self._copies}", self._generation, self.repairs)
+        os.rename(folder, hidden.folder)
         shutil.copytree(copy.folder, folder)
-        disk._names, disk._durable_names, disk._journal = {}, {}, []
+        _exchange_names(disk, hidden.disk)
         disk._directories = {name.replace(source, folder) for name in copy.disk._directories}
         for name in copy.disk._names:
             disk.set_content(name.replace(source, folder), copy.disk.content(name))
         self._generation, self.repairs, self._moved = copy.generation, copy.repairs, None
-        self.is_mounted_over = True
+        return hidden
+
+    def cover(self, copy: VolumeCopy) -> None:
+        """Mount a volume over the files of a running member, which has the product's guard against that."""
+        self._guard = OwnDirectory(self._config.member_path)
+        self.hidden = self.mount(copy)
+
+    def forget_hidden(self) -> None:
+        """Release the hidden files, as the end of the member's process does."""
+        if self._guard is not None:
+            self._guard.release()
+            self._guard.close()
+        self.hidden = self._guard = None
+
+    def uncover(self) -> None:
+        """Unmount the volume that hides the files of a running member."""
+        hidden = self.hidden
+        self.forget_hidden()
+        assert hidden is not None, "a volume is mounted over the member"
+        shutil.rmtree(self._config.data_dir)
+        os.rename(hidden.folder, self._config.data_dir)
+        _exchange_names(self._machine.disk, hidden.disk)
+        self._generation, self.repairs = hidden.generation, hidden.repairs
 
     def stored_bytes(self) -> bytes:
-        """Return the content of the database and the log."""
-        log = map(self._machine.disk.content, self._below(str(self._config.wal_path)))
+        """Return the content of the database and the log, including hidden ones that are in use."""
+        log = list(map(self._machine.disk.content, self._below(str(self._config.wal_path))))
+        if (hidden := self.hidden) is not None:
+            log += [self._database(hidden.folder), *map(hidden.disk.content, hidden.disk._names)]
         return b"".join((self._database(), *log))
+
+    def visible_files(self) -> dict[str, bytes]:
+        """Return the database and all files of the simulated disk that no mount hides."""
+        disk = self._machine.disk
+        return {"db": self._database(), **{name: disk.content(name) for name in disk._names}}
+
+    def log_end(self) -> tuple[int, int]:
+        """Return the term and index of the last entry in the log's files, or zeros if they are unreadable."""
+        with suppress(WalError, OSError):
+            log = read_log(str(self._config.wal_path), disk=self._machine.disk.copy())
+            ends = [(marker.term, marker.index) for marker in log.markers]
+            return max(ends + [(entry.term, entry.index) for entry in log.entries[-1:]], default=(0, 0))
+        return 0, 0
 
     def flip_in_database(self, pattern: bytes, dice: random.Random) -> None:
         """Flip one bit of a stored text, in the current page and in the free ones that still have it."""
@@ -238,3 +283,29 @@ class Volume:
         """See ``Disk``."""
         names = {*self._machine.disk.list(path), *(os.listdir(path) if os.path.isdir(path) else ())}
         return sorted(names | {name[len(path) + 1 :].partition("/")[0] for name in self._below(path)})
+
+
+@contextmanager
+def guarded_disks() -> Iterator[None]:
+    """Let the simulated disks refuse changes in a replaced directory, as ``OsDisk`` does."""
+
+    def guarded(method: Callable[..., object]) -> Callable[..., object]:
+        def call(disk: MemoryDisk, path: str, *others: str, **modes: bool) -> object:
+            if method.__name__ != "open" or any(modes.values()):
+                check_not_replaced(path)
+            return method(disk, path, *others, **modes)
+
+        return call
+
+    with ExitStack() as stack:
+        for name in ("open", "rename", "unlink", "sync_dir"):
+            stack.enter_context(patch.object(MemoryDisk, name, guarded(getattr(MemoryDisk, name))))
+        yield
+
+
+def _exchange_names(first: MemoryDisk, second: MemoryDisk) -> None:
+    """Exchange the directory trees of two disks. Open files stay as they are."""
+    first._names, second._names = second._names, first._names
+    first._durable_names, second._durable_names = second._durable_names, first._durable_names
+    first._journal, second._journal = second._journal, first._journal
+    first._directories, second._directories = second._directories, first._directories

@@ -1,0 +1,133 @@
+"""Compares a task that ran with self-repair with the same task without it (``--paired``).
+
+Both runs have the same operator, who takes the same steps at about the same times and follows no advice.
+Once a second, a client reads all keys from every host. The run without self-repair is called the control.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final, NamedTuple, final
+
+from kvorum.sim.trace import ViolationError
+
+TOLERATED_SECONDS: Final = 8
+"""For so long, a host may serve in the control alone. Elections take random times, and a member with
+self-repair waits up to five election timeouts for its peers before it starts."""
+
+
+class Service(Enum):
+    """The result of a linearizable read of all keys."""
+
+    NONE = "does not serve"
+    CORRECT = "serves"
+    INCOMPLETE = "lacks an acknowledged write"
+    FOREIGN = "serves the data of another cluster"
+
+
+@final
+@dataclass(frozen=True)
+class Sample:
+    """What a host serves at one moment, and what the operator has done to the hosts."""
+
+    service: Service
+    was_forced_beside_leader: bool = False
+    is_unannounced_copy: bool = False
+    lacks_trusted_majority: bool = False
+    """Whether the hosts that it reaches, and that still have their original files, are no majority."""
+    misses_a_status: bool = False
+    """Whether a member is stopped, out of reach, without a log, or without the status route."""
+    waits_for_directory: bool = False
+    is_forked: bool = False
+
+
+@final
+@dataclass
+class Outcome:
+    """What the clients have seen in one run."""
+
+    seconds: list[dict[str, Sample]] = field(default_factory=list)
+    destroyed: int = 0
+    """How many acknowledged writes are on no member's disk at the end, although the operator left a copy."""
+    next_choice: float = 0.0
+    """The operator's next random number, which shows whether both runs have made the same choices."""
+
+    def first(self, service: Service) -> str:
+        """Describe the first sample of a kind, or return an empty text."""
+        for second, samples in enumerate(self.seconds):
+            for name, sample in samples.items():
+                if sample.service is service:
+                    return f"{name} {service.value} in second {second} of the task"
+        return ""
+
+
+class Exemption(NamedTuple):
+    """A situation in which self-repair deliberately serves less. ``applies`` gets both runs' samples."""
+
+    applies: Callable[[Sample, Sample], bool]
+    situation: str
+    reason: str
+
+
+EXEMPTIONS: Final = {
+    "wrong-answers": Exemption(
+        lambda _sample, control: control.service is not Service.CORRECT,
+        "Without self-repair, the member lacks acknowledged writes or serves another cluster's data.",
+        "An error is better than a wrong answer.",
+    ),
+    "force-refused": Exemption(
+        lambda sample, _control: sample.was_forced_beside_leader,
+        "The member is started with `--force-new-cluster` while it can reach a leader of its cluster.",
+        "The start would split a cluster that works, so the member exits and says how to proceed.",
+    ),
+    "unannounced-copy": Exemption(
+        lambda sample, _control: sample.is_unannounced_copy,
+        "A copy of a member starts at another address, without `member update`.",
+        "The original may still exist, and two processes with one ID could vote twice in a term.",
+    ),
+    "unconfirmed-files": Exemption(
+        lambda sample, _control: sample.lacks_trusted_majority and sample.misses_a_status,
+        "A quorum needs a member with copied, older or missing files, while another member is unreachable,"
+        " has no log or runs etcd.",
+        "That member's volume may be the only one with the last acknowledged writes.",
+    ),
+    "replaced-directory": Exemption(
+        lambda sample, _control: sample.waits_for_directory,
+        "A volume was mounted over a running member, which then needs a new file.",
+        "A restart would exchange the member's newer files for the older ones on the volume.",
+    ),
+}
+"""All deliberate exceptions. ``docs/design/simulator.md`` has the same table. None excuses lost data."""
+
+
+def compare(repaired: Outcome, control: Outcome) -> tuple[str, ...]:
+    """Return the exemptions that a pair of runs needs. Raises ViolationError if self-repair did worse."""
+    if repaired.next_choice != control.next_choice:
+        raise ViolationError("program", "the operator has made different choices in the two runs")
+    for checker, service in (("foreign-data", Service.FOREIGN), ("lost-write", Service.INCOMPLETE)):
+        if (what := repaired.first(service)) and not control.first(service):
+            raise ViolationError(checker, f"{what}, but no member does without self-repair")
+    if repaired.destroyed and not control.destroyed:
+        raise ViolationError("lost-write", f"{repaired.destroyed} writes survive only without self-repair")
+    names = sorted({name for samples in repaired.seconds for name in samples})
+    return tuple(sorted({used for name in names for used in _compare_service(name, repaired, control)}))
+
+
+def _compare_service(name: str, repaired: Outcome, control: Outcome) -> set[str]:
+    """Check one host, and return the exemptions that its outages need."""
+    used: set[str] = set()
+    outage: list[str] = []  # for each second, the exemption that applies, or an empty text
+    for second, pair in enumerate(zip(repaired.seconds, control.seconds, strict=False)):
+        sample, other = (samples.get(name) for samples in pair)
+        if not (sample and other) or sample.service is not Service.NONE or other.service is Service.NONE:
+            outage = []
+            continue
+        outage.append(next((key for key, row in EXEMPTIONS.items() if row.applies(sample, other)), ""))
+        if outage.count("") > TOLERATED_SECONDS:
+            what = (
+                f"{name} serves only without self-repair from second {second + 1 - len(outage)} of the task"
+            )
+            raise ViolationError("serves-less", what)
+        if len(outage) > TOLERATED_SECONDS:
+            used.update(filter(None, outage))
+    return used
