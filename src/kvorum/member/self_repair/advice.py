@@ -21,9 +21,9 @@ REPEATED_FORCE: Final = (
     " data directory, and start it with the flag"
 )
 UNCERTAIN_FORCE: Final = (
-    "refusing --force-new-cluster, because member/identity in the data directory is damaged or was copied"
-    " after a forced start, so the flag may be left over from an earlier start. If it is, remove the flag."
-    " To force the cluster now, delete that file and start again"
+    "refusing --force-new-cluster, because it may be left over from an earlier start: member/identity in the"
+    " data directory is damaged, or records a forced start before a copy or a move. If the flag is left"
+    " over, remove it. To force the cluster now, delete that file and start again"
 )
 
 
@@ -191,7 +191,7 @@ def histories_beside_leader(evidence: Evidence) -> Explanation | None:
     own = evidence.own
     # No decision rests on a copy at another address, but the operator must know if it serves.
     copies = [peer for peer in filter(own.has_cluster_of, evidence.responses) if peer not in evidence.peers]
-    serving = [copy for copy in copies if copy.leader not in (0, own.leader)]
+    serving = [copy for copy in copies if copy.leader and _serves_apart(copy, own)]
     if evidence.other_history:
         return several_histories(evidence)
     if not serving:
@@ -205,6 +205,10 @@ def histories_beside_leader(evidence: Evidence) -> Explanation | None:
     return why._replace(
         remedies=(Remedy(RemedyKind.UPDATE_MEMBER, tuple(moved), text), remedy(RemedyKind.CHOOSE))
     )
+
+
+def _serves_apart(copy: PeerStatus, own: PeerStatus) -> bool:
+    return (copy.leader, copy.term, copy.voters) != (own.leader, own.term, own.voters) or differ(own, copy)
 
 
 def several_histories(evidence: Evidence) -> Explanation | None:

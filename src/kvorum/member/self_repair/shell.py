@@ -387,11 +387,12 @@ class SelfRepair:
         if not (self._may_force and self.records.has_data):
             return
         self._may_force, last = False, self.records.identity()
-        if last.was_forced and last.condition.files is not FileState.COPY:
-            read.force = Force.REPEATED
-            return
         # Opening the files would either force them or fail where only a forced start succeeds.
         found = inspection.describe_remains(read.status, self._config, self.records)
+        has_moved = found.entry is not None and not found.is_at_listed_address
+        if last.was_forced and not (has_moved or last.condition.files is FileState.COPY):
+            read.force = Force.REPEATED
+            return
         read.status, read.at = replace(read.status, cluster_id=found.cluster_id), self._time()
         read.addresses += [entry.peer_urls for entry in found.members if entry.id != found.member_id]
         read.force = Force.UNCERTAIN if last.was_forced and read.addresses else Force.ASKED

@@ -87,7 +87,7 @@ class Force(Enum):
     REPEATED = "repeated"
     """The last start had the flag too, so it was probably forgotten."""
     UNCERTAIN = "uncertain"
-    """The record of the last start is damaged, or has been copied from a member that had the flag."""
+    """The record of the last start is damaged, or had the flag and may belong to the original of a copy."""
 
 
 @final

@@ -1,0 +1,190 @@
+"""The planner by example: a situation for each condition, in the order of the five rules.
+
+The members a, b and c form a cluster whose log ends with entry 10 of term 2, and d is a fourth host. In each
+example, the first status is that of the member that decides.
+"""
+
+from dataclasses import replace
+
+import pytest
+
+from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.member.self_repair import planner, states
+from kvorum.member.self_repair.history import EMPTY, LogMark
+from kvorum.member.self_repair.states import Directory, Force, Observation, RepairState, Wait
+from kvorum.member.self_repair.status import FOREIGN, FileState, PeerStatus, Promise
+
+IDS = {"a": 1, "b": 2, "c": 3, "d": 4, "": 0}
+MARKS = LogMark(1, 1, EMPTY), LogMark(4, 2, EMPTY), LogMark(5, 2, 777)
+
+
+def url(host):
+    return f"http://{host}:2380"
+
+
+def listing(names="abc", **moved):
+    return tuple(MemberInfo(IDS[name], (url(moved.get(name, name)),), name) for name in names)
+
+
+def runs(name, leader="", *, end=10, term=2, at=None, **fields):
+    status = PeerStatus(
+        name=name, peer_urls=(url(at or name),), state="running", run=1, admits=True,
+        member_id=IDS[name], cluster_id=7, members=listing(), leader=IDS[leader], marks=MARKS,
+        term=term, promise=Promise(term, 0, 0, end), committed_term=term, last_term=term, last_index=end,
+    )  # fmt: skip
+    return replace(status, **fields)
+
+
+def starts(name, files="intact", **fields):
+    state = states.announced(RepairState.CHECKING, FileState(files), has_raft=False)
+    return runs(name, state=state, files=FileState(files), is_damaged=files == "damaged", **fields)
+
+
+def empty(name, at=None):
+    return PeerStatus(name=name, peer_urls=(url(at or name),), state="blank", files=FileState.BLANK, run=1)
+
+
+def forced(name, **fields):
+    """Return a member that was forced at entry 10, and has been written to since."""
+    removed = {IDS[other]: (2, 10) for other in "abc" if other != name}
+    marks = *MARKS, LogMark(11, 2, 888), LogMark(13, 3, EMPTY), LogMark(14, 3, 999)
+    return replace(
+        runs(name, name, end=20, term=3, marks=marks, members=listing(name), returning=removed), **fields
+    )
+
+
+def decision(own, *peers, callers=(), silent="", state=None, age=100, **observed):
+    """Return the next state with the actions, and what they say."""
+    seen = Observation(
+        own=own,
+        peers=[replace(peer, address=peer.peer_urls[0]) for peer in peers],
+        callers=[replace(peer, address=peer.peer_urls[0]) for peer in callers],
+        silent={(url(host),): "timeout" for host in silent},
+        age=age,
+        **{"listed_names": "abc", **observed},
+    )
+    usual = RepairState.RUNNING if own.is_running else RepairState.CHECKING
+    after, actions = planner.decide(RepairState.UNREAD if "force" in observed else state or usual, seen)
+    told = [
+        f"{action.why.cause} {action.why.advice}" if isinstance(action, Wait) else repr(action)
+        for action in actions
+    ]
+    return " ".join([after.name, *(type(action).__name__ for action in actions)]), " ".join(told)
+
+
+def example(story, expected, *statuses, says="", **observed):
+    return pytest.param(statuses, observed, expected, says, id=story)
+
+
+QUORUM = runs("a", "a"), runs("b", "a")
+WITHOUT_C = [replace(member, members=listing("ab"), has_removed_asker=True) for member in QUORUM]
+UNREAD = PeerStatus(name="c", peer_urls=(url("c"),), state="starting", files=FileState.UNREAD, cluster_id=7)
+SECOND_CLUSTER = runs("d", "d", cluster_id=8, members=listing("d"))
+FORCED_COPY = forced("c", peer_urls=(url("d"),))
+SAW_MORE_OF_C = {IDS["c"]: Promise(2, 0, 10, 10)}
+
+# fmt: off
+EXAMPLES = [
+    # Rule 1: missing or damaged files come from a live quorum, on proof.
+    example("an empty member joins", "EMPTY Join", empty("c"), *QUORUM),
+    example("a damaged member is replaced", "REPLACING Join", starts("c", "damaged"), *QUORUM),
+    example("one claim to lead is no quorum", "REPLACING Wait",
+            starts("c", "damaged"), QUORUM[0], silent="b"),
+    example("files with more commits than the quorum stay", "REPLACING Wait",
+            starts("c", "damaged", end=12), *QUORUM, says="2 histories"),
+    example("a repair needs its flag", "ENDED Exit", starts("c", "damaged"), *QUORUM, auto_repair=False),
+    example("a failing disk is not repaired for ever", "REPLACING Wait",
+            starts("c", "damaged"), *QUORUM, repair_limit="3 times", says="Replace the disk"),
+    example("a damaged leader hands over", "RUNNING HandOver", runs("a", "a", is_damaged=True), QUORUM[1]),
+    example("a member that is merely behind starts", "RUNNING Start", starts("c", end=8), *QUORUM),
+    example("a member that has lost acknowledged entries does not", "UNCONFIRMED RecordState",
+            starts("c", end=8), runs("a", "a", seen=SAW_MORE_OF_C), QUORUM[1], says="it had the entry 10"),
+    example("a copy keeps its ID beside a quorum", "RUNNING Start", starts("c", "copy"), *QUORUM),
+    example("copies vote for the most complete log", "RECOVERING Start",
+            starts("c", "copy"), starts("b", "copy"), runs("a", end=12), says="term=3, floor=(2, 12)"),
+    example("copies wait for a silent voter", "UNCONFIRMED Wait",
+            starts("c", "copy"), starts("b", "copy"), silent="a", says="First bring back a"),
+    example("a copy waits for the election of intact members", "UNCONFIRMED Wait",
+            starts("c", "copy"), runs("a"), runs("b"), says="electing"),
+    example("a copy waits beside a damaged majority", "UNCONFIRMED Wait",
+            starts("c", "copy"), starts("a", "damaged"), starts("b", "damaged")),
+    example("copies do not outvote a longer damaged log", "UNCONFIRMED Wait",
+            starts("c", "copy"), starts("b", "copy"), starts("a", "damaged", end=12),
+            says="kvorumutl repair"),
+    example("outdated files do not outvote the unknown log of etcd", "UNCONFIRMED Wait",
+            starts("c", "outdated"), starts("b", "copy"), runs("a", state=FOREIGN)),
+
+    # Rule 2: a command is obeyed or refused.
+    example("a lone survivor is forced", "RUNNING ReadFiles Start", UNREAD, silent="ab", force=Force.ASKED),
+    example("members without a leader are no reason to refuse", "RUNNING ReadFiles Start",
+            UNREAD, runs("a"), runs("b"), force=Force.ASKED, says="is_forced=True"),
+    example("nor is the leader of another cluster", "RUNNING ReadFiles Start",
+            UNREAD, runs("a", "a", cluster_id=8, members=listing("a")), force=Force.ASKED),
+    example("a live leader is", "ENDED Exit",
+            UNREAD, *QUORUM, force=Force.ASKED, age=0, says="remove the flag"),
+    example("a leader without a quorum gets time to step down", "UNREAD",
+            UNREAD, QUORUM[0], force=Force.ASKED, age=0),
+    example("a forgotten flag is not repeated", "CHECKING ReadFiles", UNREAD, force=Force.REPEATED),
+    example("a flag that may be forgotten is refused", "ENDED Exit", UNREAD, force=Force.UNCERTAIN),
+    example("a removal by an operator is final", "ENDED StayOut", runs("c"), *WITHOUT_C, told_removed=0),
+
+    # Rule 3: a serving quorum is left alone.
+    example("an idle quorum serves beside a drill", "RUNNING Wait PassFork",
+            *QUORUM, forced("c"), told_removed=100, says="2 histories"),
+    example("it passes the fork only once", "RUNNING Wait",
+            runs("a", "a", end=11), runs("b", "a", end=11), forced("c")),
+    example("a forced survivor serves beside the old quorum", "RUNNING Wait",
+            forced("c"), callers=QUORUM, says="2 histories"),
+    example("a start that was forced without self-repair is noticed", "RUNNING Wait",
+            *QUORUM, forced("c", returning={}, has_removed_asker=True), told_removed=100, says="2 histories"),
+    example("a majority starts beside a forced survivor", "RUNNING Start",
+            starts("a"), starts("b"), forced("c")),
+    example("a majority holds its election there", "RUNNING Wait", runs("a"), runs("b"), forced("c")),
+    example("a damaged member prefers its own history", "REPLACING Wait",
+            starts("c", "damaged"), runs("a"), runs("b"), forced("a", peer_urls=(url("d"),))),
+    example("a member that is left behind stops serving", "ENDED Restart",
+            runs("a"), forced("c"), silent="b"),
+    example("it gives its own majority time", "OTHER_HISTORY", starts("a"), forced("c"), silent="b", age=1),
+    example("it then follows the survivor", "REPLACING Join", starts("a"), forced("c"), silent="b"),
+    example("but not with an entry beyond the fork", "OTHER_HISTORY Wait",
+            starts("a", end=11), forced("c"), silent="b", says="2 histories"),
+    example("an empty member does not choose a history", "EMPTY Wait", empty("d"), *QUORUM, forced("c")),
+
+    # Rule 4: only the current member list counts.
+    example("a cluster keeps the host that it lists", "EMPTY Join", empty("c"), callers=QUORUM),
+    example("it has no claim on a removed host", "RUNNING Found", empty("c"), callers=WITHOUT_C),
+    example("nor on another name at a listed address", "RUNNING Found", empty("d", at="c"), callers=QUORUM),
+    example("a second cluster at an old address is not joined", "EMPTY Wait",
+            empty("c"), replace(SECOND_CLUSTER, peer_urls=(url("a"),)), silent="b", says="d runs there"),
+    example("it does not hold up a repair", "EMPTY Join",
+            empty("c"), *QUORUM, SECOND_CLUSTER, listed_names="abcd", says="asked=PeerStatus(name='a'"),
+    *(example(f"{files} files at another address wait", "CLONE Wait",
+              starts("c", files, at="d"), *QUORUM, silent="c", says="member update")
+      for files in ("copy", "outdated", "damaged")),
+    example("member update lets the copy start", "RUNNING Start",
+            starts("c", "copy", at="d"), *(replace(member, members=listing(c="d")) for member in QUORUM),
+            state=RepairState.CLONE),
+    example("the original files start at a new address", "RUNNING Start", starts("c", at="d"), *QUORUM),
+    example("unless another process has their ID", "CLONE Wait",
+            starts("c", at="d"), *QUORUM, runs("c", "a")),
+    example("that clone does not take over later", "CLONE Wait",
+            starts("c", at="d"), *QUORUM, silent="c", state=RepairState.CLONE),
+    example("a forced copy at another address is not followed", "OTHER_HISTORY Wait",
+            starts("a"), FORCED_COPY, silent="bc", says="member update"),
+    example("its original reports it", "RUNNING Wait", runs("c", "a"), *QUORUM, callers=[FORCED_COPY]),
+    example("also if both lead under one ID", "RUNNING Wait",
+            runs("c", "c"), runs("a", "c"), callers=[FORCED_COPY], says="2 histories"),
+
+    # Rule 5: newer files are never exchanged for older ones.
+    example("a running member does not restart on mounted files", "RUNNING",
+            runs("c", "a", is_damaged=True), *QUORUM, directory=Directory.CHANGED),
+    example("a waiting member reads them", "UNREAD", empty("c"), *QUORUM, directory=Directory.CHANGED),
+]
+# fmt: on
+
+
+@pytest.mark.parametrize(("statuses", "observed", "expected", "says"), EXAMPLES)
+def test_the_planner_follows_the_rules(statuses, observed, expected, says):
+    outcome, told = decision(*statuses, **observed)
+    assert outcome == expected, told
+    assert says in told
