@@ -9,8 +9,8 @@ from urllib.parse import quote, urlencode
 from tests.support.process import Member
 
 
-def _send(member: Member, method: str, path: str, body: str, kind: str) -> Any:
-    with closing(HTTPConnection(member.endpoint, timeout=60)) as connection:
+def _send(member: Member, method: str, path: str, body: str, kind: str, timeout_seconds: float = 60) -> Any:
+    with closing(HTTPConnection(member.endpoint, timeout=timeout_seconds)) as connection:
         connection.request(method, quote(path), body, {"Content-Type": f"application/{kind}"})
         response = connection.getresponse()
         assert response.status in (200, 201) or (method, response.status) == ("GET", 404), response.read()
@@ -22,9 +22,9 @@ def v2_set(member: Member, key: str, **fields: object) -> None:
     _send(member, "PUT", f"/v2/keys{key}", urlencode(fields), "x-www-form-urlencoded")
 
 
-def v2_get(member: Member, key: str) -> Any:
+def v2_get(member: Member, key: str, timeout_seconds: float = 60) -> Any:
     """Return the node of a key, or None."""
-    return _send(member, "GET", f"/v2/keys{key}", "", "json").get("node")
+    return _send(member, "GET", f"/v2/keys{key}", "", "json", timeout_seconds).get("node")
 
 
 def enable_v2_users(member: Member) -> None:

@@ -42,6 +42,10 @@ class Session:
     def close(self) -> None:
         self._client.close()
 
+    def set_timeout(self, seconds: float) -> None:
+        """Limit the wait for each later request."""
+        self._client.timeout_seconds = seconds
+
     def call(self, method: str, message: str = "", **fields):
         """Call ``Service/Method``. ``message`` begins the names of its messages, if the method does not."""
         name = message or method.partition("/")[2]
@@ -53,7 +57,9 @@ class Session:
 
     def stream(self, method: str, request, response) -> Iterator:
         stub = self._client.channel.unary_stream(f"/etcdserverpb.{method}", None, response.FromString)
-        call = stub(request.SerializeToString(), timeout=60, metadata=self._metadata)
+        call = stub(
+            request.SerializeToString(), timeout=self._client.timeout_seconds, metadata=self._metadata
+        )
         try:
             yield from call
         except grpc.RpcError as error:
@@ -101,7 +107,8 @@ class Session:
 
     def v2(self) -> dict:
         try:
-            return {node["key"]: node for node in (v2_get(self.member, "/v2") or {}).get("nodes", ())}
+            folder = v2_get(self.member, "/v2", self._client.timeout_seconds) or {}
+            return {node["key"]: node for node in folder.get("nodes", ())}
         except (AssertionError, OSError, HTTPException) as error:
             raise RefusedError(str(error)) from None
 

@@ -20,6 +20,8 @@ from tests.system.damage import faults
 from tests.system.damage.sample import FLAGS, PASSWORD, RefusedError, Sample, Session, save_backup
 from tests.tools.utl.repair.conftest import database_of
 
+_BLOCKED_SECONDS = 1
+"""The timeout of each request to a member that may never answer."""
 _COVERING = {"leases": {"lease"}, "v2": {"v2"}, "members": {"metadata"}}
 """The kinds of losses that announce any difference in a view."""
 _NAMING = {"keys": {"key", "doubtful key", "doubtful range"}, "users": {"user"}, "roles": {"role"}}
@@ -101,9 +103,11 @@ class Trial:
             member.pause()
             wait_until(lambda: psutil.Process(member.pid).status() == psutil.STATUS_STOPPED, "it pauses")
             self.steps[0] += f" {faults.damage(self._dice, path, earlier)}"
-            if path.name == "db-lock" and path.exists():  # a damaged mutex can block the member (files.md)
-                member.kill()
-                return
+            # A damaged mutex can block or end the member without a message (docs/reference/files.md), but
+            # the answers that it does give must be right.
+            may_block = path.name == "db-lock" and path.exists()
+            if may_block:
+                session.set_timeout(_BLOCKED_SECONDS)
             member.resume()
             errors = self._work(session)
             wrong, more = self._compare(session, self._sample.history)
@@ -111,7 +115,9 @@ class Trial:
         assert not wrong, f"wrong answers: {wrong}"
         unclear = {name: text for name, text in errors.items() if not re.search("damaged|deleted", text)}
         self.steps.append(f"running: {'refused' if errors else 'right'}")
-        if member.stop() == -signal.SIGTERM:
+        if may_block:
+            member.kill()
+        elif member.stop() == -signal.SIGTERM:
             assert not unclear, unclear
         else:
             self._check_exit()
