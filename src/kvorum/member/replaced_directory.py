@@ -20,8 +20,8 @@ from kvorum.telemetry.problems import Problems
 
 _CHECK_SECONDS: Final = 1.0
 _REMEDIES: Final = {
-    Location.BELOW_MOUNT: "The newer files are below the mount, so unmount the volume. To move them onto it,"
-    " then stop the member and copy them.",
+    Location.BELOW_MOUNT: "The newer files are below the mount, so unmount the volume. To move them onto it"
+    " afterwards, copy them while the member is stopped.",
     Location.MOVED: "Move the newer files back, or restore the link to them. To keep them at their new path,"
     " restart the member with that path in --data-dir or --wal-dir.",
     Location.UNMOUNTED: "Mount the volume with the newer files again.",
