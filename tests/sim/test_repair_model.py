@@ -8,15 +8,17 @@ import pytest
 from kvorum.member.self_repair.states import RepairState
 from kvorum.sim.repair_model import events, logs, members, observing
 from kvorum.sim.repair_model.__main__ import main
+from kvorum.sim.repair_model.bounds import SearchBound, usual_bound
 from kvorum.sim.repair_model.bugs import BUGS, planted
 from kvorum.sim.repair_model.logs import Item
-from kvorum.sim.repair_model.search import ModelSearch, SearchBound, trapped, usual_bound
+from kvorum.sim.repair_model.search import ModelSearch, trapped
 
 
 def searched(bound: SearchBound) -> ModelSearch:
     search = ModelSearch(bound)
     found = next(search.violations(), None)
     assert found is None, found.describe()
+    assert not search.unmatched, f"no event begins with {sorted(search.unmatched)}"
     return search
 
 
@@ -33,6 +35,22 @@ def test_raft_mixes_two_logs_that_have_used_the_same_term() -> None:
     assert logs.replicated(common.plus(ours), common.plus(theirs).plus(later)) is common.plus(ours).plus(
         later
     )
+
+
+def test_a_prefix_that_selects_no_event_fails_its_test() -> None:
+    with pytest.raises(AssertionError, match=r"no event begins with \['wiped'\]"):
+        searched(SearchBound(1, kinds=("wipe: host 2", "wiped")))
+
+
+def test_each_of_the_five_rules_has_a_planted_bug() -> None:
+    assert {f"rule {number}" for number in range(1, 6)} <= {bug.breaks for bug in BUGS.values()}
+
+
+def test_a_quorum_that_yields_while_idle_is_found_only_with_idle_terms() -> None:
+    bug = BUGS["idle-quorum-yields"]
+    with planted(bug):
+        searched(bug.bound._replace(with_idle=False))
+        assert next(ModelSearch(bug.bound).violations()).rule == "rule 3: a member of a serving quorum stops"
 
 
 def test_only_a_cycle_without_an_exit_is_a_trap() -> None:
@@ -100,7 +118,7 @@ def test_a_forced_member_does_not_displace_a_restored_quorum_with_a_shorter_log(
 def test_a_planted_bug_is_found(name: str) -> None:
     bug = BUGS[name]
     with planted(bug):
-        assert any(one.rule.startswith(bug.breaks) for one in ModelSearch(bug.bound).violations())
+        assert any(found.rule.startswith(bug.breaks) for found in ModelSearch(bug.bound).violations())
 
 
 @pytest.mark.long

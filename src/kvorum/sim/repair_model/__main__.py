@@ -7,10 +7,23 @@ import sys
 import time
 from collections.abc import Sequence
 from contextlib import nullcontext
+from typing import Final
 
 from kvorum.runtime import garbage
+from kvorum.sim.repair_model.bounds import usual_bound
 from kvorum.sim.repair_model.bugs import BUGS, planted
-from kvorum.sim.repair_model.search import ModelSearch, SearchBound, usual_bound
+from kvorum.sim.repair_model.search import ModelSearch
+
+_SWITCHES: Final = (
+    ("--anytime", "is_anytime", "let the operator act between any two steps (default: for one event)"),
+    ("--groups", "with_groups", "let one event concern several volumes (default: up to two events)"),
+    ("--reduced", "is_reduced", "leave out some orders of the hosts (default: from three events on)"),
+    ("--idle", "with_idle", "try elections and outages without a write, too (default: up to two events)"),
+    ("--links", "with_links", "let single links break (default: up to two events)"),
+    ("--compaction", "with_compaction", "let members forget earlier terms (default: up to two events)"),
+    ("--split-joins", "with_split_joins", "make each change of a join a step (default: for one event)"),
+    ("--stale", "with_stale", "let members decide on statuses from earlier steps (default: no)"),
+)
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -19,12 +32,11 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--bug", choices=BUGS, help="plant a bug, and use only the kinds of event that show it"
     )
-    for name, text in (
-        ("--anytime", "let the operator act between any two steps (default: for one event)"),
-        ("--groups", "let one event concern several volumes (default: up to two events)"),
-        ("--reduced", "leave out some orders of the hosts (default: from three events on)"),
-    ):
-        parser.add_argument(name, action=argparse.BooleanOptionalAction, help=text)
+    parser.add_argument(
+        "--members", type=int, choices=(3, 5), default=3, help="the size of the cluster (default: 3)"
+    )
+    for flag, field, text in _SWITCHES:
+        parser.add_argument(flag, dest=field, action=argparse.BooleanOptionalAction, help=text)
     return parser
 
 
@@ -32,15 +44,10 @@ def main(arguments: Sequence[str]) -> int:
     """Search, and return 1 if a property is broken."""
     options = _parser().parse_args(arguments)
     usual, bug = usual_bound(options.events), BUGS.get(options.bug)
-    bound = SearchBound(
-        options.events,
-        with_groups=usual.with_groups if options.groups is None else options.groups,
-        is_anytime=usual.is_anytime if options.anytime is None else options.anytime,
-        is_reduced=usual.is_reduced if options.reduced is None else options.reduced,
-        kinds=bug.bound.kinds if bug else (),
-    )
+    chosen = {field: value for field, value in vars(options).items() if field != "bug" and value is not None}
+    bound = usual._replace(kinds=bug.bound.kinds if bug else (), **chosen)
     began, search = time.process_time(), ModelSearch(bound)
-    with planted(bug) if bug else nullcontext():
+    with planted(bug, bound.members) if bug else nullcontext():
         found = next(search.violations(), None)
     seconds = time.process_time() - began
     print(bound)

@@ -1,18 +1,38 @@
 """Deliberate bugs in the real functions. The search must find each without the planner's assertions."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 from unittest.mock import patch
 
 from kvorum.base.survivors import ranked
-from kvorum.member.self_repair import admission_planner, advice, evidence, history, planner
+from kvorum.member.self_repair import (
+    admission_planner,
+    advice,
+    comparison,
+    evidence,
+    history,
+    plan_empty,
+    plan_running,
+    plan_start,
+    planner,
+)
 from kvorum.member.self_repair.planner import decide
-from kvorum.member.self_repair.states import Directory
-from kvorum.member.self_repair.status import FileState
+from kvorum.member.self_repair.states import (
+    Decision,
+    Directory,
+    Exit,
+    Force,
+    Observation,
+    RepairState,
+    Restart,
+    Start,
+    become,
+)
+from kvorum.member.self_repair.status import FileState, PeerStatus
 from kvorum.sim.repair_model import events, observing
-from kvorum.sim.repair_model.search import SearchBound
+from kvorum.sim.repair_model.bounds import SearchBound
 
 
 class PlantedBug(NamedTuple):
@@ -24,60 +44,99 @@ class PlantedBug(NamedTuple):
 
 
 def _bug(breaks: str, count: int, kinds: str, *patches: tuple[object, str, object]) -> PlantedBug:
-    return PlantedBug(breaks, SearchBound(count, with_groups=True, kinds=tuple(kinds.split(", "))), patches)
+    return PlantedBug(
+        breaks,
+        SearchBound(count, with_groups=True, with_idle=count == 1, kinds=tuple(kinds.split(", "))),
+        patches,
+    )
 
 
 def _always(result: object) -> Any:
     return lambda *_args, **_keywords: result
 
 
-_NO_PROOF: Final = (planner, "missing_proof", _always("")), (admission_planner, "missing_proof", _always(""))
+def _concludes(name: str, conclusion: Callable[[evidence.Evidence], object]) -> tuple[object, str, object]:
+    return evidence.Evidence, name, property(conclusion)
+
+
+def _ignoring_refused_force(state: RepairState, seen: Observation) -> Decision:
+    decision = decide(state, seen)
+    is_refused = any(isinstance(action, Exit) for action in decision.actions)
+    return decide(state, replace(seen, force=Force.OFF)) if is_refused else decision
+
+
+def _is_idle_beside_survivor(found: evidence.Evidence) -> bool:
+    """Return whether a forced survivor serves, and the member's log ends one empty entry after the fork."""
+    own = found.own
+    forks = [peer.fork_from(own) for peer in found.other_history if peer.leader]
+    return bool(own.leader) and (own.last_term - 1, own.last_index - 1) in forks
+
+
+_NO_PROOF: Final = tuple(
+    (module, "missing_proof", _always("")) for module in (plan_start, plan_running, admission_planner)
+)
 
 BUGS: Final = {
     "set-aside-without-proof": _bug("rule 1", 3, "down, force", *_NO_PROOF),
-    "copy-is-damage": _bug("rule 2", 1, "move", (planner, "_UNUSABLE", (FileState.DAMAGED, FileState.COPY))),
+    "copy-is-damage": _bug(
+        "rule 1",
+        1,
+        "move",
+        (PeerStatus, "has_usable_files", property(lambda own: own.files is FileState.INTACT)),
+    ),
+    "no-good-copy": _bug("rule 1", 1, "latent", (admission_planner, "_check_spare", _always(None))),
+    "role-is-lost": _bug("rule 1", 2, "remove, wipe", (plan_empty, "is_permanent_learner", _always(0))),
+    "refused-force-is-ignored": _bug(
+        "rule 2", 1, "test cluster", (planner, "decide", _ignoring_refused_force)
+    ),
     "one-word-dismisses": _bug(
         "rule 3",
         2,
         "cut, force",
-        (
-            evidence.Evidence,
-            "is_dismissed",
-            property(lambda self: any(self.own.member_id in one.returning for one in self.peers)),
-        ),
+        _concludes("must_rejoin", lambda found: any(peer.lets_return(found.own) for peer in found.peers)),
     ),
-    "only-positions-count": _bug("histories", 2, "down, rollback", (history, "first_conflict", _always(0))),
-    "no-good-copy": _bug("rule 5", 1, "latent", (admission_planner, "_check_spare", _always(None))),
-    "role-is-lost": _bug(
-        "rule 5", 2, "remove, wipe", (planner, "is_permanent_learner", lambda _member: False)
+    "idle-quorum-yields": _bug("rule 3", 1, "force", _concludes("is_left_behind", _is_idle_beside_survivor)),
+    "no-alarm": _bug("rule 3", 1, "drill", (plan_running, "histories_beside_leader", _always(None))),
+    "nobody-yields": _bug("rule 3", 2, "down, force", _concludes("is_left_behind", _always(0))),
+    "clone-takes-over": _bug("rule 4", 1, "address", (plan_start, "_entry_at_other_address", _always(None))),
+    "restarts-on-older-files": _bug(
+        "rule 5",
+        1,
+        "mount",
+        (planner, "_with_other_directory", _always(become(RepairState.ENDED, Restart("")))),
     ),
     "never-looks-again": _bug(
-        "rule 6",
+        "rule 5",
         1,
         "unmount",
         (planner, "decide", lambda state, seen: decide(state, replace(seen, directory=Directory.SAME))),
     ),
-    "each-names-itself": _bug("rule 8", 2, "move, wipe", (advice, "ranked", list)),
-    "worst-survivor": _bug("rule 8", 2, "down, move", (advice, "ranked", lambda found: ranked(found)[::-1])),
-    "old-copy-is-trusted": _bug("writes", 2, "down, old copy", (planner, "_DOUBTED", ())),
+    "only-positions-count": _bug("histories", 2, "down, rollback", (history, "first_conflict", _always(0))),
+    "each-names-itself": _bug("advice", 2, "move, wipe", (advice, "ranked", list)),
+    "worst-survivor": _bug("advice", 2, "down, move", (advice, "ranked", lambda found: ranked(found)[::-1])),
+    "old-copy-is-trusted": _bug(
+        "writes", 2, "down, old copy", (plan_start, "_recover", _always(become(RepairState.RUNNING, Start())))
+    ),
     "restore-is-a-rollback": _bug(
         "restore",
         1,
         "restore",
-        (evidence, "differ", _always(0)),
-        (evidence, "_have_parted", _always(0)),
+        *(
+            (module, name, _always(0))
+            for module in (comparison, evidence)
+            for name in ("differ", "have_forked")
+        ),
         *_NO_PROOF,
     ),
-    "open-gate": _bug("restore", 1, "restore", (evidence, "may_talk", _always(1))),
-    "nobody-yields": _bug("histories", 2, "cut, force", (evidence, "_weight", _always((1,)))),
-    "nobody-admits": _bug("strength", 1, "wipe", (planner, "_admitting", _always(None))),
+    "open-gate": _bug("restore", 1, "restore", (comparison, "may_talk", _always(1))),
+    "nobody-admits": _bug("strength", 1, "wipe", (plan_empty, "admitting", _always(None))),
 }
 
 
 @contextmanager
-def planted(bug: PlantedBug) -> Iterator[None]:
+def planted(bug: PlantedBug, members: int = 3) -> Iterator[None]:
     """Patch the real functions for a while."""
-    events.past()  # it is cached, so it must come from the right code
+    events.past(members)  # it is cached, so it must come from the right code
     with ExitStack() as stack:
         stack.callback(observing.forget_results)
         for owner, name, value in (*bug.patches, (planner, "_check", _always(None))):

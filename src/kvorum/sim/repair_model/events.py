@@ -9,43 +9,59 @@ from kvorum.cluster import conf_changes
 from kvorum.member.self_repair.states import RepairState
 from kvorum.member.self_repair.status import FileState
 from kvorum.sim.repair_model import consensus, logs, members
+from kvorum.sim.repair_model.bounds import SearchBound
 from kvorum.sim.repair_model.consensus import settled
-from kvorum.sim.repair_model.logs import FOUNDERS, NAMES, SPARE
+from kvorum.sim.repair_model.logs import NAMES
 from kvorum.sim.repair_model.world import ManualStep, ModelDisk, ModelHost, ModelWorld, Move
 
 _Effect: TypeAlias = Callable[[ModelWorld, ModelHost], ModelWorld]
 
 
 @cache
-def past() -> tuple[ModelWorld, ModelWorld, ModelWorld]:
+def past(size: int = 3) -> tuple[ModelWorld, ModelWorld, ModelWorld]:
     """Return a healthy cluster before its last election, before its last write, and now. Host 1 leads."""
-    log = logs.first_log("founding", 1)
+    places = tuple(range(size))
+    log = logs.first_log("founding", places, 1)
     hosts = [
-        ModelHost(at, NAMES[at], members.first_disk(log, at), state=RepairState.RUNNING) for at in FOUNDERS
+        ModelHost(at, NAMES[at], members.first_disk(log, at), founders=places, state=RepairState.RUNNING)
+        for at in places
     ]
-    world = settled(ModelWorld((*hosts, ModelHost(SPARE))))
+    world = settled(ModelWorld((*hosts, ModelHost(size))))
     first = settled(consensus.elect(world, world.hosts[1]))
     second = settled(consensus.elect(first, first.hosts[0]))
     return first, second, settled(consensus.write(second, second.hosts[0]))
 
 
-def possible(world: ModelWorld, *, with_groups: bool) -> Iterator[Move]:
+def possible(world: ModelWorld, bound: SearchBound) -> Iterator[Move]:
     """Yield the events. Each text begins with the kind of event and a colon."""
-    unmounted = {one.place for one in world.to_do if one.kind == "mount"}
-    hosts = [one for one in world.hosts if one.name and not one.is_clone]
-    with_data = [one for one in hosts if one.disk.commit and one.place not in unmounted]
-    for size in (1, 2, 3) if with_groups else (1,):
+    unmounted = {step.place for step in world.to_do if step.kind == "mount"}
+    hosts = [host for host in world.hosts if host.name and not host.is_outside]
+    with_data = [
+        host for host in hosts if host.disk.commit and not host.cover and host.place not in unmounted
+    ]
+    for size in (1, 2, 3) if bound.with_groups else (1,):
         for group in combinations(with_data, size):
-            where = " and ".join(f"host {one.place + 1}" for one in group)
-            for text, effect in _on_volumes(group):
+            where = " and ".join(f"host {host.place + 1}" for host in group)
+            for text, effect in _on_volumes(world, group):
                 yield text.format(where), partial(_on_each, world, group, effect)
     for host in hosts:
-        effects = [*_on_process(world, host), *(_on_member(world, host) if host in with_data else ())]
+        effects = list(_on_process(world, host, bound))
+        if host in with_data:
+            effects += [*_on_member(world, host), *_on_spare_host(world, host)]
         for text, effect in effects:
             yield text.format(f"host {host.place + 1}"), partial(effect, world, host)
-    if all(world.hosts[at].name for at in FOUNDERS) and not any(one.log.is_restored for one in world.disks()):
-        yield "restore: begins, with the old token", partial(_restore, world, logs.first_log("restore", 1))
-        yield "restore: begins, with a new token", partial(_restore, world, logs.first_log("restore", 2, 5))
+    places = world.founders
+    if all(world.hosts[at] in hosts for at in places) and not any(
+        disk.log.is_restored for disk in world.disks()
+    ):
+        yield (
+            "restore: begins, with the old token",
+            partial(_restore, world, logs.first_log("restore", places, 1)),
+        )
+        yield (
+            "restore: begins, with a new token",
+            partial(_restore, world, logs.first_log("restore", places, 2, 7)),
+        )
 
 
 def _on_each(world: ModelWorld, group: Sequence[ModelHost], effect: _Effect) -> ModelWorld:
@@ -54,29 +70,46 @@ def _on_each(world: ModelWorld, group: Sequence[ModelHost], effect: _Effect) -> 
     return world
 
 
-def _on_volumes(group: Sequence[ModelHost]) -> Iterator[tuple[str, _Effect]]:
+def _on_volumes(world: ModelWorld, group: Sequence[ModelHost]) -> Iterator[tuple[str, _Effect]]:
     yield (
         "move: {} to a new disk",
         lambda world, host: members.boot(world, host._replace(disk=_copy(host.disk))),
     )
     yield "unmount: {} booted without the volume", _unmount
-    if len(group) < len(FOUNDERS) and all(one.place in FOUNDERS for one in group):
+    if world.spare in group:  # it has no past
+        return
+    if all(host.leader for host in group):
+        yield "mount: an old copy over the directory of {}", _mount_over
+    if len(group) < len(world.founders):
         yield "rollback: {} to before an election, without a trace", partial(_roll_back, 0, FileState.INTACT)
         yield "rollback: {} to before a write, without a trace", partial(_roll_back, 1, FileState.INTACT)
         yield "old copy: {} to before an election", partial(_roll_back, 0, FileState.COPY)
 
 
-def _on_process(world: ModelWorld, host: ModelHost) -> Iterator[tuple[str, _Effect]]:
-    if host.is_up:
-        yield "down: {}, and a client writes", lambda world, host: _write(world.stopped(host))
-    if host.is_up and not host.is_cut_off:
+def _on_process(world: ModelWorld, host: ModelHost, bound: SearchBound) -> Iterator[tuple[str, _Effect]]:
+    if not host.is_up:
+        return
+    yield "down: {}, and a client writes", lambda world, host: _write(world.stopped(host))
+    if bound.with_idle:
+        yield "down: {}, while the clients are idle", ModelWorld.stopped
+    if not host.is_cut_off:
         yield "cut: {} is cut off, and a client writes", _cut_off
+        if bound.with_idle:
+            yield (
+                "cut: {} is cut off, while the clients are idle",
+                lambda world, host: world.put(host._replace(is_cut_off=True)),
+            )
+    for peer in world.reached_by(host) if bound.with_links else ():
+        if peer.place > host.place:
+            yield f"link: {{}} loses host {peer.place + 1}, and a client writes", partial(_break_link, peer)
     if host.leads:
-        for one in consensus.followers(world, host):
-            if host.disk.log.is_majority({host.leader, one.disk.member_id}):
+        if bound.with_compaction and consensus.can_win(world, host):
+            yield "compaction: {} and its followers forget all earlier terms", _compact
+        for peer in consensus.followers(world, host):
+            if host.disk.log.is_majority({host.leader, peer.disk.member_id}):
                 yield (
-                    f"down: {{}}, after a write that only host {one.place + 1} has, too",
-                    partial(_crash, one),
+                    f"down: {{}}, after a write that only host {peer.place + 1} has, too",
+                    partial(_crash, peer),
                 )
 
 
@@ -92,23 +125,35 @@ def _on_member(world: ModelWorld, host: ModelHost) -> Iterator[tuple[str, _Effec
     yield "name: {} starts empty, with the name of the next host", _mistype
     if members.can_force(host):
         yield "force: {}", members.force
-    if not world.hosts[SPARE].name:
-        yield "replace: {} is lost, and host 4 starts with a new name", _replace
-        yield "clone: of {} starts on host 4", _clone
-        if members.can_force(host):
-            yield "clone: of {} is forced in isolation, and then starts on host 4", _drill
-    if (
-        host.leader
-        and len(host.disk.log.voters) > 1
-        and not any(one.place == host.place for one in world.to_do)
-    ):
-        yield "remove: {}, to add it again", partial(_remove, "add a voter")
-        yield "remove: {}, to add it as a learner", partial(_remove, "add a learner")
+        yield "drill: {} boots on a copy that was forced in isolation", _boot_drill
+    is_pending = any(step.place == host.place for step in world.to_do)
+    if host.leader and len(host.disk.log.voters) > 1 and not is_pending:
+        yield "remove: {}, to add it again", partial(_remove_to_add, "add a voter")
+        yield "remove: {}, to add it as a learner", partial(_remove_to_add, "add a learner")
+        yield "reuse: {} is removed and emptied, and starts a cluster of its own", _reuse
+
+
+def _on_spare_host(world: ModelWorld, host: ModelHost) -> Iterator[tuple[str, _Effect]]:
+    if world.spare.name:
+        return
+    spare = f"host {world.spare.place + 1}"
+    yield f"replace: {{}} is lost, and {spare} starts with a new name", _replace
+    yield f"clone: of {{}} starts on {spare}", _clone
+    yield (
+        f"address: {{}} moves to {spare}, without member update",
+        lambda world, host: _clone(_lose(world, host), host),
+    )
+    if members.can_force(host):
+        yield (
+            f"clone: of {{}} is forced in isolation, and then starts on {spare}",
+            lambda world, host: _clone(world, _drilled(world, host)),
+        )
+        yield f"test cluster: a copy of {{}} is forced on {spare}, with a new name and token", _force_copy
 
 
 def wipe(world: ModelWorld, host: ModelHost) -> ModelWorld:
     """Start a host with an empty directory."""
-    return members.boot(world, host._replace(disk=ModelDisk()))
+    return members.boot(world, host._replace(disk=ModelDisk(), cover=None))
 
 
 def _copy(disk: ModelDisk) -> ModelDisk:
@@ -119,15 +164,34 @@ def _unmount(world: ModelWorld, host: ModelHost) -> ModelWorld:
     return wipe(world._replace(to_do=world.to_do | {ManualStep(host.place, "mount", host.disk)}), host)
 
 
+def _old_disk(moment: int, files: FileState, world: ModelWorld, host: ModelHost) -> ModelDisk:
+    moments = past(len(world.founders))
+    old = moments[moment].hosts[host.place].disk
+    had = host.disk.log.writes.union(host.disk.forgot or (), moments[-1].acknowledged)
+    return old._replace(files=files, forgot=had - old.log.writes)
+
+
 def _roll_back(moment: int, files: FileState, world: ModelWorld, host: ModelHost) -> ModelWorld:
-    old = past()[moment].hosts[host.place].disk
-    had = host.disk.log.writes.union(host.disk.forgot or (), past()[-1].acknowledged)
-    return members.boot(world, host._replace(disk=old._replace(files=files, forgot=had - old.log.writes)))
+    return members.boot(world, host._replace(disk=_old_disk(moment, files, world, host)))
+
+
+def _mount_over(world: ModelWorld, host: ModelHost) -> ModelWorld:
+    return world.put(host._replace(cover=_old_disk(0, FileState.COPY, world, host)))
+
+
+def _break_link(peer: ModelHost, world: ModelWorld, host: ModelHost) -> ModelWorld:
+    return _write(world.put(host._replace(broken_links=host.broken_links | 1 << peer.place)))
+
+
+def _compact(world: ModelWorld, leader: ModelHost) -> ModelWorld:
+    """Stand for so many elections that ``MAX_MARKS`` leaves no mark of the present log."""
+    world = consensus.elect(world, leader, is_idle=True)
+    return consensus.propose(world, world.hosts[leader.place], "compaction")
 
 
 def _write(world: ModelWorld) -> ModelWorld:
     world = settled(world)
-    return _on_each(world, [one for one in world.hosts if one.leads], consensus.write)
+    return _on_each(world, [peer for peer in world.hosts if peer.leads], consensus.write)
 
 
 def _cut_off(world: ModelWorld, host: ModelHost) -> ModelWorld:
@@ -143,38 +207,80 @@ def _crash(follower: ModelHost, world: ModelWorld, leader: ModelHost) -> ModelWo
 
 
 def _damage_all(world: ModelWorld, host: ModelHost) -> ModelWorld:
-    for one in world.hosts:
-        if one.disk.commit and not one.disk.damage:
-            world = world.put(one.storing(damage="found" if one is host else "latent"))
+    for peer in world.hosts:
+        if peer.disk.commit and not peer.disk.damage:
+            world = world.put(peer.storing(damage="found" if peer is host else "latent"))
     return world
 
 
 def _mistype(world: ModelWorld, host: ModelHost) -> ModelWorld:
-    return wipe(world, host._replace(name=NAMES[(host.place + 1) % len(FOUNDERS)], only_joins=True))
+    name = NAMES[(host.place + 1) % len(world.founders)]
+    return wipe(world, host._replace(name=name, right_name=host.right_name or host.name, only_joins=True))
+
+
+def _lose(world: ModelWorld, host: ModelHost) -> ModelWorld:
+    world = world._replace(to_do=frozenset(step for step in world.to_do if step.place != host.place))
+    return world.stopped(ModelHost(host.place))
 
 
 def _replace(world: ModelWorld, host: ModelHost) -> ModelWorld:
-    world = world._replace(to_do=frozenset(one for one in world.to_do if one.place != host.place))
-    return members.boot(world.stopped(ModelHost(host.place)), ModelHost(SPARE, NAMES[SPARE], only_joins=True))
+    place = world.spare.place
+    return members.boot(
+        _lose(world, host), ModelHost(place, NAMES[place], only_joins=True, founders=world.founders)
+    )
 
 
 def _clone(world: ModelWorld, host: ModelHost) -> ModelWorld:
-    return members.boot(world, ModelHost(SPARE, host.name, _copy(host.disk), only_joins=True))
+    clone = ModelHost(
+        world.spare.place,
+        host.name,
+        _copy(host.disk),
+        only_joins=True,
+        founders=world.founders,
+        is_clone=True,
+    )
+    return members.boot(world, clone)
 
 
-def _drill(world: ModelWorld, host: ModelHost) -> ModelWorld:
-    drill = members.force(world, ModelHost(SPARE, host.name, _copy(host.disk), is_cut_off=True))
-    drill = consensus.elect(drill._replace(acknowledged=frozenset()), drill.hosts[SPARE])
-    return members.boot(world, ModelHost(SPARE, host.name, drill.hosts[SPARE].disk, only_joins=True))
+def _drilled(world: ModelWorld, host: ModelHost) -> ModelHost:
+    """Return a host with the directory that a recovery drill leaves: forced, and written to."""
+    drill = members.force(world._replace(acknowledged=frozenset()), host._replace(is_cut_off=True))
+    drill = consensus.elect(drill, drill.hosts[host.place])
+    return host._replace(disk=drill.hosts[host.place].disk)
 
 
-def _remove(then: Literal["add a voter", "add a learner"], world: ModelWorld, host: ModelHost) -> ModelWorld:
-    leader = next(one for one in (host, *consensus.connected(world, host), *world.hosts) if one.leads)
-    world = world._replace(to_do=world.to_do | {ManualStep(host.place, then)})
-    return consensus.reconfigure(world, leader, conf_changes.removing(host.disk.member_id))
+def _boot_drill(world: ModelWorld, host: ModelHost) -> ModelWorld:
+    to_do = world.to_do | {ManualStep(host.place, "mount", host.disk)}
+    return members.boot(world._replace(to_do=to_do), _drilled(world, host))
+
+
+def _separate(place: int) -> ModelHost:
+    return ModelHost(place, NAMES[place], founders=(place,), token=NAMES[place], is_separate=True)
+
+
+def _force_copy(world: ModelWorld, host: ModelHost) -> ModelWorld:
+    """Start a test cluster. The operator gives it up if the start is refused."""
+    forced = members.force(world, _separate(world.spare.place)._replace(disk=_copy(host.disk)))
+    return forced if forced.spare.is_up else world
+
+
+def _remove(world: ModelWorld, host: ModelHost) -> ModelWorld:
+    return consensus.reconfigure(
+        world, consensus.leader_of(world, host), conf_changes.removing(host.disk.member_id)
+    )
+
+
+def _remove_to_add(
+    then: Literal["add a voter", "add a learner"], world: ModelWorld, host: ModelHost
+) -> ModelWorld:
+    return _remove(world._replace(to_do=world.to_do | {ManualStep(host.place, then)}), host)
+
+
+def _reuse(world: ModelWorld, host: ModelHost) -> ModelWorld:
+    return members.boot(_remove(world, host), _separate(host.place))
 
 
 def _restore(world: ModelWorld, log: logs.ModelLog) -> ModelWorld:
     return world._replace(
-        to_do=frozenset(ManualStep(at, "restore", members.first_disk(log, at)) for at in FOUNDERS)
+        to_do=frozenset(ManualStep(at, "restore", members.first_disk(log, at)) for at in world.founders)
     )

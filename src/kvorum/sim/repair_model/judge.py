@@ -1,14 +1,24 @@
 """The properties. They are judged from the entries and the true past of each disk, never from evidence."""
 
 from collections.abc import Sequence
-from itertools import combinations
+from itertools import permutations
 from typing import Final
 
 from kvorum.cluster.request_ids import is_self_chosen
-from kvorum.member.self_repair.advice import Explanation, RemedyKind
-from kvorum.member.self_repair.states import Decision, RepairState, Restart
+from kvorum.member.self_repair.advice import RemedyKind
+from kvorum.member.self_repair.history import FIRST_TERM
+from kvorum.member.self_repair.states import (
+    HISTORY,
+    WITH_RAFT,
+    Decision,
+    Exit,
+    Join,
+    ReadFiles,
+    RepairState,
+    Wait,
+)
 from kvorum.member.self_repair.status import FileState, JoinRequest
-from kvorum.sim.repair_model.logs import NO_LOG, SPARE, URLS, ModelLog
+from kvorum.sim.repair_model.logs import NO_LOG, URLS, ModelLog
 from kvorum.sim.repair_model.world import BrokenRuleError, ModelDisk, ModelHost, ModelWorld, Writes
 
 _MAX_ENTRIES: Final = 80
@@ -20,12 +30,12 @@ def _forbid(condition: object, text: str) -> None:
         raise BrokenRuleError(text)
 
 
-def have_parted(one: ModelDisk, other: ModelDisk) -> bool:
+def have_parted(disk: ModelDisk, other: ModelDisk) -> bool:
     """Return whether two directories have different histories."""
-    if not (one.commit and other.commit):
-        return bool(one.member_id and other.member_id) and one.listing.lineage != other.listing.lineage
-    is_prefix = one.committed.begins_with(other.committed) or other.committed.begins_with(one.committed)
-    return one.log.lineage != other.log.lineage or not is_prefix
+    if not (disk.commit and other.commit):
+        return bool(disk.member_id and other.member_id) and disk.listing.lineage != other.listing.lineage
+    is_prefix = disk.committed.begins_with(other.committed) or other.committed.begins_with(disk.committed)
+    return disk.log.lineage != other.log.lineage or not is_prefix
 
 
 # --- transitions --------------------------------------------------------------------------------------------
@@ -33,13 +43,15 @@ def have_parted(one: ModelDisk, other: ModelDisk) -> bool:
 
 def _lacking(world: ModelWorld, log: ModelLog, disks: Sequence[ModelDisk]) -> Writes:
     missing = (tag for tag in world.acknowledged - log.writes if tag[0] == log.lineage)
-    return frozenset(tag for tag in missing if any(tag in one.log.writes for one in disks))
+    return frozenset(tag for tag in missing if any(tag in disk.log.writes for disk in disks))
 
 
 def continuation(world: ModelWorld, host: ModelHost, role: str) -> None:
     """Judge the member from whose log a history continues."""
-    disks = [one.disk for one in world.hosts if not one.is_clone] + [one.disk for one in world.to_do]
-    disks = [one for one in disks if not _is_removed_by_hand(world, one)]
+    if host.is_outside and host.disk.log.voters == {host.disk.member_id}:
+        return
+    disks = world.put(ModelHost(world.spare.place)).disks() if world.spare.is_outside else world.disks()
+    disks = [disk for disk in disks if not _is_removed_by_hand(world, disk)]
     _forbid(_lacking(world, host.disk.log, disks), f"writes: {role} lacks an acknowledged write")
 
 
@@ -56,23 +68,6 @@ def excusing_rollback(world: ModelWorld, host: ModelHost) -> ModelWorld:
     return world._replace(acknowledged=world.acknowledged - disk.forgot)
 
 
-def noting_clone(world: ModelWorld) -> ModelWorld:
-    """Note that a member's directory is old once a clone has acknowledged more under its ID."""
-    clone = world.hosts[SPARE]
-    if not (clone.leader and clone.is_clone):
-        return world
-
-    def aged(disk: ModelDisk) -> ModelDisk:
-        is_twin = disk.member_id == clone.disk.member_id and not have_parted(disk, clone.disk)
-        is_behind = is_twin and not disk.log.begins_with(clone.disk.log)
-        return disk._replace(forgot=clone.disk.log.writes - disk.log.writes) if is_behind else disk
-
-    hosts = tuple(one._replace(disk=aged(one.disk)) for one in world.hosts)
-    return world._replace(
-        hosts=hosts, to_do=frozenset(one._replace(disk=aged(one.disk)) for one in world.to_do)
-    )
-
-
 def _replacement(world: ModelWorld, old: ModelLog, new: ModelLog, how: str) -> None:
     _forbid(old.is_restored and not new.is_restored, f"restore: restored data is {how}")
     _forbid((old.writes - new.writes) & world.acknowledged, f"writes: an acknowledged write is {how}")
@@ -87,33 +82,63 @@ def replication(world: ModelWorld, host: ModelHost, log: ModelLog, leader: Model
 
 
 def setting_aside(world: ModelWorld, host: ModelHost, leader: ModelHost) -> None:
-    """Judge a member that gives up its files."""
-    _forbid(host.disk.committed.writes - leader.disk.log.writes, "rule 1: a committed write is set aside")
-    _replacement(world, host.disk.log, leader.disk.log, "set aside")
+    """Judge a member that gives up its files, if it has any, and joins the cluster of ``leader``."""
+    disk = host.disk
+    _forbid(host.is_separate or leader.is_separate, "rule 4: a host joins a cluster that has no claim on it")
+    _forbid(disk.committed.writes - leader.disk.log.writes, "rule 1: a committed write is set aside")
+    _replacement(world, disk.log, leader.disk.log, "set aside")
+    if fork := leader.disk.log.returning.get(disk.member_id):
+        _forbid(disk.log.end > fork, "rule 3: a member with entries beyond the fork follows a survivor")
+        own = [peer for peer in world.reached_by(host) if peer.leads and not have_parted(peer.disk, disk)]
+        _forbid(
+            any(disk.member_id in peer.disk.log.members for peer in own),
+            "rule 3: a member leaves a quorum of its own history",
+        )
 
 
 def removal(world: ModelWorld, leader: ModelHost, member_id: int, request: JoinRequest) -> None:
     """Judge a leader that removes a member for a request to join."""
     member = leader.disk.log.members[member_id]
-    owners = [one for one in world.reached_by(leader) if one.disk.member_id == member_id]
+    owners = [peer for peer in world.reached_by(leader) if peer.disk.member_id == member_id]
     for host in owners:
         is_sound = host.disk.is_sound and not have_parted(host.disk, leader.disk)
-        _forbid(is_sound and not host.is_clone, "rule 2: a member with sound files loses its ID")
+        _forbid(is_sound and not host.is_clone, "rule 1: a member with sound files loses its ID")
         is_working = host.leader == leader.leader and not member.is_learner
-        _forbid(is_working and leader.disk.damage, "rule 5: a working voter is removed without a good copy")
+        _forbid(is_working and leader.disk.damage, "rule 1: a working voter is removed without a good copy")
     if member.peer_urls == request.peer_urls:
         is_for_vote = not member.is_learner or is_self_chosen(member_id)
-        _forbid(is_for_vote != is_self_chosen(request.member_id), "rule 5: a member returns in another role")
+        _forbid(is_for_vote != is_self_chosen(request.member_id), "rule 1: a member returns in another role")
 
 
-def ending(world: ModelWorld, host: ModelHost) -> None:
-    """Judge a member that stops its Raft."""
-    if host.leader and host.disk.is_sound and not host.is_clone:
-        peers = [one for one in world.reached_by(host) if one.disk.member_id]
-        inside = [one for one in peers if (one.leader, one.disk.log) == (host.leader, host.disk.log)]
-        _forbid(
-            inside and len(peers) - len(inside) <= 1, "rule 3: one process stops a member of a live quorum"
-        )
+def forced_start(world: ModelWorld, host: ModelHost, decision: Decision) -> None:
+    """Judge the decision about a first ``--force-new-cluster``."""
+    serving = [
+        peer
+        for peer in world.reached_by(host)
+        if peer.leader and peer.disk.cluster_id == host.disk.cluster_id
+    ]
+    if any(isinstance(action, Exit) for action in decision.actions):
+        _forbid(not serving, "rule 2: a forced start is refused although its cluster has no leader")
+        return
+    _forbid(
+        ReadFiles(is_forced=True) not in decision.actions, "rule 2: a forced start becomes an ordinary start"
+    )
+    _forbid(
+        any(peer.leads and peer.place in host.founders for peer in serving),
+        "rule 2: a start is forced beside a live leader",
+    )
+
+
+def deciding(host: ModelHost, decision: Decision) -> None:
+    """Judge the result of a check, before the member acts on it."""
+    disk = host.disk
+    acts = not all(isinstance(action, Wait) for action in decision.actions)
+    _forbid(host.cover and acts, "rule 5: a member acts although its directory has been replaced")
+    is_serving = host.leader and disk.member_id in disk.log.members
+    _forbid(is_serving and decision.state not in WITH_RAFT, "rule 3: a member of a serving quorum stops")
+    if host.is_clone and disk.member_id in disk.log.members and disk.log.voters != {disk.member_id}:
+        enters = decision.state in WITH_RAFT or any(isinstance(action, Join) for action in decision.actions)
+        _forbid(enters, "rule 4: a copy takes a member's place without member update")
 
 
 def staying_out(world: ModelWorld, host: ModelHost) -> None:
@@ -124,9 +149,9 @@ def staying_out(world: ModelWorld, host: ModelHost) -> None:
 
 
 def mounting(decision: Decision) -> None:
-    """Judge the decision of a member whose volume has appeared."""
-    reads = decision.state is RepairState.UNREAD or any(isinstance(one, Restart) for one in decision.actions)
-    _forbid(not reads, "rule 6: a member does not read a volume that is mounted late")
+    """Judge the decision of a waiting member whose volume has appeared."""
+    reads = decision.state is RepairState.UNREAD
+    _forbid(not reads, "rule 5: a member does not read a volume that is mounted late")
 
 
 def growth(log: ModelLog) -> None:
@@ -137,55 +162,91 @@ def growth(log: ModelLog) -> None:
 # --- states in which no member has anything left to do ------------------------------------------------------
 
 
-def rest(world: ModelWorld, advice: Sequence[tuple[ModelHost, Explanation]]) -> None:
-    """Judge who serves, and what the members advise."""
-    reachable = [one for one in world.hosts if one.is_up and not one.is_cut_off]
-    for one, other in combinations([one.disk for one in reachable if one.leader], 2):
+def rest(world: ModelWorld, waits: Sequence[tuple[ModelHost, Wait]]) -> None:
+    """Judge who serves, and what the members report."""
+    alarmed = {host.place for host, wait in waits if wait.kind == HISTORY}
+    for host, peer in permutations([host for host in world.hosts if host.leader and not host.cover], 2):
+        listed = [(member.name, *member.peer_urls) for member in host.disk.listing.members.values()]
+        has_met = host.reaches(peer) and (peer.name, URLS[peer.place]) in listed
+        if has_met and host.disk.cluster_id == peer.disk.cluster_id and have_parted(host.disk, peer.disk):
+            _forbid(
+                {host.place, peer.place} - alarmed,
+                "rule 3: two histories serve, and a member reports no problem",
+            )
+    for host in world.hosts:
+        if host.is_separate and not host.leads:
+            is_listed = any(
+                URLS[host.place] in peer.disk.listing.addresses for peer in world.reached_by(host)
+            )
+            _forbid(not is_listed, "rule 4: a separate cluster is kept from serving")
         _forbid(
-            one.cluster_id == other.cluster_id and have_parted(one, other), "histories: two of them serve"
+            _runs_alone_beside_survivor(world, host), "rule 3: a member that was left behind does not wait"
         )
-    reachable = [one for one in reachable if not one.is_clone]
-    naming = [why for host, why in advice if why.survivor and host in reachable]
-    _forbid(len({why.survivor for why in naming}) > 1, "rule 8: members name different survivors")
-    _forbid(len({why.advice for why in naming}) > 1, "rule 8: members give different advice")
+    if not any(host.broken_links for host in world.hosts):
+        _advice(world, waits)
+
+
+def _runs_alone_beside_survivor(world: ModelWorld, host: ModelHost) -> bool:
+    if host.state is not RepairState.RUNNING or host.leader or host.cover:
+        return False
+    peers = world.reached_by(host)
+    survivors = [peer for peer in peers if peer.leads and peer.disk.log.returning.get(host.disk.member_id)]
+    is_alone = all(have_parted(host.disk, peer.disk) for peer in peers)
+    return is_alone and any(
+        peer.place in host.founders and peer.disk.cluster_id == host.disk.cluster_id for peer in survivors
+    )
+
+
+def _advice(world: ModelWorld, waits: Sequence[tuple[ModelHost, Wait]]) -> None:
+    reachable = [host for host in world.hosts if host.is_up and not (host.is_cut_off or host.is_outside)]
+    naming = [wait.why for host, wait in waits if wait.why.survivor and host in reachable]
+    _forbid(len({why.survivor for why in naming}) > 1, "advice: members name different survivors")
+    _forbid(len({why.advice for why in naming}) > 1, "advice: members give different advice")
     for why in naming[:1]:
-        named = [one.disk.log for one in world.hosts if one.name == why.survivor and one.disk.commit]
-        disks = [one.disk for one in reachable]
-        _forbid(all(_lacking(world, log, disks) for log in named), "rule 8: another survivor has more data")
+        named = [peer.disk.log for peer in world.hosts if peer.name == why.survivor and peer.disk.commit]
+        disks = [peer.disk for peer in reachable]
+        _forbid(all(_lacking(world, log, disks) for log in named), "advice: another survivor has more data")
         is_last = why.remedies[-1].kind in (RemedyKind.FORCE, RemedyKind.REPAIR)
-        _forbid(not is_last, "rule 8: the harmless remedy does not come first")
+        _forbid(not is_last, "advice: the harmless remedy does not come first")
 
 
 def strength(world: ModelWorld, *, has_remedy: bool) -> None:
     """Judge a state in which the operator has brought back all that still exists."""
     hosts = [
-        one for one in world.hosts if one.is_up and not (one.is_clone or _is_removed_by_hand(world, one.disk))
+        peer
+        for peer in world.hosts
+        if peer.is_up and not (peer.is_outside or _is_removed_by_hand(world, peer.disk))
     ]
-    spare = world.hosts[SPARE]
-    if spare.is_clone and spare.leader and URLS[SPARE] in spare.disk.listing.addresses:
-        hosts = [spare if one.name == spare.name else one for one in hosts]  # it has replaced its original
-    is_restoring = any(one.disk.log.is_restored and not one.disk.log.writes for one in hosts)
-    is_one_lost = not all(one.name for one in world.hosts[:SPARE])
-    has_yielded = is_one_lost and any(one.state is RepairState.OTHER_HISTORY for one in hosts)
-    if all(map(_has_its_role, hosts)):
+    is_survivor_unknown = [host for host in hosts if host.leader] == [world.spare]
+    if is_survivor_unknown or all(map(_has_its_role, hosts)):
         return
     for host in hosts:
-        same = [one.disk for one in world.hosts if not have_parted(one.disk, host.disk)]
-        newest = max((one.log for one in same), key=lambda log: log.end)
-        sound = [one.disk for one in hosts if one.disk in same and one.disk.is_sound and one.disk.commit]
-        ids = {one.member_id for one in sound}
+        same = [peer.disk for peer in world.hosts if not have_parted(peer.disk, host.disk)]
+        newest = max((disk.log for disk in same), key=lambda log: log.end)
+        sound = [peer.disk for peer in hosts if peer.disk in same and peer.disk.is_sound and peer.disk.commit]
+        ids = {disk.member_id for disk in sound}
         if host.disk in sound and newest.is_majority(ids):
             _forbid(
                 not has_remedy, "strength: a healthy majority stays short of members, and no advice helps"
             )
-            if len(same) == len(world.hosts) and not (spare.is_clone or is_restoring or has_yielded):
-                originals = {one.member_id for one in sound if one.files is not FileState.COPY}
+            if len(same) == len(world.hosts) and not _may_need_advice(world, hosts):
+                originals = {disk.member_id for disk in sound if disk.files is not FileState.COPY}
                 _forbid(newest.is_majority(originals), "strength: a healthy majority needs an operator")
-                _forbid(newest.voters <= ids, "rule 2: a move needs an operator")
+                _forbid(newest.voters <= ids, "strength: a move needs an operator")
+
+
+def _may_need_advice(world: ModelWorld, hosts: Sequence[ModelHost]) -> bool:
+    """Return whether a healthy majority is allowed to wait for the operator, although it has one history."""
+    is_restoring = any(host.disk.log.is_restored and host.disk.log.end[0] == FIRST_TERM for host in hosts)
+    is_host_lost = not all(host.name for host in world.hosts[:-1])
+    waits_for_lost_host = is_host_lost and any(host.state is RepairState.OTHER_HISTORY for host in hosts)
+    first_mark = max((host.disk.log.history.marks[0].first for host in hosts if host.disk.commit), default=0)
+    is_proof_forgotten = any(0 < host.disk.commit < first_mark for host in hosts)
+    return world.spare.is_clone or is_restoring or waits_for_lost_host or is_proof_forgotten
 
 
 def _is_removed_by_hand(world: ModelWorld, disk: ModelDisk) -> bool:
-    logs = [one.log for one in world.disks() if disk.member_id in one.log.removed]
+    logs = [other.log for other in world.disks() if disk.member_id in other.log.removed]
     return any(disk.member_id not in log.returning and log.items[:1] == disk.log.items[:1] for log in logs)
 
 

@@ -10,10 +10,7 @@ from kvorum.member.self_repair.history import FIRST_TERM, LogHistory
 from kvorum.raft.codec import encode_conf_change
 from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_CONF_CHANGE, Entry
 
-FOUNDERS: Final = (0, 1, 2)
-SPARE: Final = 3
-"""The place of a clone, or of a replacement with a new name."""
-NAMES: Final = ("m1", "m2", "m3", "m4")
+NAMES: Final = ("m1", "m2", "m3", "m4", "m5", "m6")
 URLS: Final = tuple(f"http://{name}.invalid" for name in NAMES)
 _NUMBERS: Final = count(1)
 
@@ -22,11 +19,12 @@ class Item(NamedTuple):
     """An entry. Only the judge and the digests see ``tag``, which stands for a random request ID."""
 
     term: int
-    kind: Literal["founding", "restore", "empty", "write", "change"]
+    kind: Literal["founding", "restore", "empty", "write", "notice", "compaction", "change"]
+    """A notice is a member's own proposal. A compaction is a notice that drops earlier terms' marks."""
     tag: tuple[int, ...] = ()
     change: Change | None = None
     publishes: tuple[tuple[int, str], ...] = ()
-    """The IDs and names of the members that announce themselves with this write."""
+    """The IDs and names of the members that announce themselves with this entry."""
 
 
 @final
@@ -37,7 +35,7 @@ class ModelLog:
         self.number: Final = next(_NUMBERS)
         self.items: tuple[Item, ...] = ()
         self.prefixes: tuple[ModelLog, ...] = (self,)
-        self.end = self.last_write = (0, 0)
+        self.end = (0, 0)
         self.members: dict[int, MemberInfo] = {}
         self.voters: frozenset[int] = frozenset()
         self.addresses: frozenset[str] = frozenset()
@@ -75,7 +73,6 @@ class ModelLog:
             begins = item.term == FIRST_TERM or (item.change is not None and item.change.fork is not None)
             log.lineage = log.number if begins else self.lineage
             log.writes = self.writes | {item.tag} if item.kind == "write" else self.writes
-            log.last_write = log.end if item.kind == "write" else self.last_write
             log._apply(item)
         return log
 
@@ -89,8 +86,8 @@ class ModelLog:
         for member_id, name in item.publishes:
             if member := self.members.get(member_id):
                 self.members[member_id] = replace(member, name=name, client_urls=member.peer_urls)
-        self.addresses = frozenset(one.peer_urls[0] for one in self.members.values())
-        self.voters = frozenset(one.id for one in self.members.values() if not one.is_learner)
+        self.addresses = frozenset(member.peer_urls[0] for member in self.members.values())
+        self.voters = frozenset(member.id for member in self.members.values() if not member.is_learner)
 
     def _history_with(self, item: Item) -> LogHistory:
         index = len(self) + 1
@@ -102,16 +99,21 @@ class ModelLog:
             entry = Entry(
                 item.term, index, ENTRY_CONF_CHANGE, encode_conf_change(item.change.encoded(request_id))
             )
-        return self.history.extended([entry])
+        history = self.history.extended([entry])
+        if item.kind == "compaction":
+            return history._replace(marks=tuple(mark for mark in history.marks if mark.term == item.term))
+        return history
 
 
 NO_LOG: Final = ModelLog()
 
 
-def first_log(kind: Literal["founding", "restore"], cluster_id: int, first_id: int = 1) -> ModelLog:
-    """Return the log with which three members begin."""
+def first_log(
+    kind: Literal["founding", "restore"], places: tuple[int, ...], cluster_id: int, first_id: int = 1
+) -> ModelLog:
+    """Return the log with which the members at some places begin."""
     log = NO_LOG
-    for place in FOUNDERS:
+    for place in places:
         member = MemberInfo(first_id + place, (URLS[place],), NAMES[place])
         log = log.plus(Item(FIRST_TERM, kind, (cluster_id,), conf_changes.adding(member)))
     return log
@@ -121,7 +123,7 @@ def forced(log: ModelLog, survivor: int, term: int) -> ModelLog:
     """Return a log after ``--force-new-cluster``."""
     changes = [] if survivor in log.voters else [conf_changes.promoting(survivor)]
     others = sorted(log.members.keys() - {survivor})
-    changes += [conf_changes.removing(one, may_return=True, fork=log.end) for one in others]
+    changes += [conf_changes.removing(other, may_return=True, fork=log.end) for other in others]
     for change in changes:
         log = log.plus(Item(term, "change", change=change))
     return log

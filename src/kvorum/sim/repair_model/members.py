@@ -15,8 +15,9 @@ from kvorum.member.self_repair.history import FIRST_TERM
 from kvorum.member.self_repair.states import Action, Decision, RepairState
 from kvorum.member.self_repair.status import FileState, JoinRequest, PeerStatus
 from kvorum.sim.repair_model import consensus, judge, logs, observing
+from kvorum.sim.repair_model.bounds import SearchBound
 from kvorum.sim.repair_model.logs import URLS, ModelLog
-from kvorum.sim.repair_model.world import ModelDisk, ModelHost, ModelWorld, Move
+from kvorum.sim.repair_model.world import DelayedCheck, ModelDisk, ModelHost, ModelWorld, Move
 
 AFTER_READING: Final = {
     FileState.BLANK: RepairState.EMPTY,
@@ -29,6 +30,10 @@ AFTER_READING: Final = {
 
 def boot(world: ModelWorld, host: ModelHost) -> ModelWorld:
     """Start a new process, which reads its files."""
+    if (cover := host.cover) is not None:
+        if cover.forgot is not None:
+            cover = cover._replace(forgot=cover.forgot | (host.disk.log.writes - cover.log.writes))
+        host = host._replace(disk=cover, cover=None)
     if host.disk.damage == "found":
         host = host.storing(files=FileState.DAMAGED)
     return world.stopped(host, AFTER_READING.get(host.disk.files, RepairState.CHECKING))
@@ -43,58 +48,89 @@ def force(world: ModelWorld, host: ModelHost) -> ModelWorld:
     """Start a new process with ``--force-new-cluster``."""
     world = consensus.settled(boot(world, host))
     host = world.hosts[host.place]
-    if (
-        planner.decide(RepairState.UNREAD, observing.before_reading(world, host)).state
-        is not RepairState.RUNNING
-    ):
-        return world
+    decision = planner.decide(RepairState.UNREAD, observing.before_reading(world, host))
+    judge.forced_start(world, host, decision)
+    if decision.state is not RepairState.RUNNING:
+        return world.stopped(host)
     log = logs.forced(host.disk.log, host.disk.member_id, host.disk.term)
     host = host.storing(log=log, commit=len(log), files=FileState.INTACT, forgot=None)
     return world.stopped(host, RepairState.RUNNING)
 
 
-def checks(world: ModelWorld, *, is_late: bool) -> Iterator[Move]:
+def checks(world: ModelWorld, bound: SearchBound, *, is_late: bool) -> Iterator[Move]:
     """Yield the next check of each member, unless it only waits."""
     for host in world.hosts:
-        if host.is_up and not (is_late and host.leader):
+        if world.delayed and world.delayed.asker.place == host.place:
+            for decision in observing.stale_decisions(world, world.delayed):
+                text = f"host {host.place + 1} decides on stale statuses: {_describe(decision)}"
+                yield text, partial(_check, world._replace(delayed=None), host, decision, bound)
+        elif host.is_up and not (is_late and host.leader):
             decision = observing.decision_of(world, host, is_late=is_late)
-            names = [type(one).__name__ for one in decision.actions if not isinstance(one, states.Wait)]
-            if names or decision.state is not host.state:
-                text = f"host {host.place + 1} decides: {', '.join([decision.state.value, *names])}"
-                yield text, partial(_check, world, host, decision)
+            if (text := _describe(decision)) != decision.state.value or decision.state is not host.state:
+                yield f"host {host.place + 1} decides: {text}", partial(_check, world, host, decision, bound)
 
 
-def _check(world: ModelWorld, host: ModelHost, decision: Decision) -> ModelWorld:
-    if decision.state is RepairState.ENDED:
-        judge.ending(world, host)
-    world = world.put(host._replace(state=decision.state))
-    for action in decision.actions:
-        world = _perform(world, world.hosts[host.place], action)
+def waited(world: ModelWorld) -> ModelWorld:
+    """Return the state once the timeouts of all waiting members have passed."""
+    for host in world.hosts:
+        if host.is_up and not host.has_raft:
+            world = world.put(host._replace(has_waited=True))
     return world
 
 
-def _perform(world: ModelWorld, host: ModelHost, action: Action) -> ModelWorld:
+def delays(world: ModelWorld) -> Iterator[Move]:
+    """Yield the beginning of a check that ends after other steps. One check at a time is so slow."""
+    for host in world.hosts:
+        if host.is_up and not world.delayed and (reached := tuple(world.reached_by(host))):
+            yield (
+                f"host {host.place + 1} asks for statuses",
+                partial(world._replace, delayed=DelayedCheck(host, reached)),
+            )
+
+
+def _describe(decision: Decision) -> str:
+    names = [type(action).__name__ for action in decision.actions if not isinstance(action, states.Wait)]
+    return ", ".join([decision.state.value, *names])
+
+
+def _check(world: ModelWorld, host: ModelHost, decision: Decision, bound: SearchBound) -> ModelWorld:
+    judge.deciding(host, decision)
+    world = world.put(
+        host._replace(
+            state=decision.state, has_waited=host.has_waited and decision.state not in states.WITH_RAFT
+        )
+    )
+    for action in decision.actions:
+        world = _perform(world, world.hosts[host.place], action, bound)
+    return world
+
+
+def _perform(world: ModelWorld, host: ModelHost, action: Action, bound: SearchBound) -> ModelWorld:
     match action:
         case states.Start(term=0):
             world = judge.excusing_rollback(world, host).put(host.storing(files=FileState.INTACT))
         case states.Start():
             world = world.put(host.storing(term=action.term, vote=0)._replace(floor=action.floor))
         case states.Found():
-            cluster_id = action.cluster_id or 1 + max(2, *(one.cluster_id for one in world.disks()))
+            cluster_id = action.cluster_id or 1 + max(2, *(disk.cluster_id for disk in world.disks()))
             world = world.put(
-                host._replace(disk=first_disk(logs.first_log("founding", cluster_id), host.place))
+                host._replace(
+                    disk=first_disk(logs.first_log("founding", host.founders, cluster_id), host.place)
+                )
             )
         case states.TakeId():
             world = _create(world, host, _host_of(world, action.cluster), action.member.id)
         case states.Join():
-            world = _join(world, host, action)
+            world = _join(world, host, action, is_split=bound.with_split_joins)
         case states.Promote():
             if (leader := _host_of(world, action.asked)).leads and host in consensus.followers(world, leader):
                 world = consensus.reconfigure(world, leader, conf_changes.promoting(host.disk.member_id))
         case states.HandOver():
-            for one in consensus.followers(world, host):
-                if one.disk.member_id == action.member_id and consensus.can_win(world, one):
-                    return consensus.elect(world, one)
+            for peer in consensus.followers(world, host):
+                if peer.disk.member_id == action.member_id and consensus.can_win(world, peer):
+                    return consensus.elect(world, peer)
+        case states.PassFork():
+            world = consensus.propose(world, consensus.leader_of(world, host)) if host.leader else world
         case states.RecordState():
             world = world.put(host.storing(files=action.files))
         case states.Restart():
@@ -109,9 +145,8 @@ def _perform(world: ModelWorld, host: ModelHost, action: Action) -> ModelWorld:
 
 def first_disk(log: ModelLog, place: int) -> ModelDisk:
     """Return a directory after a founding or a restore."""
-    return ModelDisk(
-        FileState.INTACT, log.items[0].tag[0], sorted(log.members)[place], log, len(log), FIRST_TERM
-    )
+    member_id = next(member.id for member in log.members.values() if URLS[place] in member.peer_urls)
+    return ModelDisk(FileState.INTACT, log.items[0].tag[0], member_id, log, len(log), FIRST_TERM)
 
 
 def new_id(leader: ModelHost, place: int, *, is_self_chosen: bool) -> int:
@@ -130,43 +165,57 @@ def _create(world: ModelWorld, host: ModelHost, source: ModelHost, member_id: in
     return world.stopped(host._replace(disk=disk), RepairState.RUNNING)
 
 
-def _join(world: ModelWorld, host: ModelHost, join: states.Join) -> ModelWorld:
-    first = _host_of(world, join.asked)
+def _join(world: ModelWorld, host: ModelHost, join: states.Join, *, is_split: bool) -> ModelWorld:
+    """Ask for a new ID. If ``is_split``, stop after each change, as if the response had been lost."""
+    asked = _host_of(world, join.asked)
+    if not (asked.leads and host.reaches(asked) and asked.token == host.token):
+        return world
+    is_added = host.joins_as in asked.disk.log.members
     request = JoinRequest(
-        member_id=new_id(first, host.place, is_self_chosen=not join.stays_learner),
+        member_id=host.joins_as
+        if is_added
+        else new_id(asked, host.place, is_self_chosen=not join.stays_learner),
         name=host.name,
         peer_urls=(URLS[host.place],),
-        token="",
+        token=host.token,
         former_id=host.disk.member_id,
         is_running=host.has_raft,
     )
-    while (leader := world.hosts[first.place]).leads:
+    while request.member_id not in (leader := world.hosts[asked.place]).disk.log.members:
+        if not leader.leads:
+            return world
         try:
             change = _next_change(world, leader, host, request)
         except UnverifiedError:
             return world.put(leader.storing(damage="found"))
         except JoinRefusedError:
-            break
-        if change.is_addition:
-            world = consensus.reconfigure(world, leader, change)
-            host = world.hosts[host.place]
-            if request.is_running:
-                return boot(world, host)
-            return _create(world, host, world.hosts[leader.place], request.member_id)
-        judge.removal(world, leader, change.member_id, request)
-        world = consensus.settled(consensus.reconfigure(world, leader, change))
-    return world
+            return world
+        world = _change_for(world, leader, change, request)
+        if is_split:
+            joins_as = request.member_id if change.is_addition else 0
+            return world.put(
+                world.hosts[host.place]._replace(joins_as=joins_as, stays_learner=join.stays_learner)
+            )
+    host = world.hosts[host.place]
+    return boot(world, host) if request.is_running else _create(world, host, leader, request.member_id)
+
+
+def _change_for(world: ModelWorld, leader: ModelHost, change: Change, request: JoinRequest) -> ModelWorld:
+    if change.is_addition:
+        return consensus.reconfigure(world, leader, change)
+    judge.removal(world, leader, change.member_id, request)
+    return consensus.settled(consensus.reconfigure(world, leader, change))
 
 
 def _next_change(world: ModelWorld, leader: ModelHost, host: ModelHost, request: JoinRequest) -> Change:
     log = leader.disk.log
     applicant = replace(observing.response(leader, host), joins_as=request.member_id)
-    peers = [one for one in world.reached_by(leader) if URLS[one.place] in log.addresses]
-    heard = {one.disk.member_id for one in (leader, *consensus.connected(world, leader))}
+    peers = [peer for peer in world.reached_by(leader) if URLS[peer.place] in log.addresses]
+    heard = {peer.disk.member_id for peer in (leader, *consensus.connected(world, leader))}
     view = LeaderView(
         own=observing.status_of(leader),
         applicant=applicant,
-        peers=[applicant if one.place == host.place else observing.response(leader, one) for one in peers],
+        peers=[applicant if peer.place == host.place else observing.response(leader, peer) for peer in peers],
         removed=log.removed,
         heard=heard,
         absences=dict.fromkeys(log.members.keys() - heard, limits.REPLACE_AFTER_CHECKS),

@@ -1,17 +1,19 @@
 """Builds statuses and observations as ``shell.py`` and ``monitor.py`` do, and asks the real functions."""
 
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import cache, lru_cache
+from itertools import product
 from typing import Final
 
 from kvorum.base import limits
 from kvorum.cluster.request_ids import is_self_chosen
-from kvorum.member.self_repair import evidence, planner, states
+from kvorum.member.self_repair import comparison, plan_empty, planner, states
 from kvorum.member.self_repair.history import FIRST_TERM
 from kvorum.member.self_repair.states import Decision, Observation, RepairState
-from kvorum.member.self_repair.status import FileState, PeerStatus, Promise
-from kvorum.sim.repair_model.logs import FOUNDERS, SPARE, URLS
-from kvorum.sim.repair_model.world import ModelHost, ModelWorld
+from kvorum.member.self_repair.status import FileState, PeerStatus, Promise, is_permanent_learner
+from kvorum.sim.repair_model.logs import NAMES, URLS
+from kvorum.sim.repair_model.world import DelayedCheck, ModelHost, ModelWorld
 
 _CACHED: Final = 200_000
 _wants_vote: Final = cache(is_self_chosen)
@@ -22,7 +24,6 @@ def status_of(
     host: ModelHost,
     address: str = "",
     *,
-    is_stranger: bool = False,
     removals: tuple[bool, bool] = (False, False),
 ) -> PeerStatus:
     """Return a status. ``removals`` is whether the asker has removed the host, and the reverse."""
@@ -32,10 +33,11 @@ def status_of(
         name=host.name,
         peer_urls=(URLS[host.place],),
         state=states.announced(host.state, disk.files, has_raft=has_raft),
+        token=host.token,
         run=host.place + 1,
         admits=True,
         stays_learner=has_raft and not _wants_vote(disk.member_id),
-        founds=int(not host.only_joins),
+        founds=0 if host.only_joins else sum(1 << place for place in host.founders),
         may_found=host.state is RepairState.FOUNDING,
         is_pristine=has_raft and disk.term == FIRST_TERM and not log.is_restored,
         files=disk.files,
@@ -49,7 +51,6 @@ def status_of(
         committed_term=disk.committed.end[0],
         last_term=log.end[0],
         last_index=log.end[1],
-        last_write=log.last_write,
         marks=log.history.marks,
         is_restored=log.history.is_restored,
         leader=host.leader,
@@ -57,45 +58,59 @@ def status_of(
         returning=log.returning,
         seen=dict(disk.seen),
         address=address,
-        is_stranger=is_stranger,
         is_removed=removals[0] if address else has_raft and disk.member_id in log.removed,
         has_removed_asker=removals[1],
     )
 
 
-def response(asker: ModelHost, peer: ModelHost, *, is_stranger: bool = False) -> PeerStatus:
+def response(asker: ModelHost, peer: ModelHost) -> PeerStatus:
     """Return the status of a peer as another host receives it."""
     removals = peer.disk.member_id in asker.disk.log.removed, asker.disk.member_id in peer.disk.log.removed
-    return status_of(peer, URLS[peer.place], is_stranger=is_stranger, removals=removals)
+    return status_of(peer, URLS[peer.place], removals=removals)
+
+
+def _known_addresses(host: ModelHost, reached: Sequence[ModelHost]) -> set[str]:
+    """Return the addresses that a host asks without having been called from them."""
+    known = set(host.disk.listing.addresses)
+    if not host.leader:
+        known.update(URLS[place] for place in host.founders)
+        for peer in reached:
+            if URLS[peer.place] in known:
+                known |= peer.disk.listing.addresses
+    return known
+
+
+def _calls(peer: ModelHost, host: ModelHost, reached: Sequence[ModelHost]) -> bool:
+    """Return whether a peer asks for a host's status, and the host notes it as a caller."""
+    return bool(comparison.entry_for(status_of(host), status_of(peer))) and URLS[
+        host.place
+    ] in _known_addresses(peer, reached)
 
 
 def observe(host: ModelHost, reached: tuple[ModelHost, ...], *, is_late: bool = False) -> Observation:
     """Return the result of one exchange. ``is_late`` is whether all timeouts have passed."""
-    disk, known = host.disk, set(host.disk.listing.addresses)
+    disk, known = host.disk, _known_addresses(host, reached)
     listed = disk.listing.members.get(disk.member_id)
-    if not (host.leader and len(known) >= len(FOUNDERS)):
-        known.update(URLS[:SPARE])
-    for one in reached:
-        if not (host.leader and one.leader == host.leader) and (one.place != SPARE or URLS[SPARE] in known):
-            known |= one.disk.listing.addresses
-    peers = [
-        response(host, one, is_stranger=one.place == SPARE and URLS[SPARE] not in known)
-        for one in reached
-        if URLS[one.place] in known or one.disk.member_id
-    ]
-    known -= {URLS[host.place], *(one.address for one in peers), *(listed.peer_urls if listed else ())}
-    age = limits.REPLACE_AFTER_CHECKS if is_late else planner.LISTENING_AGE
+    peers = [response(host, peer) for peer in reached if URLS[peer.place] in known]
+    unknown = [peer for peer in reached if URLS[peer.place] not in known]
+    callers = [response(host, peer) for peer in unknown if _calls(peer, host, reached)]
+    known -= {URLS[host.place], *(peer.address for peer in peers), *(listed.peer_urls if listed else ())}
+    age = limits.REPLACE_AFTER_CHECKS if is_late or host.has_waited else plan_empty.LISTENING_AGE
     is_told = host.has_raft and any(
-        disk.member_id in one.disk.log.removed and one.has_raft and one.disk.cluster_id == disk.cluster_id
-        for one in (host, *reached)
+        disk.member_id in peer.disk.log.removed and peer.has_raft and peer.disk.cluster_id == disk.cluster_id
+        for peer in (host, *reached)
+        if peer is host or URLS[peer.place] in disk.listing.addresses
     )
     return Observation(
         own=status_of(host),
         peers=peers,
+        callers=callers,
+        listed_names=[host.name, *(NAMES[place] for place in host.founders)],
         silent={(url,): "no response" for url in sorted(known)},
         age=age,
         only_joins=host.only_joins,
-        stays_learner=listed is not None and listed.is_learner and not _wants_vote(listed.id),
+        directory=states.Directory.CHANGED if host.cover else states.Directory.SAME,
+        stays_learner=host.stays_learner or (listed is not None and is_permanent_learner(listed)),
         floor=host.floor or (0, 0),
         told_removed=age if is_told else None,
     )
@@ -103,21 +118,40 @@ def observe(host: ModelHost, reached: tuple[ModelHost, ...], *, is_late: bool = 
 
 def before_reading(world: ModelWorld, host: ModelHost) -> Observation:
     """Return the observation of a process that has just been started with ``--force-new-cluster``."""
-    member_id = host.disk.member_id if host.disk.files is FileState.INTACT else 0
     state = states.announced(RepairState.UNREAD, FileState.UNREAD, has_raft=False)
     own = PeerStatus(
         name=host.name,
         peer_urls=(URLS[host.place],),
         state=state,
         files=FileState.UNREAD,
-        member_id=member_id,
+        cluster_id=host.disk.cluster_id,
     )
-    return replace(observe(host, tuple(world.reached_by(host))), own=own, force=states.Force.ASKED)
+    return replace(
+        observe(host, tuple(world.reached_by(host)), is_late=True), own=own, force=states.Force.ASKED
+    )
 
 
 def decision_of(world: ModelWorld, host: ModelHost, *, is_late: bool = False) -> Decision:
     """Return what the real planner decides for a host."""
     return _decide(host, tuple(world.reached_by(host)), is_late=is_late and not host.leader)
+
+
+def stale_decisions(world: ModelWorld, delayed: DelayedCheck) -> Iterator[Decision]:
+    """Yield a decision for each choice of the peers that responded early. The others respond now."""
+    host, before = world.hosts[delayed.asker.place], status_of(delayed.asker)
+    assert host.state is not None, "a check ends with its process"
+    own = replace(
+        status_of(host),
+        promise=before.promise,
+        committed_term=before.committed_term,
+        members=before.members,
+        seen=before.seen,
+    )
+    early = {peer.place: peer for peer in delayed.reached}
+    late = {peer.place: peer for peer in world.reached_by(host)}
+    choices = [dict.fromkeys((early.get(place), late.get(place))) for place in sorted(early | late)]
+    for reached in product(*choices):
+        yield planner.decide(host.state, replace(observe(host, tuple(filter(None, reached))), own=own))
 
 
 @lru_cache(_CACHED)
@@ -133,7 +167,7 @@ def heard(host: ModelHost, peer: ModelHost) -> ModelHost | None:
     if peer_id in (0, disk.member_id) or peer.disk.cluster_id != disk.cluster_id:
         return None
     status = response(host, peer)
-    is_admitted = evidence.may_talk(status_of(host), status, has_talked=bool(host.admitted & bit))
+    is_admitted = comparison.may_talk(status_of(host), status, has_talked=bool(host.admitted & bit))
     seen, listed = dict(disk.seen), disk.listing.members.get(peer_id)
     if is_admitted and peer.has_raft and listed is not None and status.address in listed.peer_urls:
         if status.is_current and status.term < seen.get(peer_id, status.promise).term > disk.term:
@@ -142,7 +176,7 @@ def heard(host: ModelHost, peer: ModelHost) -> ModelHost | None:
     if is_admitted and host.leads and (peer.leader, peer.disk.log) == (host.leader, disk.log):
         matched = Promise(disk.term, 0, disk.commit, disk.commit)
         seen[peer_id] = seen.get(peer_id, matched).merged(matched)
-    kept = tuple(sorted(one for one in seen.items() if one[0] not in disk.log.removed))
+    kept = tuple(sorted(item for item in seen.items() if item[0] not in disk.log.removed))
     admitted = host.admitted | bit if is_admitted else host.admitted & ~bit
     if (kept, admitted) == (disk.seen, host.admitted):
         return None

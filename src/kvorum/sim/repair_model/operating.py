@@ -1,17 +1,15 @@
 """What the operator does at no cost: finish what an event has begun, and follow the members' advice."""
 
 from collections.abc import Iterator
-from dataclasses import replace
 from functools import partial
 
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.member.self_repair import planner
-from kvorum.member.self_repair.advice import Explanation, Remedy, RemedyKind
-from kvorum.member.self_repair.states import Directory, Wait
+from kvorum.member.self_repair.advice import Remedy, RemedyKind
+from kvorum.member.self_repair.states import Wait
 from kvorum.member.self_repair.status import FileState
 from kvorum.sim.repair_model import consensus, events, judge, members, observing
-from kvorum.sim.repair_model.logs import NAMES, SPARE, URLS
+from kvorum.sim.repair_model.logs import URLS
 from kvorum.sim.repair_model.world import ManualStep, ModelHost, ModelWorld, Move
 
 
@@ -23,52 +21,61 @@ def manual_steps(world: ModelWorld, *, is_in_order: bool) -> Iterator[Move]:
             yield f"{where} starts", partial(members.boot, world, host)
         if host.is_cut_off:
             yield f"{where} is connected again", partial(world.put, host._replace(is_cut_off=False))
-        if host.name not in ("", NAMES[host.place]) and not host.is_clone:
+        if host.broken_links:
+            yield f"the links of {where} work again", partial(world.put, host._replace(broken_links=0))
+        if host.right_name:
             yield f"{where} gets its own name", partial(members.boot, world, _with_own_flags(host))
-    for step in sorted(world.to_do, key=lambda one: one[:2]):
+        if host.cover:
+            yield f"{where} gets its directory back", partial(world.put, host._replace(cover=None))
+    for step in sorted(world.to_do, key=lambda step: step[:2]):
         rest, host = world._replace(to_do=world.to_do - {step}), world.hosts[step.place]
         text = f"the operator continues on host {host.place + 1}: {step.kind}"
         if step.kind == "mount":
             yield text, partial(_mount, rest, host, step)
         elif step.kind == "restore":
             first = [(host.place, "mount"), *((at, "restore") for at in range(host.place) if is_in_order)]
-            if not any(one[:2] in first for one in rest.to_do):
+            if not host.cover and not any(other[:2] in first for other in rest.to_do):
                 yield text, partial(members.boot, rest, _with_own_flags(host)._replace(disk=step.disk))
         else:
-            for leader in world.hosts:
-                if leader.leads and leader is not host and _accepts_addition(world, leader, host):
+            for leader in world.leaders():
+                if leader is not host and _accepts_addition(world, leader, host):
                     yield text, partial(_add, rest, host, leader, step)
 
 
 def _with_own_flags(host: ModelHost) -> ModelHost:
-    return host._replace(name=NAMES[host.place], only_joins=host.place == SPARE)
+    return host._replace(
+        name=host.right_name or host.name, right_name="", only_joins=host.place not in host.founders
+    )
 
 
 def _mount(world: ModelWorld, host: ModelHost, step: ManualStep) -> ModelWorld:
-    if host.state is not None and host.is_up:
-        seen = replace(observing.observe(host, tuple(world.reached_by(host))), directory=Directory.CHANGED)
-        judge.mounting(planner.decide(host.state, seen))
-    return members.boot(world, host._replace(disk=step.disk))
+    """Mount a volume late. A member that waits reads it, and the operator restarts a member that runs."""
+    host = host._replace(cover=step.disk)
+    if host.has_raft:
+        judge.deciding(host, observing.decision_of(world, host))
+    elif host.is_up:
+        judge.mounting(observing.decision_of(world, host))
+    return members.boot(world, host)
 
 
 def _accepts_addition(world: ModelWorld, leader: ModelHost, host: ModelHost) -> bool:
     """Return whether the address is free and all voters are connected, as ``member add`` demands."""
     log, group = leader.disk.log, (leader, *consensus.followers(world, leader))
     is_free = URLS[host.place] not in log.addresses
-    return is_free and not leader.is_clone and log.voters <= {one.disk.member_id for one in group}
+    return is_free and log.voters <= {host.disk.member_id for host in group}
 
 
 def _add(world: ModelWorld, host: ModelHost, leader: ModelHost, step: ManualStep) -> ModelWorld:
     member_id = members.new_id(leader, host.place, is_self_chosen=False)
     member = MemberInfo(member_id, (URLS[host.place],), is_learner=step.kind == "add a learner")
     world = consensus.reconfigure(world, leader, conf_changes.adding(member))
-    return events.wipe(world, host._replace(name=NAMES[host.place], only_joins=True))
+    return events.wipe(world, _with_own_flags(host)._replace(only_joins=True))
 
 
-def advice_in(world: ModelWorld) -> list[tuple[ModelHost, Explanation]]:
+def advice_in(world: ModelWorld) -> list[tuple[ModelHost, Wait]]:
     """Return what the members print."""
     return [
-        (host, action.why)
+        (host, action)
         for host in world.hosts
         if host.is_up
         for action in observing.decision_of(world, host, is_late=True).actions
@@ -79,46 +86,63 @@ def advice_in(world: ModelWorld) -> list[tuple[ModelHost, Explanation]]:
 def remedies(world: ModelWorld) -> Iterator[Move]:
     """Yield the first remedy that applies of each member's advice, in a state without ``to_do``."""
     moves = {}
-    for host, why in advice_in(world):
-        options = (dict(_ways_to_follow(world, host, remedy)) for remedy in why.remedies)
+    for host, wait in advice_in(world):
+        options = (dict(_ways_to_follow(world, host, remedy)) for remedy in wait.why.remedies)
         moves.update(next(filter(None, options), {}))
     for text, move in moves.items():
         yield f"the operator follows the advice: {text}", move
 
 
 def _ways_to_follow(world: ModelWorld, adviser: ModelHost, remedy: Remedy) -> Iterator[Move]:
-    named = [one for one in world.hosts if one.name in remedy.names and one.disk.member_id]
+    named = [host for host in world.hosts if host.name in remedy.names and host.disk.member_id]
     text = f"{remedy.kind.value}, host {adviser.place + 1}"
     match remedy.kind:
         case RemedyKind.CONFIRM_COPY:
-            copies = [one for one in named if one.disk.files is FileState.COPY and not one.is_clone]
-            if copies and all(one.disk.forgot is None for one in copies):
+            copies = [host for host in named if host.disk.files is FileState.COPY and not host.is_clone]
+            if copies:  # the operator cannot see whether they are current
                 yield "confirm the copies", partial(_confirm, world, copies)
         case RemedyKind.FORCE:
             if members.can_force(
                 best := max(
-                    named, key=lambda one: (not one.is_clone, one.disk.log.end, -len(one.disk.damage))
+                    named, key=lambda host: (not host.is_clone, host.disk.log.end, -len(host.disk.damage))
                 )
             ):
                 yield f"force host {best.place + 1}", partial(_force, world, best)
         case RemedyKind.CHOOSE:
-            with_data = [one for one in world.hosts if one.disk.commit and not one.is_clone]
-            for kept in [one for one in with_data if one.disk.log.is_restored] or with_data:
-                if others := [one for one in world.hosts if _is_told_apart(one, kept)]:
+            with_data = [host for host in world.hosts if host.disk.commit and not host.is_outside]
+            for kept in with_data:
+                if others := [host for host in world.hosts if judge.have_parted(host.disk, kept.disk)]:
                     yield (
-                        f"empty the hosts {[one.place + 1 for one in others]}",
+                        f"empty the hosts {[host.place + 1 for host in others]}",
                         partial(_discard, world, others),
                     )
-        case RemedyKind.EMPTY | RemedyKind.STOP_CLONE:
+        case RemedyKind.EMPTY:
             yield text, partial(_discard, world, [adviser])
+        case RemedyKind.STOP_CLONE if _is_surplus(world, adviser):
+            yield text, partial(_discard, world, [adviser])
+        case RemedyKind.UPDATE_MEMBER if world.spare in named:
+            yield from _updates(world, world.spare)
         case RemedyKind.RESTART:
             yield text, partial(members.boot, world, adviser)
 
 
-def _is_told_apart(host: ModelHost, kept: ModelHost) -> bool:
-    """Return whether a host has another history. A restored directory whose ID a clone has used has one."""
-    is_overtaken = host.disk.log.is_restored and not host.disk.log.writes and host.disk.forgot
-    return bool(is_overtaken and kept.disk.log.writes) or judge.have_parted(host.disk, kept.disk)
+def _is_surplus(world: ModelWorld, host: ModelHost) -> bool:
+    """Return whether a host is a test cluster, or a clone whose original still exists."""
+    return host.is_separate or (host.is_clone and all(peer.name for peer in world.hosts))
+
+
+def _updates(world: ModelWorld, host: ModelHost) -> Iterator[Move]:
+    """Yield ``member update`` for a member that has moved, or for a copy in its own cluster."""
+    change = conf_changes.updating(MemberInfo(host.disk.member_id, (URLS[host.place],)))
+    is_surplus = _is_surplus(world, host)
+    world = world.put(host._replace(is_clone=False, is_separate=is_surplus))
+    for leader in [world.spare] if is_surplus else world.leaders():
+        log = leader.disk.log
+        if leader.leads and change.member_id in log.members and URLS[host.place] not in log.addresses:
+            yield (
+                f"member update at host {leader.place + 1}",
+                partial(consensus.reconfigure, world, leader, change),
+            )
 
 
 def _confirm(world: ModelWorld, copies: list[ModelHost]) -> ModelWorld:
@@ -129,10 +153,14 @@ def _confirm(world: ModelWorld, copies: list[ModelHost]) -> ModelWorld:
 
 def _force(world: ModelWorld, host: ModelHost) -> ModelWorld:
     judge.continuation(world, host, "the advised survivor")
-    return members.force(world, host)
+    return members.force(world, host._replace(is_clone=host.is_clone and _is_surplus(world, host)))
 
 
 def _discard(world: ModelWorld, hosts: list[ModelHost]) -> ModelWorld:
     for host in hosts:
-        world = world.stopped(ModelHost(SPARE)) if host.is_clone else events.wipe(world, host)
+        world = (
+            world.stopped(ModelHost(host.place))
+            if _is_surplus(world, host)
+            else events.wipe(world, host._replace(is_clone=False))
+        )
     return world

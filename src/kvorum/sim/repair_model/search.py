@@ -2,28 +2,14 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from functools import partial
 from heapq import heappop, heappush
 from sys import intern
 from typing import Final, NamedTuple, final
 
 from kvorum.sim.repair_model import consensus, events, judge, members, operating
+from kvorum.sim.repair_model.bounds import SearchBound
 from kvorum.sim.repair_model.world import BrokenRuleError, ModelWorld, Move
-
-
-class SearchBound(NamedTuple):
-    """What a search covers; the package's docstring has the details."""
-
-    events: int
-    with_groups: bool = False
-    is_anytime: bool = False
-    is_reduced: bool = False
-    kinds: tuple[str, ...] = ()
-    """The kinds of event, or none for all."""
-
-
-def usual_bound(count: int) -> SearchBound:
-    """Return the bound that the command uses for a number of events."""
-    return SearchBound(count, with_groups=count <= 2, is_anytime=count <= 1, is_reduced=count >= 3)
 
 
 class Counterexample(NamedTuple):
@@ -36,7 +22,7 @@ class Counterexample(NamedTuple):
     def describe(self) -> str:
         """Return the trace as lines."""
         lines = [f"  {number}. {text}" for number, text in enumerate(self.steps, 1)]
-        lines += [f"     {one.describe()}" for one in self.world.hosts if one.name]
+        lines += [f"     {host.describe()}" for host in self.world.hosts if host.name]
         return "\n".join([self.rule, *lines])
 
 
@@ -46,8 +32,10 @@ class ModelSearch:
 
     def __init__(self, bound: SearchBound) -> None:
         self._bound: Final = bound
-        self.worlds: Final = [events.past()[-1]]
+        self.worlds: Final = [events.past(bound.members)[-1]]
         self.transitions = 0
+        self.unmatched: Final = set(bound.kinds)
+        """The kinds that have selected no event so far."""
         self._numbers: Final = {self.worlds[0]: 0}
         self._paths: Final = [(0, 0, "")]
         """For each state, the length of the shortest path, and its last state and step."""
@@ -71,10 +59,14 @@ class ModelSearch:
 
     def _events(self, number: int) -> list[Move]:
         bound, world = self._bound, self.worlds[number]
-        moves = events.possible(world, with_groups=bound.with_groups)
+        moves = events.possible(world, bound)
         if bound.is_reduced and not number:
-            moves = (one for one in moves if "host 3" not in one[0])
-        return [one for one in moves if one[0].startswith(bound.kinds or "")]
+            moves = (move for move in moves if f"host {bound.members}" not in move[0])
+        selected = [move for move in moves if move[0].startswith(bound.kinds or "")]
+        self.unmatched.difference_update(
+            [kind for kind in self.unmatched for text, _ in selected if text.startswith(kind)]
+        )
+        return selected
 
     def _round(self) -> Iterator[Counterexample]:
         automatic: dict[int, list[int]] = {}
@@ -98,9 +90,13 @@ class ModelSearch:
 
     def _expand(self, number: int) -> tuple[list[int], list[int]]:
         """Return the successors by the members' own steps, and all successors."""
-        world = self.worlds[number]
-        automatic = self._take(number, [*members.checks(world, is_late=False), *consensus.elections(world)])
-        automatic = automatic or self._take(number, members.checks(world, is_late=True))
+        bound, world = self._bound, self.worlds[number]
+        elections = consensus.elections(world, with_idle=bound.with_idle)
+        automatic = self._take(number, [*members.checks(world, bound, is_late=False), *elections])
+        automatic = automatic or self._take(number, [("time passes", partial(members.waited, world))])
+        automatic = automatic or self._take(number, members.checks(world, bound, is_late=True))
+        if bound.with_stale:
+            self._take(number, members.delays(world))
         if automatic and not self._bound.is_anytime:
             return automatic, automatic
         self._open.add(number)

@@ -1,11 +1,11 @@
-"""The state of the model: four hosts, and the writes that clients rely on."""
+"""The state of the model: the hosts, and the writes that clients rely on."""
 
 from collections.abc import Callable
 from typing import Any, Literal, NamedTuple, TypeAlias
 
 from kvorum.member.self_repair.states import WITH_RAFT, RepairState
 from kvorum.member.self_repair.status import FileState, Promise
-from kvorum.sim.repair_model.logs import NAMES, NO_LOG, SPARE, ModelLog
+from kvorum.sim.repair_model.logs import NO_LOG, ModelLog
 
 Writes: TypeAlias = frozenset[tuple[int, ...]]
 
@@ -55,13 +55,32 @@ class ModelHost(NamedTuple):
     """Empty if the host does not exist."""
     disk: ModelDisk = ModelDisk()
     only_joins: bool = False
+    founders: tuple[int, ...] = ()
+    """The places in its ``--initial-cluster``."""
+    token: str = ""
+    right_name: str = ""
+    """Its name before a typing error."""
+    is_clone: bool = False
+    """For the judge: whether it has a member's files at an address that no ``member update`` has named."""
+    is_separate: bool = False
+    """For the judge: whether the operator means it to be a cluster of its own."""
+    cover: ModelDisk | None = None
+    """A volume that was mounted over ``disk`` while the member ran."""
     is_cut_off: bool = False
+    broken_links: int = 0
+    """A bit for each later place to which its link is broken."""
     state: RepairState | None = None
     """None while the host is down."""
     leader: int = 0
     floor: tuple[int, int] | None = None
     admitted: int = 0
     """A bit for each place whose process its gate admits."""
+    has_waited: bool = False
+    """Whether its timeouts before the start of Raft have passed."""
+    joins_as: int = 0
+    """The ID that a leader has added for it, while the response is under way."""
+    stays_learner: bool = False
+    """The role that it has last asked for."""
 
     @property
     def is_up(self) -> bool:
@@ -79,9 +98,18 @@ class ModelHost(NamedTuple):
         return self.leader != 0 and self.leader == self.disk.member_id
 
     @property
-    def is_clone(self) -> bool:
-        """Whether it runs on a copy of another host's directory and flags."""
-        return self.place == SPARE and self.name not in ("", NAMES[SPARE])
+    def is_outside(self) -> bool:
+        """Whether it is not meant to be a member of the cluster."""
+        return self.is_clone or self.is_separate
+
+    def reaches(self, peer: "ModelHost") -> bool:
+        """Return whether the network connects it to another host."""
+        return not (
+            self.is_cut_off
+            or peer.is_cut_off
+            or self.broken_links >> peer.place & 1
+            or peer.broken_links >> self.place & 1
+        )
 
     def storing(self, **fields: Any) -> "ModelHost":
         """Return the host with some fields of its directory changed."""
@@ -93,12 +121,13 @@ class ModelHost(NamedTuple):
         facts = [self.state.value if self.state else "down", str(disk.files)]
         if disk.member_id:
             facts.append(f"ID {disk.cluster_id:x}/{disk.member_id:x}, term {disk.term}, commit {disk.commit}")
-            facts.append("log " + " ".join(f"{one.term}{one.kind[0]}" for one in disk.log.items))
+            facts.append("log " + " ".join(f"{item.term}{item.kind[0]}" for item in disk.log.items))
         flags = {
             "leads": self.leads,
             "serves": self.leader,
             "cut off": self.is_cut_off,
             "damage": disk.damage,
+            "mounted over": self.cover,
         }
         facts += [text for text, holds in flags.items() if holds]
         return f"host {self.place + 1} ({self.name}): {', '.join(facts)}"
@@ -112,37 +141,62 @@ class ManualStep(NamedTuple):
     disk: ModelDisk = ModelDisk()
 
 
+class DelayedCheck(NamedTuple):
+    """A host and the processes that it reached, as they were when it asked for their statuses."""
+
+    asker: ModelHost
+    reached: tuple[ModelHost, ...]
+
+
 class ModelWorld(NamedTuple):
     """One state."""
 
     hosts: tuple[ModelHost, ...]
     to_do: frozenset[ManualStep] = frozenset()
     acknowledged: Writes = frozenset()
+    delayed: DelayedCheck | None = None
+
+    @property
+    def founders(self) -> tuple[int, ...]:
+        """The places of the first members."""
+        return tuple(range(len(self.hosts) - 1))
+
+    @property
+    def spare(self) -> ModelHost:
+        """The host for a copy or a replacement."""
+        return self.hosts[-1]
 
     def put(self, host: ModelHost) -> "ModelWorld":
         """Return the state with one host changed."""
         hosts = list(self.hosts)
         hosts[host.place] = host
-        return ModelWorld(tuple(hosts), self.to_do, self.acknowledged)
+        return ModelWorld(tuple(hosts), self.to_do, self.acknowledged, self.delayed)
 
     def reached_by(self, host: ModelHost) -> list[ModelHost]:
         """Return the other processes that a host can reach."""
-        if host.is_cut_off:
-            return []
-        return [one for one in self.hosts if one.place != host.place and not one.is_cut_off and one.is_up]
+        return [peer for peer in self.hosts if peer.place != host.place and peer.is_up and host.reaches(peer)]
+
+    def leaders(self) -> list[ModelHost]:
+        """Return the leaders, except those of a test cluster or a reused host."""
+        return [host for host in self.hosts if host.leads and not host.is_outside]
 
     def disks(self) -> list[ModelDisk]:
         """Return all directories, also those that are not mounted."""
-        return [one.disk for one in self.hosts] + [one.disk for one in self.to_do]
+        covers = [host.cover for host in self.hosts if host.cover]
+        return [host.disk for host in self.hosts] + [step.disk for step in self.to_do] + covers
 
     def stopped(self, host: ModelHost, state: RepairState | None = None) -> "ModelWorld":
         """Return the state with a host whose process has ended, and is unknown to all gates."""
         bit = 1 << host.place
         hosts = [
-            one._replace(admitted=one.admitted ^ bit) if one.admitted & bit else one for one in self.hosts
+            peer._replace(admitted=peer.admitted ^ bit) if peer.admitted & bit else peer
+            for peer in self.hosts
         ]
-        hosts[host.place] = host._replace(state=state, leader=0, floor=None, admitted=0)
-        return ModelWorld(tuple(hosts), self.to_do, self.acknowledged)
+        hosts[host.place] = host._replace(
+            state=state, leader=0, floor=None, admitted=0, has_waited=False, joins_as=0, stays_learner=False
+        )
+        delayed = None if self.delayed and self.delayed.asker.place == host.place else self.delayed
+        return ModelWorld(tuple(hosts), self.to_do, self.acknowledged, delayed)
 
 
 Move: TypeAlias = tuple[str, Callable[[], ModelWorld]]
