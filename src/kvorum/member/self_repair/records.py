@@ -9,6 +9,7 @@
 | ``member/rejoined`` | when the member joined empty, and in place of which ID | it counts as missing |
 """
 
+import errno
 import fcntl
 import os
 import shutil
@@ -83,7 +84,6 @@ class LastStart(NamedTuple):
     condition: FileCondition = FileCondition()
     was_forced: bool = False
     """Whether that start had ``--force-new-cluster``, or may have had it."""
-    run: int = 0
 
 
 class SavedHistory(NamedTuple):
@@ -166,23 +166,24 @@ class RepairRecords:
         if condition.files is FileState.INTACT and all(generations) and len(set(generations)) > 1:
             fault = f"{path.parent} is a copy, which may lack what the member has acknowledged"
             condition = FileCondition(FileState.COPY, fault)
-        return LastStart(found["member_id"], condition, found["forced"], found.get("run", 0))
+        return LastStart(found["member_id"], condition, found["forced"])
 
     def save_identity(self, start: LastStart) -> None:
         """Record durably under which ID the files may be used, before the member sends its first message."""
 
         def content(path: str) -> bytes:
-            fields: dict[str, object] = {
-                "member_id": start.member_id,
-                "forced": start.was_forced,
-                "run": start.run,
-            }
+            fields: dict[str, object] = {"member_id": start.member_id, "forced": start.was_forced}
             files, fault = start.condition
             if files is FileState.INTACT:
                 return small_files.encode(fields | {"generation": self._files.generation_of(path)})
             return small_files.encode(fields | {"generation": _NO_GENERATION, "doubt": files, "cause": fault})
 
-        small_files.replace(self.disk, self._config.member_path / layout.IDENTITY_FILE, content)
+        try:
+            small_files.replace(self.disk, self._config.member_path / layout.IDENTITY_FILE, content)
+        except OSError as error:
+            # On a full disk, the member can still serve from the space that its log has reserved.
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT) or self.identity() != start:
+                raise
         self._remove(layout.RETIRED_FILE)
 
     def forget(self) -> None:

@@ -200,13 +200,9 @@ class SelfRepair:
 
     def _claim(self, parts: MemberParts) -> None:
         read = self._read
-        parts.peer_gate.run, self._joins_as = (
-            read.status.run,
-            self._new_id(),
-        )  # the last one may be its ID now
-        self.records.save_identity(
-            LastStart(parts.member_id, read.condition, self._config.force_new_cluster, read.status.run)
-        )
+        parts.peer_gate.run = read.status.run
+        self._joins_as = self._new_id()  # the last one may be its ID now
+        self.records.save_identity(LastStart(parts.member_id, read.condition, self._config.force_new_cluster))
 
     def begin(
         self, http: HttpServer, driver: Driver, services: ClusterServices, verify_files: VerifyFiles
