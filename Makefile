@@ -220,10 +220,11 @@ test-browser: dist/browser $(VENV)/.dev ## the pages of the console (needs chrom
 slow: dist/examples $(VENV)/.run $(VENV)/.dev ## the slow tests, and property tests with all their examples
 	KVORUM_TEST_ALL_EXAMPLES=1 $(BIN)/python -m pytest -n 2 --dist worksteal -m "slow or hypothesis"
 
-sim: $(VENV)/.run $(VENV)/.dev ## a thousand simulated clusters with faults, 300 with self-repair, and its model checker
+sim: $(VENV)/.run $(VENV)/.dev ## a thousand simulated clusters with faults, 400 with self-repair, and its model checker
 	$(BIN)/python -m kvorum.sim --seeds 0..999 --processes 2
 	$(BIN)/python -m kvorum.sim --repair --seeds 0..199 --processes 2
 	$(BIN)/python -m kvorum.sim --operator --seeds 0..99 --processes 2
+	$(BIN)/python -m kvorum.sim --paired --seeds 0..99 --processes 2
 	for events in 1 2 3; do $(BIN)/python -m kvorum.sim.repair_model --events $$events || exit; done
 
 differential: $(VENV)/.run $(VENV)/.dev ## send the same random requests to etcd and Kvorum, and compare the responses
