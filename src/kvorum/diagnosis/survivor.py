@@ -12,7 +12,6 @@ from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import Trouble, printable
 from kvorum.diagnosis.repair_status import BLANK, RETIRED, has_flags
 from kvorum.proto.checkup_pb2 import RepairStatus
-from kvorum.telemetry.problem_kinds import DIRECTORY
 
 _CONDITION: Final = (
     "Act only if a majority of the voters has lost its data permanently. If they are merely down or cut "
@@ -27,7 +26,7 @@ def best_survivor(facts: Facts) -> Trouble | None:
     if len({one.cluster_id for one in seen} - {0}) > 1:
         return None
     reported = [member.problems for member in facts.members] + [status.problems for status in seen]
-    if any(problem.kind == DIRECTORY for problems in reported for problem in problems):
+    if any(problem.kind == "directory" for problems in reported for problem in problems):
         return None  # a forced start would open other files than those whose log was compared
     advising = [one for one in seen if one.advice]
     if advising and not any(one.survivor for one in advising):  # they know better, as of two histories

@@ -15,7 +15,7 @@ from kvorum.member.start.opening import Opening
 from kvorum.net.sockets import ListenError
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.storage.own_directory import Location, OwnDirectory, Replacement
-from kvorum.telemetry.problem_kinds import DIRECTORY, IF_OTHER_FILES_ARE_WANTED, KINDS
+from kvorum.telemetry.problem_kinds import IF_OTHER_FILES_ARE_WANTED, KINDS
 from kvorum.telemetry.problems import Problems
 
 _CHECK_SECONDS: Final = 1.0
@@ -32,12 +32,12 @@ _REMEDIES: Final = {
 
 def _report(problems: Problems, replacement: Replacement | None) -> None:
     if replacement is None:
-        problems.clear(DIRECTORY)
+        problems.clear("directory")
         return
-    kind = KINDS[DIRECTORY]
+    kind = KINDS["directory"]
     if remedy := _REMEDIES.get(replacement.location):
         kind = kind._replace(advice=f"{remedy} {IF_OTHER_FILES_ARE_WANTED}")
-    problems.report(DIRECTORY, replacement, kind)
+    problems.report("directory", replacement, kind)
 
 
 @final

@@ -20,7 +20,6 @@ _UNCOMPARED: Final = Kind(
     "The corruption check cannot compare all members",
     "Check that all members run and keep up. Until then, damaged data stays unnoticed.",
 )
-DIRECTORY: Final = "directory"
 IF_OTHER_FILES_ARE_WANTED: Final = (
     "If you want the files that are now in their place, restart one member at a time, and only while the"
     " others have a quorum: without one, a restart loses the newer writes."
@@ -108,7 +107,7 @@ KINDS: Final = {
         "Automatic defragmentation fails",
         f"It needs free disk space for a copy of the data. {_RETRIES}",
     ),
-    DIRECTORY: _urgent(
+    "directory": _urgent(
         "The member's directory was replaced while it ran",
         "Bring the newer files back: unmount the volume that covers them, mount their own volume again, or"
         f" undo the move. {IF_OTHER_FILES_ARE_WANTED}",

@@ -20,7 +20,6 @@ from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting, has_flags
 from kvorum.diagnosis.shell import Shell
 from kvorum.diagnosis.survivor import best_survivor
 from kvorum.proto.checkup_pb2 import CurrentProblem
-from kvorum.telemetry.problem_kinds import DIRECTORY
 
 DAMAGE: Final = "damage"
 """The kind of problem whose remedy depends on the other members."""
@@ -243,7 +242,7 @@ class Membership:
         """Yield a finding for a member that has data, but serves no clients. The others report themselves."""
         if seen.status.state in (BLANK, RETIRED) or not self.has_quorum:
             return
-        if any(problem.kind == DIRECTORY for problem in seen.status.problems):
+        if any(problem.kind == "directory" for problem in seen.status.problems):
             return
         name, evidence = (
             name_of(one),

@@ -37,7 +37,7 @@ from kvorum.storage.snapshot.pending_install import InterruptedInstallError
 from kvorum.storage.wal.errors import WalError
 from kvorum.telemetry.log_outputs import STREAMS
 from kvorum.telemetry.logging import CONSOLE, Logger
-from kvorum.telemetry.problem_kinds import DIRECTORY, KINDS
+from kvorum.telemetry.problem_kinds import KINDS
 
 SWITCH_INTERVAL_SECONDS: Final = 0.0005
 """How long a busy loop may keep the interpreter from the WAL's thread, which is about to acknowledge a
@@ -242,7 +242,9 @@ def _exit_now(log: Logger, error: BaseException) -> NoReturn:
         log.fatal("the member's files are damaged; stopping", error=error)
     elif is_caused_by_replacement(error):
         log.fatal(
-            "the member's directory was replaced; stopping", error=str(error), advice=KINDS[DIRECTORY].advice
+            "the member's directory was replaced; stopping",
+            error=str(error),
+            advice=KINDS["directory"].advice,
         )
     elif isinstance(error, (OSError, BackendError, WalError)):
         log.fatal(
