@@ -410,6 +410,7 @@ def test_a_damaged_stream_is_refused(members: Callable[[], SnapshotMember], run_
         unread.close()
         while exporting.is_running():  # noqa: ASYNC110 - the process has no event
             await asyncio.sleep(0.01)
+        await asyncio.gather(*leader.source._ending)  # the loop may not have seen the exit yet
 
     run_loop(asyncio.wait_for(test(), 60))
 
