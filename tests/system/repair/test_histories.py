@@ -105,30 +105,32 @@ def test_members_that_have_nothing_beyond_a_forced_start_follow_it(form):
     survivor = cluster.members[0]
     survivor.flags += ("--force-new-cluster",)
     cluster.client(survivor.start()).put(b"later", b"write")
-    cluster.restart_all()
+    for member in cluster.members[1:]:  # started together, they would prefer their own quorum
+        member.start()
     wait_voters(cluster, survivor, 3, without=[before["m2"], before["m3"]])
     assert read(cluster, cluster.members[2], b"later") == b"write"
 
 
-def test_a_member_that_was_forced_in_isolation_yields_to_the_quorum(form):
+def test_two_histories_that_serve_when_they_meet_both_continue_and_report_it(form, doctor):
     cluster, before = started(form)
     *others, forced = cluster.members
     cluster.kill_all()
     forced.flags += ("--force-new-cluster",)
-    forced.start().pause()
+    cluster.client(forced.start()).put(b"branch", b"forced")
+    forced.pause()
     cluster.restart_all()
+    cluster.client(others[0]).put(b"branch", b"majority")
     forced.resume()
-    forced.wait_log("2 histories exist")
-    assert_refuses(cluster, forced)
+    for member in (forced, others[0]):
+        assert wait_finding(partial(doctor, at(member)), "history", "2 histories exist")["level"] == "action"
+    assert [read(cluster, member, b"branch") for member in cluster.members] == [b"majority"] * 2 + [b"forced"]
     assert [wait_voters(cluster, member, 3) for member in others] == [before] * 2
     assert not has_set_aside(cluster)
 
 
-def test_a_survivor_with_new_writes_does_not_yield_to_a_quorum_without_any(form):
-    cluster, _ = started(form)
+def test_a_quorum_without_new_writes_does_not_follow_a_survivor_even_after_a_restart(form):
+    cluster, before = started(form)
     survivor, *others = cluster.members
-    lease = cluster.client(survivor).grant(600).ID
-    cluster.wait_level()
     cluster.kill_all()
     survivor.flags += ("--force-new-cluster",)
     cluster.client(survivor.start()).put(b"later", b"write")
@@ -136,13 +138,17 @@ def test_a_survivor_with_new_writes_does_not_yield_to_a_quorum_without_any(form)
     for member in others:
         member.start(wait=False)
     wait_voters(cluster, others[0], 3)
-    cluster.client(others[0]).revoke(lease)  # as their timers would
-    cluster.client(others[0]).compact(2)
     survivor.start()
-    for member in others:
+    for member in cluster.members:
         member.wait_log("2 histories exist")
-        assert_refuses(cluster, member)
-    assert read(cluster, survivor, b"later") == b"write"
+    for member in others:
+        member.kill()
+    others[0].start(wait=False).wait_log("2 histories exist")
+    assert_refuses(cluster, others[0])
+    others[1].start()
+    assert [read(cluster, member, b"later") for member in cluster.members] == [b"write", None, None]
+    assert wait_voters(cluster, others[0], 3) == before
+    assert not has_set_aside(cluster)
 
 
 def test_tied_survivors_and_doctor_give_the_same_advice(form, doctor):

@@ -138,9 +138,9 @@ def test_the_forced_clone_of_a_drill_does_not_disturb_the_cluster(form):
     clone.flags += ("--force-new-cluster",)
     clone.start()
     cluster.restart_all()
-    clone.wait_log("its files are a clone of the member")
+    clone.wait_log("2 histories exist")
     clone.kill()
     clone.flags = flags
-    clone.start(wait=False).wait_log("its files are a clone of the member")
+    assert list(wait_voters(cluster, clone.start(), 1)) == ["m3"]
     assert [wait_voters(cluster, member, 3) for member in cluster.members] == [before] * 3
     assert not has_set_aside(cluster)

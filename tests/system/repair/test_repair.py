@@ -187,7 +187,9 @@ def test_a_wrong_wal_dir_causes_no_repair(form, tmp_path):
 def test_a_member_whose_directory_is_deleted_while_it_runs_returns(form):
     cluster, before = started(form)
     member = cluster.followers()[0]
-    member.data_dir.rename(member.data_dir.with_name("gone"))
+    member.pause()  # so that it creates no file meanwhile
+    shutil.rmtree(member.data_dir)
+    member.resume()
     wait_replaced(cluster, member, before)
 
 

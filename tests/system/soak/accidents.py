@@ -223,6 +223,8 @@ def _mount_late(now, member):
         _put_in_place(volume, one)
         with suppress(ProcessLookupError):
             one.resume()
+    for joined in members[1:]:  # one that has joined meanwhile stays on its newer files until it is restarted
+        joined.stop()
 
 
 def _drill(clone):
