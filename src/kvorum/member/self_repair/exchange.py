@@ -93,8 +93,8 @@ class StatusExchange:
         self._heard: Final = heard
         self._callers: Final[dict[Urls, None]] = {}
         """The members with data that have contacted this one. Its flags may not list them."""
-        self._former_ids: Final[set[int]] = set()
-        """The IDs under which callers have listed this member while it was empty."""
+        self._listed_as: Final[dict[str, int]] = {}
+        """By the address of a caller, the ID under which it last listed this member while that waited."""
         self.last = Responses([], {})
         """The responses of the last ``survey``."""
         self.aliases: Final[list[str]] = []
@@ -157,15 +157,16 @@ class StatusExchange:
         return self.last
 
     def _awaits_return(self, own: PeerStatus, caller: PeerStatus) -> bool:
-        """Note under which ID a caller lists an empty member, and return whether it is replacing that ID.
+        """Note under which ID a caller lists a waiting member, and return whether it is replacing that ID.
 
-        Between the removal and the addition no list has the member, which must not found a cluster then.
+        Between a removal or a forced start and the addition, no list has the member. It must not forget its
+        cluster then, and found another one.
         """
-        if own.member_id or not caller.is_at_listed_address:
+        if own.is_running or not caller.is_at_listed_address:
             return False
         if entry := entry_for(own, caller):
-            self._former_ids.add(entry.id)
-        return not self._former_ids.isdisjoint(caller.returning)
+            self._listed_as[caller.address] = entry.id
+        return self._listed_as.get(caller.address) in caller.returning
 
     def _forget_callers(
         self, own: PeerStatus, asked: Sequence[Urls], statuses: Sequence[PeerStatus], silent: Container[Urls]
