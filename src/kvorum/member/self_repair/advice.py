@@ -177,7 +177,10 @@ def explain(evidence: Evidence, silent: Mapping[tuple[str, ...], str]) -> Explan
     if not evidence.own.is_running and {peer.state for peer in evidence.peers} == {FOREIGN}:
         return NO_FLAGS
     if source := evidence.source:
-        return Explanation(f"it is not yet connected to the quorum of {source.head.name}")
+        own, head = evidence.own, source.head
+        is_unknown = own.is_running and not (head.member(own.member_id) or head.has_removed_asker)
+        remedies = (remedy(RemedyKind.EMPTY, own.name),) if is_unknown else ()
+        return Explanation(f"it is not yet connected to the quorum of {head.name}", remedies)
     members = [evidence.own, *evidence.peers]
     voting = [member for member in members if member.can_vote]
     # Raft dials the listed addresses, so members that have all moved never reach each other.

@@ -1,6 +1,6 @@
 """What one exchange of statuses proves: who shares its history, and who has a quorum. All is pure.
 
-Histories are told apart, but never ranked, because only an operator knows which of them is the wanted one.
+It distinguishes histories, but never ranks them, because only an operator knows which one is wanted.
 """
 
 from collections.abc import Iterable, Sequence

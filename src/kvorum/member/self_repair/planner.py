@@ -81,7 +81,7 @@ def _without_unrelated_clusters(seen: Observation) -> Observation:
         return seen  # the operator has said to join these addresses, and etcd ignores their names, too
     silent = dict(seen.silent)
     for peer in unrelated:
-        silent[(peer.address,)] = f"{peer.name} runs there, whose cluster has no member of --initial-cluster"
+        silent[(peer.address,)] = f"{peer.name} runs there, in a cluster with other member names"
     return replace(seen, peers=[peer for peer in seen.peers if peer not in unrelated], silent=silent)
 
 
@@ -90,7 +90,7 @@ def _is_unrelated(peer: PeerStatus, seen: Observation) -> bool:
     own = seen.own
     if not peer.members or own.has_cluster_of(peer):
         return False
-    return {own.name, *own.names, *seen.listed_names}.isdisjoint([peer.name, *peer.names])
+    return {own.name, *(own.names or seen.listed_names)}.isdisjoint([peer.name, *peer.names])
 
 
 def _unread(seen: Observation, evidence: Evidence) -> Decision:
