@@ -99,7 +99,9 @@ class Member:
             raise BootstrapError(
                 f"{config.member_path} was replaced during the start: start the member again"
             )
-        self._directory = OwnDirectory(config.member_path, config.snap_path, config.wal_path)
+        self._directory = OwnDirectory(
+            config.member_path, config.snap_path, config.wal_path, is_overwritten=parts.wal.is_overwritten
+        )
         return self._directory
 
     def fail(self, error: BaseException) -> None:

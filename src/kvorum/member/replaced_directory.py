@@ -26,7 +26,7 @@ _REMEDIES: Final = {
     " restart the member with that path in --data-dir or --wal-dir.",
     Location.UNMOUNTED: "Mount the volume with the newer files again.",
     Location.DELETED: "If no other member has the data, copy the keys out with kvorumctl make-mirror while"
-    " this one still serves.",
+    " this one still serves. Once it has stopped, only its peers or a backup have the newer data.",
 }
 
 

@@ -10,6 +10,7 @@ check needs only the path, and does nothing in the offline tools.
 import errno
 import os
 import weakref
+from collections.abc import Callable
 from contextlib import ExitStack
 from enum import Enum
 from pathlib import Path
@@ -101,8 +102,13 @@ class _OpenFolder:
 class OwnDirectory:
     """The folders in which a member has opened its files. Any thread may use it until ``close``."""
 
-    def __init__(self, *folders: Path) -> None:
-        """Open the folders, and guard them until ``release``. Raises OSError."""
+    def __init__(self, *folders: Path, is_overwritten: Callable[[], bool] = bool) -> None:
+        """Open the folders, and guard them until ``release``. Raises OSError.
+
+        ``is_overwritten`` returns whether the files in the last folder were replaced one by one, as by rsync.
+        """
+        self._is_overwritten: Final = is_overwritten
+        self._overwritten: Replacement | None = None
         handles = ExitStack()
         self.close: Final = weakref.finalize(self, handles.close)
         self._folders: Final = [_OpenFolder(path, handles) for path in folders]
@@ -116,7 +122,9 @@ class OwnDirectory:
 
     def replacement(self) -> Replacement | None:
         """Return the first folder that is replaced now, if any."""
-        return next(filter(None, (folder.replacement() for folder in self._folders)), None)
+        if self._is_overwritten():  # this is remembered, because it no longer shows once the files are closed
+            self._overwritten = Replacement(self._folders[-1].path, Location.DELETED)
+        return next(filter(None, (folder.replacement() for folder in self._folders)), self._overwritten)
 
     def release(self) -> None:
         """Stop guarding the paths. ``replacement`` still works."""

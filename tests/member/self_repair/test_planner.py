@@ -81,6 +81,7 @@ WITHOUT_C = [replace(member, members=listing("ab"), has_removed_asker=True) for 
 UNREAD = PeerStatus(name="c", peer_urls=(url("c"),), state="starting", files=FileState.UNREAD, cluster_id=7)
 SECOND_CLUSTER = runs("d", "d", cluster_id=8, members=listing("d"))
 FORCED_COPY = forced("c", peer_urls=(url("d"),))
+WITH_LEARNER = *listing("a"), MemberInfo(IDS["b"], (url("b"),), "b", is_learner=True)
 SAW_MORE_OF_C = {IDS["c"]: Promise(2, 0, 10, 10)}
 
 # fmt: off
@@ -124,6 +125,7 @@ EXAMPLES = [
             UNREAD, *QUORUM, force=Force.ASKED, age=0, says="remove the flag"),
     example("a leader without a quorum gets time to step down", "UNREAD",
             UNREAD, QUORUM[0], force=Force.ASKED, age=0),
+    example("an election gets time to end", "UNREAD", UNREAD, runs("a"), runs("b"), force=Force.ASKED, age=0),
     example("a forgotten flag is not repeated", "CHECKING ReadFiles", UNREAD, force=Force.REPEATED),
     example("a flag that may be forgotten is refused", "ENDED Exit", UNREAD, force=Force.UNCERTAIN),
     example("a removal by an operator is final", "ENDED StayOut", runs("c"), *WITHOUT_C, told_removed=0),
@@ -156,6 +158,10 @@ EXAMPLES = [
     example("nor on another name at a listed address", "RUNNING Found", empty("d", at="c"), callers=QUORUM),
     example("a second cluster at an old address is not joined", "EMPTY Wait",
             empty("c"), replace(SECOND_CLUSTER, peer_urls=(url("a"),)), silent="b", says="d runs there"),
+    example("not even under the old name", "EMPTY Wait",
+            empty("c"), SECOND_CLUSTER, silent="b", listed_names="bcd", says="--initial-cluster-state"),
+    example("unless the operator says so", "EMPTY Join",
+            empty("c"), SECOND_CLUSTER, silent="b", listed_names="bcd", only_joins=True),
     example("it does not hold up a repair", "EMPTY Join",
             empty("c"), *QUORUM, SECOND_CLUSTER, listed_names="abcd", says="asked=PeerStatus(name='a'"),
     *(example(f"{files} files at another address wait", "CLONE Wait",
@@ -171,7 +177,10 @@ EXAMPLES = [
             starts("c", at="d"), *QUORUM, silent="c", state=RepairState.CLONE),
     example("a forced copy at another address is not followed", "OTHER_HISTORY Wait",
             starts("a"), FORCED_COPY, silent="bc", says="member update"),
-    example("its original reports it", "RUNNING Wait", runs("c", "a"), *QUORUM, callers=[FORCED_COPY]),
+    example("nor joined", "EMPTY Wait", empty("a"), FORCED_COPY, says="member update"),
+    example("the copy of an only voter leaves its learner alone", "CLONE Wait",
+            starts("a", at="d", members=WITH_LEARNER), runs("a", "a", members=WITH_LEARNER)),
+    example("the original reports a forced copy", "RUNNING Wait", runs("c", "a"), *QUORUM, callers=[FORCED_COPY]),
     example("also if both lead under one ID", "RUNNING Wait",
             runs("c", "c"), runs("a", "c"), callers=[FORCED_COPY], says="2 histories"),
 

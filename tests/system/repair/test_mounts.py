@@ -103,6 +103,14 @@ def test_a_member_that_cannot_continue_waits_for_its_own_directory(form, doctor)
     assert read(cluster, member, key) == b"newer"
 
 
+def test_files_that_are_replaced_one_by_one_are_reported(form):
+    cluster, _ = started(form, 1)
+    (member,) = cluster.members
+    for segment in list(member.data_dir.glob("member/wal/*.wal")):
+        shutil.copy(segment, member.data_dir / "incoming").rename(segment)
+    assert "were deleted" in member.wait_log(PROBLEM)
+
+
 def test_no_segment_is_created_in_a_wal_dir_that_was_replaced(form, tmp_path):
     cluster, _ = started(form, 1, (*REPAIR, f"--wal-dir={tmp_path / 'log'}"))
     (member,) = cluster.members

@@ -126,7 +126,8 @@ def refusal_of_force(with_leader: Sequence[PeerStatus]) -> str:
     members = ", ".join(f"{member.name} at {member.address}" for member in with_leader)
     return (
         f"refusing --force-new-cluster, because the cluster {hex_id(with_leader[0].cluster_id)} has a live"
-        f" leader, according to {members}. To stay in that cluster, remove the flag. To continue from this"
+        f" leader, according to {members}. To stay in that cluster, remove the flag now, because a restart"
+        " with it takes effect whenever there is no leader. To continue from this"
         " member instead, stop those members first. To get a separate cluster with the same data, use"
         " `kvorumctl snapshot save` and `kvorumutl snapshot restore`"
     )
@@ -157,10 +158,23 @@ def copy_at_other_address(
 def survivor_at_other_address(survivor: PeerStatus) -> Explanation:
     """Explain that a member follows a forced survivor only at the address that the member list has for it."""
     cause = (
-        f"{survivor.name} ({hex_id(survivor.member_id)}) has been forced and responds at {survivor.address},"
+        f"{survivor.name} ({hex_id(survivor.member_id)}) responds at {survivor.address},"
         " but its member list has another address for it"
     )
     return Explanation(cause, (remedy(RemedyKind.UPDATE_MEMBER, survivor.name),))
+
+
+def possibly_other_cluster(head: PeerStatus, silent: Mapping[tuple[str, ...], str]) -> Explanation:
+    """Explain that an empty member does not join a cluster that may have reused one of its addresses."""
+    cause = (
+        f"the cluster of {head.name} lists neither it nor the other members of --initial-cluster, which may be"
+        f" its real cluster: {silence(silent)}"
+    )
+    text = (
+        f"Start the other members of --initial-cluster. To join {head.name} without them, set"
+        " --initial-cluster-state existing."
+    )
+    return Explanation(cause, (Remedy(RemedyKind.START, (), text),))
 
 
 def continued_without(own: PeerStatus, silent: Mapping[tuple[str, ...], str]) -> Explanation:
@@ -195,8 +209,8 @@ def histories_beside_leader(evidence: Evidence) -> Explanation | None:
     # No decision rests on a copy at another address, but the operator must know if it serves.
     copies = [peer for peer in filter(own.has_cluster_of, evidence.responses) if peer not in evidence.peers]
     serving = [copy for copy in copies if copy.leader and _serves_apart(copy, own)]
-    if evidence.other_history:
-        return several_histories(evidence)
+    if evidence.other_history and (several := several_histories(evidence)):
+        return several
     if not serving:
         return None
     why = _describe([[own, *evidence.same_history], serving])

@@ -124,7 +124,7 @@ class Evidence:
     @property
     def original(self) -> PeerStatus | None:
         """The process that has this member's ID or name at this member's address, if this one is a copy."""
-        if self.own.is_only_voter:  # it is a cluster of its own, and takes no member's place
+        if len(self.own.members) == 1:  # it is a cluster of its own, and takes no member's place
             return None
         return next(filter(self._is_original, self.responses), None)
 

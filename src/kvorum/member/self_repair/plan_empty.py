@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from kvorum.member.self_repair import advice
 from kvorum.member.self_repair.advice import NO_FLAGS, Explanation, explain, several_histories, silence
 from kvorum.member.self_repair.evidence import Evidence, Quorum, best_informed, only
 from kvorum.member.self_repair.states import (
@@ -36,9 +37,27 @@ def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decisio
         quorums = [quorum for quorum in quorums if quorum.head.cluster_id in listed_in]
     elif seen.age < LISTENING_AGE:
         return become(RepairState.EMPTY)
-    if quorum := only(quorums):
-        return become(RepairState.EMPTY, join(seen, quorum))
-    return become(RepairState.EMPTY, Wait(explain(evidence, seen.silent)))
+    quorum = only(quorums)
+    if quorum is None:
+        return become(RepairState.EMPTY, Wait(explain(evidence, seen.silent)))
+    head = quorum.head
+    if not listed_in and _may_be_reused_address(seen, head):
+        return become(RepairState.EMPTY, Wait(advice.possibly_other_cluster(head, seen.silent)))
+    if head.is_only_voter and not head.is_at_listed_address:  # as a learner, it would dial the wrong address
+        return become(RepairState.EMPTY, Wait(advice.survivor_at_other_address(head)))
+    return become(RepairState.EMPTY, join(seen, quorum))
+
+
+def _may_be_reused_address(seen: Observation, head: PeerStatus) -> bool:
+    """Return whether the silent addresses in the flags could be this member's cluster instead (rule 4).
+
+    A removed host that has founded its own cluster may still be in the flags, and even under its name.
+    """
+    # The operator has asked for a join, or the cluster has a reason not to list its former members.
+    if seen.only_joins or head.returning or head.is_restored:
+        return False
+    listed = {url for member in head.members for url in member.peer_urls}
+    return sum(map(listed.isdisjoint, seen.silent)) >= len(head.members)
 
 
 def _found(state: RepairState, seen: Observation, evidence: Evidence) -> Decision:

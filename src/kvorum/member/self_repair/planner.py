@@ -32,7 +32,7 @@ from typing import Final
 from kvorum.member.self_repair import plan_empty, plan_running, plan_start
 from kvorum.member.self_repair.advice import UNCERTAIN_FORCE, refusal_of_force
 from kvorum.member.self_repair.comparison import missing_proof
-from kvorum.member.self_repair.evidence import Evidence, live_quorums
+from kvorum.member.self_repair.evidence import Evidence, live_quorums, majority_among
 from kvorum.member.self_repair.states import (
     TRANSITIONS,
     WITH_RAFT,
@@ -52,7 +52,7 @@ from kvorum.member.self_repair.states import (
 from kvorum.member.self_repair.status import FileState, PeerStatus
 
 STALE_LEADER_AGE: Final = 3.0
-"""Election timeouts after which a leader without a quorum has stepped down, and its followers know that."""
+"""Election timeouts after which a leader without a quorum has stepped down, and an election has ended."""
 
 
 def decide(state: RepairState, seen: Observation) -> Decision:
@@ -109,11 +109,13 @@ def _force(seen: Observation, evidence: Evidence) -> Decision:
     members = evidence.same_history + evidence.other_history
     # A learner never campaigns, so it does not notice that its leader is gone.
     with_leader = [member for member in members if member.leader and member.is_voter]
-    if not with_leader:
-        return become(RepairState.RUNNING, ReadFiles(is_forced=True), Start())
-    if live_quorums(members) or seen.age >= STALE_LEADER_AGE:
+    # A leader may be about to step down, or to be elected. Neither moment must decide.
+    may_elect = majority_among([member for member in members if member.can_vote])
+    if (with_leader or may_elect) and seen.age < STALE_LEADER_AGE and not live_quorums(members):
+        return become(RepairState.UNREAD)
+    if with_leader:
         return become(RepairState.ENDED, Exit(refusal_of_force(with_leader)))
-    return become(RepairState.UNREAD)
+    return become(RepairState.RUNNING, ReadFiles(is_forced=True), Start())
 
 
 def _with_other_directory(state: RepairState, seen: Observation) -> Decision:

@@ -380,7 +380,10 @@ class SelfRepair:
         self._close()
         read = self._read = self._unread()
         read.addresses, read.seen = self.records.peers()
-        if not (self._may_force and self.records.has_data):
+        if not self._may_force:
+            return
+        if not self.records.has_data:
+            self._log.warn("--force-new-cluster has no effect without data; check --data-dir and its mount")
             return
         self._may_force, last = False, self.records.identity()
         # Opening the files would either force them or fail where only a forced start succeeds.

@@ -637,6 +637,14 @@ class Wal:
                 self._disk.unlink(spare.path)
         return end
 
+    def is_overwritten(self) -> bool:
+        """Return whether another file has taken the name of the last segment. Any thread may ask."""
+        tail = self._segments[-1]
+        try:
+            return os.fstat(tail.handle).st_nlink == 0 and os.path.exists(tail.path) and tail.handle >= 0
+        except OSError:  # the log is closed
+            return False
+
     def segment_paths(self) -> list[str]:
         """Return the paths of the open segments, oldest first."""
         with self._lock:
