@@ -8,6 +8,9 @@ from kvorum.sim.run import run
 
 pytestmark = pytest.mark.long
 
+IN_PAIRS = {"force_a_copy", "drill", "reuse_host", "change_all_addresses", "mount_over", "fill_disk"}
+"""The tasks that CI already runs in ``test_paired.py``."""
+
 
 def _trace(seed: int, *tasks: str) -> str:
     lines: list[str] = []
@@ -17,7 +20,10 @@ def _trace(seed: int, *tasks: str) -> str:
     return "\n".join(lines)
 
 
-@pytest.mark.parametrize("task", OPERATOR_TASKS)
+@pytest.mark.parametrize(
+    "task",
+    [pytest.param(task, marks=[pytest.mark.slow] if task in IN_PAIRS else []) for task in OPERATOR_TASKS],
+)
 def test_a_task_ends_with_full_strength(task: str) -> None:
     assert _trace(1, task).count("the cluster has its full strength") == 2
 
@@ -39,6 +45,7 @@ def test_an_unknown_task_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
     assert "no task rest" in capsys.readouterr().err
 
 
-def test_a_forced_member_yields_to_a_quorum_of_which_it_reaches_one_member() -> None:
-    trace = _trace(5, "force")
-    assert "restarts: 2 histories exist" in trace.split("operator: connects")[1]
+def test_two_histories_that_meet_both_serve_until_the_operator_chooses() -> None:
+    meeting, choice = _trace(1, "force").split("operator: connects", 1)[1].split("operator: stops", 1)
+    assert "restarts" not in meeting
+    assert "choose a history" in choice

@@ -15,6 +15,7 @@ from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.profile import Profile, draw_repair
 from kvorum.sim.run import Run, run
+from kvorum.sim.trace import HistoryLostError
 
 pytestmark = pytest.mark.long
 
@@ -158,6 +159,7 @@ def test_a_new_leader_takes_out_no_member_while_another_one_is_between_its_ids()
 
     trace = _tell(story, "repair_before_addition", members=5)
     assert trace.count("the cluster has added this member") == 2
+    assert "the cluster has its full strength" in trace
 
 
 @pytest.mark.parametrize("step", ["repair_before_set_aside", "repair_after_set_aside"])
@@ -180,3 +182,23 @@ def test_a_member_does_not_wait_for_the_response_of_a_leader_that_has_lost_its_p
 
     trace = _tell(story, "repair_before_addition", power=True)
     assert float(re.search(r"([\d.]+) m.: added a member", trace)[1]) < FOUNDED_SECONDS + 6
+
+
+def test_the_log_of_a_harmed_member_counts_while_it_is_down() -> None:
+    """Otherwise a recovery that has not waited for this member would pass as a loss of all copies."""
+    storm = Run(1, replace(CALM, seconds=5.0), None)
+    cluster, checker = storm.cluster, storm.cluster.raft_checker
+
+    async def story() -> None:
+        await asyncio.sleep(FOUNDED_SECONDS)
+        member = _followers(cluster)[0]
+        checker.harmed.add(member.id)
+        cluster.crashed(member, power=False)
+        assert checker._readable_end(member.id) >= checker.newest_entry(member.id) > (1, 3)
+        member.volume.wipe()
+        assert checker._readable_end(member.id) == (0, 0)
+        raise HistoryLostError
+
+    cluster.spawn(story())
+    verdict = storm.verdict()
+    assert (verdict.what, verdict.exemptions) == ("", ("history-lost",))

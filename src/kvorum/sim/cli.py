@@ -28,16 +28,20 @@ _DRAW: Final = {
 def main(arguments: Sequence[str]) -> int:
     """Run the seeds. Returns 0 if all passed, 1 if one failed, 2 if the arguments are wrong."""
     options = _parser().parse_args(arguments)
+    seeds = range(options.seed, options.seed + 1) if options.seeds is None else options.seeds
     try:
         changes = _changes(options.set)
-        profiles.adjusted(profiles.Profile(), changes)
+        for seed in seeds:
+            if options.bug:
+                injected_bugs.BUGS[options.bug].profile_with(changes)
+            else:
+                _profile(seed, changes, options.mode)
     except ValueError as error:
         sys.stderr.write(f"error: {error}\n")
         return 2
     if options.record:
         _record(options.seed, options.bug, changes, options.mode)
         return 0  # the recording has the verdict
-    seeds = range(options.seed, options.seed + 1) if options.seeds is None else options.seeds
     if len(seeds) == 1:
         verdict = _run((seeds[0], options.bug, changes, options.verbose, options.mode))
         _report(verdict, options)

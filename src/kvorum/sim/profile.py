@@ -277,10 +277,15 @@ def draw_paired(seed: int) -> Profile:
 
 
 def adjusted(profile: Profile, changes: dict[str, Any]) -> Profile:
-    """Return a profile with some fields changed. Raises ValueError if a field does not exist."""
+    """Return a profile with some fields changed. Raises ValueError for unknown fields and conflicts."""
     unknown = changes.keys() - {field.name for field in fields(Profile)}
     if unknown:
         raise ValueError(f"a profile has no {', '.join(sorted(unknown))}")
     if unknown := set(changes.get("operator_tasks", ())) - set(OPERATOR_TASKS):
         raise ValueError(f"an operator has no task {', '.join(sorted(unknown))}")
-    return replace(profile, **changes)
+    profile = replace(profile, **changes)
+    if profile.paired and not profile.operator_tasks:
+        raise ValueError("a paired run needs one of the operator_tasks")
+    if profile.etcd_members and not (profile.paired and 0 < profile.etcd_members < profile.members):
+        raise ValueError("etcd_members needs a paired run, and must leave a member with self-repair")
+    return profile

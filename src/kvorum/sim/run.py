@@ -133,7 +133,7 @@ class Run:
         self._v2_steps: Final[dict[str, list[linearizability.Step]]] = {}
         self._v2_streams: V2Streams | None = None
         self._exemptions: tuple[str, ...] = ()
-        self.outcome = comparison.Outcome()
+        self.outcome = comparison.ServiceRecord()
         """What the clients have seen in one half of a paired run."""
 
     def verdict(self) -> Verdict:

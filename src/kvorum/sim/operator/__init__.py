@@ -3,11 +3,15 @@
 ``python -m kvorum.sim --operator --seed N`` runs a few rounds. Each has one task, often with an accident, and
 ends when all members vote again. Restores and forced starts begin other histories, so this mode has its own
 client and checkers. They know the disks and what the operator has done, and use no evidence of the members.
+``--paired`` runs one task twice instead, with and without self-repair.
 
 | module | contents |
 |---|---|
 | ``rounds.py`` | the order of a run, and the return to full strength |
 | ``tasks.py`` | the operator's work, the mistakes and the accidents |
+| ``commands.py`` | ``member add``, ``member remove`` and ``member update`` |
+| ``comparison.py`` | compares the two runs of a pair, and lists the deliberate exceptions |
+| ``plain_start.py`` | how an empty member without self-repair finds its cluster |
 | ``remedies.py`` | compares the members' advice, and follows it |
 | ``hosts.py`` | the hosts with their supervisors, volumes and links |
 | ``backups.py`` | saves and restores a backup |
@@ -15,14 +19,5 @@ client and checkers. They know the disks and what the operator has done, and use
 | ``unchecked.py`` | switches off the checkers that assume one history |
 | ``bugs.py`` | deliberate bugs that this mode must find |
 
-| checker | rule |
-|---|---|
-| ``lost-write`` | an acknowledged write stays, unless the operator or an accident takes its last copy |
-| ``restore-undone`` | after a restore, the cluster has the backup's writes and none that it took back |
-| ``two-histories`` | members of one cluster ID that reach each other do not serve different histories |
-| ``full-strength`` | with a healthy majority, all members vote again, without a remedy that costs data |
-| ``same-advice`` | members that reach each other and the same others give the same advice |
-| ``advice-helps`` | following the advice ends in a cluster in which all members vote and serve |
-| ``keeps-id`` | a member of a healthy majority keeps its ID, also after a move |
-| ``wrong-data`` | a member that was outvoted never serves that data again |
+``docs/design/simulator.md`` says what each checker requires.
 """

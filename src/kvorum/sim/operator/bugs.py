@@ -10,6 +10,7 @@ from kvorum.member.self_repair import (
     advice,
     comparison,
     evidence,
+    exchange,
     monitor,
     plan_start,
     planner,
@@ -19,7 +20,7 @@ from kvorum.member.self_repair.shell import SelfRepair
 from kvorum.member.self_repair.states import ReadFiles, RepairState, become
 from kvorum.sim.bugs.bug import Bug
 from kvorum.sim.bugs.bug_patches import Function, always_false, do_nothing
-from kvorum.sim.bugs.repair_patches import always_true, false_property
+from kvorum.sim.bugs.repair_patches import always_true
 from kvorum.sim.profile import OPERATOR_DEFAULTS
 from kvorum.storage import own_directory
 
@@ -64,6 +65,10 @@ def _call_former_members(original: Function) -> Function:
     return observe
 
 
+def _prefer_forced_history(_original: Function) -> Any:
+    return property(lambda self: not any(peer.fork_from(self.own) for peer in self.other_history))
+
+
 OPERATOR_BUGS: Final = {
     "ignore-unreadable-verdict": Bug(
         "a member that cannot read the scrubber's verdict serves its data again",
@@ -78,8 +83,8 @@ OPERATOR_BUGS: Final = {
     "open-gate": Bug(
         "members exchange Raft's messages although they have different histories",
         ((PeerGate, "admits", always_true), (monitor.Monitor, "heard", _ignore_nobody)),
-        ("restore-undone", "lost-write", "two-histories"), 20,
-        _doing("restore", founded_as_etcd=True, accidents=1.0),
+        ("restore-undone", "lost-write", "two-histories", "full-strength"), 20,
+        _doing("restore", founded_as_etcd=True, members=5),
     ),
     "compare-only-positions": Bug(
         "members take entries with the same term and index for the same entries",
@@ -103,12 +108,16 @@ OPERATOR_BUGS: Final = {
     ),
     "yield-to-another-history": Bug(
         "a quorum stops serving when the copy from a recovery drill appears",
-        ((evidence.Evidence, "can_continue", false_property),),
+        ((evidence.Evidence, "can_continue", _prefer_forced_history),),
         ("quorum-stopped",), 10, _doing("drill", paired=True, idle=True),
     ),
     "claim-a-former-address": Bug(
         "a cluster takes in the empty host at an address of its old --initial-cluster",
-        ((SelfRepair, "_observe", _call_former_members), (evidence, "caller_counts", always_true)),
+        (
+            (SelfRepair, "_observe", _call_former_members),
+            (exchange, "_may_list", always_true),
+            (evidence, "caller_counts", always_true),
+        ),
         ("foreign-data",), 10, _doing("reuse_host", paired=True, idle=True),
     ),
     "overlook-a-mount": Bug(

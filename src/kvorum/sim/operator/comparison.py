@@ -38,12 +38,15 @@ class Sample:
     misses_a_status: bool = False
     """Whether a member is stopped, out of reach, without a log, or without the status route."""
     waits_for_directory: bool = False
-    is_forked: bool = False
+    waits_beside_other_history: bool = False
+    """Whether it waits for that reason, after the operator has made a second history possible."""
+    is_outdated_among_etcd: bool = False
+    is_idle_drill_beside_etcd: bool = False
 
 
 @final
 @dataclass
-class Outcome:
+class ServiceRecord:
     """What the clients have seen in one run."""
 
     seconds: list[dict[str, Sample]] = field(default_factory=list)
@@ -52,21 +55,23 @@ class Outcome:
     next_choice: float = 0.0
     """The operator's next random number, which shows whether both runs have made the same choices."""
 
-    def first(self, service: Service) -> str:
-        """Describe the first sample of a kind, or return an empty text."""
-        for second, samples in enumerate(self.seconds):
-            for name, sample in samples.items():
-                if sample.service is service:
-                    return f"{name} {service.value} in second {second} of the task"
-        return ""
+    def find(self, service: Service) -> list[tuple[int, str, Sample]]:
+        """Return the samples of one kind, each after its second and its host."""
+        return [
+            (second, name, sample)
+            for second, samples in enumerate(self.seconds)
+            for name, sample in samples.items()
+            if sample.service is service
+        ]
 
 
 class Exemption(NamedTuple):
-    """A situation in which self-repair deliberately serves less. ``applies`` gets both runs' samples."""
+    """A situation in which self-repair deliberately does worse. ``applies`` gets both runs' samples."""
 
     applies: Callable[[Sample, Sample], bool]
     situation: str
     reason: str
+    excuses: Service = Service.NONE
 
 
 EXEMPTIONS: Final = {
@@ -91,29 +96,62 @@ EXEMPTIONS: Final = {
         " has no log or runs etcd.",
         "That member's volume may be the only one with the last acknowledged writes.",
     ),
+    "other-history": Exemption(
+        lambda sample, _control: sample.waits_beside_other_history,
+        "After a rollback, a restore or a forced start, the member has entries that the quorum lacks.",
+        "Raft would overwrite these entries or mix both histories. Only an operator knows which one to keep.",
+    ),
+    "outdated-among-etcd": Exemption(
+        lambda sample, _control: sample.is_outdated_among_etcd,
+        "The member has returned to older files, and all other members run etcd.",
+        "It may have forgotten a vote, so it needs a new ID, which etcd gives only after `member add`.",
+    ),
     "replaced-directory": Exemption(
         lambda sample, _control: sample.waits_for_directory,
         "A volume was mounted over a running member, which then needs a new file.",
         "A restart would exchange the member's newer files for the older ones on the volume.",
     ),
+    "drill-beside-etcd": Exemption(
+        lambda sample, _control: sample.is_idle_drill_beside_etcd,
+        "A forced copy boots at a member's address, in an idle cluster whose quorum needs a member of etcd."
+        " That member exits as removed, and the others follow the copy and serve its data.",
+        "Without a quorum or an entry beyond the fork, this looks exactly like a real recovery. The former"
+        " data stays in `set-aside` and on the member of etcd.",
+        excuses=Service.FOREIGN,
+    ),
 }
-"""All deliberate exceptions. ``docs/design/simulator.md`` has the same table. None excuses lost data."""
+"""All deliberate exceptions. ``docs/design/simulator.md`` has the same table. None excuses a lost write."""
 
 
-def compare(repaired: Outcome, control: Outcome) -> tuple[str, ...]:
+def compare(repaired: ServiceRecord, control: ServiceRecord) -> tuple[str, ...]:
     """Return the exemptions that a pair of runs needs. Raises ViolationError if self-repair did worse."""
     if repaired.next_choice != control.next_choice:
         raise ViolationError("program", "the operator has made different choices in the two runs")
+    used: set[str] = set()
     for checker, service in (("foreign-data", Service.FOREIGN), ("lost-write", Service.INCOMPLETE)):
-        if (what := repaired.first(service)) and not control.first(service):
-            raise ViolationError(checker, f"{what}, but no member does without self-repair")
+        if control.find(service):
+            continue
+        for second, name, sample in repaired.find(service):
+            if not (exemption := _exemption(sample, Sample(Service.CORRECT))):
+                what = f"{name} {service.value} in second {second} of the task, but only with self-repair"
+                raise ViolationError(checker, what)
+            used.add(exemption)
     if repaired.destroyed and not control.destroyed:
         raise ViolationError("lost-write", f"{repaired.destroyed} writes survive only without self-repair")
-    names = sorted({name for samples in repaired.seconds for name in samples})
-    return tuple(sorted({used for name in names for used in _compare_service(name, repaired, control)}))
+    for name in sorted({name for samples in repaired.seconds for name in samples}):
+        used |= _compare_service(name, repaired, control)
+    return tuple(sorted(used))
 
 
-def _compare_service(name: str, repaired: Outcome, control: Outcome) -> set[str]:
+def _exemption(sample: Sample, control: Sample) -> str:
+    """Return the name of the first exemption that applies, or an empty text."""
+    for name, row in EXEMPTIONS.items():
+        if row.excuses is sample.service and row.applies(sample, control):
+            return name
+    return ""
+
+
+def _compare_service(name: str, repaired: ServiceRecord, control: ServiceRecord) -> set[str]:
     """Check one host, and return the exemptions that its outages need."""
     used: set[str] = set()
     outage: list[str] = []  # for each second, the exemption that applies, or an empty text
@@ -122,7 +160,7 @@ def _compare_service(name: str, repaired: Outcome, control: Outcome) -> set[str]
         if not (sample and other) or sample.service is not Service.NONE or other.service is Service.NONE:
             outage = []
             continue
-        outage.append(next((key for key, row in EXEMPTIONS.items() if row.applies(sample, other)), ""))
+        outage.append(_exemption(sample, other))
         if outage.count("") > TOLERATED_SECONDS:
             what = (
                 f"{name} serves only without self-repair from second {second + 1 - len(outage)} of the task"

@@ -10,7 +10,7 @@ from kvorum.member.start.bootstrap import Bootstrap, Machine
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.operator.commands import member_remove
-from kvorum.sim.operator.comparison import Outcome, Sample
+from kvorum.sim.operator.comparison import Sample, ServiceRecord
 from kvorum.sim.operator.hosts import Hosts, Round
 from kvorum.sim.operator.remedies import Remedies
 from kvorum.sim.operator.tasks import EXCHANGE_SECONDS, OBSERVED_SECONDS, OperatorTasks
@@ -60,7 +60,7 @@ class Rounds:
             self._check_ids(ids)
         cluster.trace.note(f"done: {len(self._writes.required)} writes are kept")
 
-    async def run_without_advice(self, outcome: Outcome) -> None:
+    async def run_without_advice(self, outcome: ServiceRecord) -> None:
         """Do the first task as one half of a paired run, and record what the hosts serve."""
         cluster, hosts, writes = self._cluster, self._hosts, self._writes
         for host in hosts.dice.sample(hosts.members, cluster.profile.etcd_members):
@@ -92,7 +92,7 @@ class Rounds:
                 running.process.create_task(running.peers.leader_transfer.move_leader(host.id))
         raise ViolationError("full-strength", "the founders do not serve")
 
-    async def _keep_sampling(self, outcome: Outcome) -> None:
+    async def _keep_sampling(self, outcome: ServiceRecord) -> None:
         hosts = self._hosts
         while True:
             hosts.check_mounted_volumes()
@@ -103,10 +103,13 @@ class Rounds:
             await asyncio.sleep(1.0)
 
     async def _sample(self, host: SimulatedMember, samples: dict[str, Sample]) -> None:
-        hosts, done = self._hosts, self._hosts.round
+        hosts, done, profile = self._hosts, self._hosts.round, self._cluster.profile
+        is_idle_drill = profile.idle and profile.operator_tasks[0] == "drill"
         reached = [member for member in hosts.reached_by(host) if member not in hosts.stopped]
         trusted = {member.name for member in reached} - done.lost - done.copied - done.unmounted
         is_copy = host in hosts.clones or host.name in done.copied & done.unannounced
+        is_among_etcd = not any(member.config.auto_repair for member in hosts.members if member is not host)
+        state = None if host.self_repair is None else host.self_repair.shell.state
         samples[host.name] = Sample(
             await self._writes.sample(host),
             was_forced_beside_leader=host.name in done.forced_beside_leader,
@@ -114,7 +117,10 @@ class Rounds:
             lacks_trusted_majority=2 * len(trusted) <= len(hosts.members) < 2 * len(reached),
             misses_a_status=sum(map(_can_describe_log, reached)) < len(hosts.members),
             waits_for_directory=host.waits_for_directory,
-            is_forked=done.is_forked,
+            waits_beside_other_history=(done.is_forked or done.has_new_ids)
+            and state is RepairState.OTHER_HISTORY,
+            is_idle_drill_beside_etcd=is_idle_drill and profile.etcd_members >= profile.members // 2,
+            is_outdated_among_etcd=is_among_etcd and (host.name in done.lost or done.has_new_ids),
         )
 
     def _found(self) -> None:

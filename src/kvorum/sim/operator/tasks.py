@@ -306,7 +306,7 @@ class OperatorTasks:
         hosts.start(new)
 
     async def force(self) -> None:
-        """Force any member without advice, while the others are only stopped or out of reach."""
+        """Force any member without advice, while the others are stopped, out of reach or partly lost."""
         hosts, (host, *others) = self._hosts, self._hosts.some(len(self._hosts.members))
         await self._accident(may_harm=False)
         hosts.round.is_forked = True
@@ -314,6 +314,9 @@ class OperatorTasks:
             hosts.stop(host)
             await hosts.pause()  # so it may lack writes
             hosts.stop(*others)
+            if self._maybe():  # a real loss, in which the operator picks the worse of two survivors
+                for lost in others[1:]:
+                    hosts.wipe(lost)
         elif self._dice.random() < 0.8:
             hosts.isolate(host)
         hosts.force(host)

@@ -46,7 +46,7 @@ class UncheckedRepairs(RepairChecker):
     _has_forced = False
 
     def opens(self, member: "SimulatedMember", *, is_forced: bool, **_options: object) -> None:
-        """Check that a member opens its own files, and forces them if it was told to."""
+        """Check that a member opens its own files, and forces them if it has the flag."""
         self._has_forced |= is_forced
         if member.volume.hidden is not None:
             raise ViolationError("older-files", f"{member.name} restarts on the volume that hides its files")

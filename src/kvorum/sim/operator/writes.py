@@ -15,8 +15,9 @@ from kvorum.sim.trace import ViolationError
 
 NOTICE_SECONDS: Final = 5.0
 """The time after a start or a new link within which members must have compared their histories."""
-REPORT_SECONDS: Final = 10.0
-"""The time within which two members that serve different histories must report that."""
+REPORT_SECONDS: Final = 20.0
+"""The time within which two members that serve different histories must report that. A problem is
+reported only after ten election timeouts, and each check waits for the members that are out of reach."""
 _ALL: Final = RangeRequest(key=b"write-", range_end=b"write.", keys_only=True)
 
 

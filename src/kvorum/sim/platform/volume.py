@@ -22,7 +22,7 @@ from kvorum.storage.wal.decoder import SECTOR_BYTES
 from kvorum.storage.wal.disk import Disk
 from kvorum.storage.wal.errors import WalError
 from kvorum.storage.wal.memdisk import MemoryDisk
-from kvorum.storage.wal.recovery import read_log
+from kvorum.storage.wal.recovery import read_log, valid_snapshots
 
 PAGE_BYTES: Final = 4096
 _META_PAGES: Final = 2
@@ -197,9 +197,12 @@ class Volume:
     def log_end(self) -> tuple[int, int]:
         """Return the term and index of the last entry in the log's files, or zeros if they are unreadable."""
         with suppress(WalError, OSError):
-            log = read_log(str(self._config.wal_path), disk=self._machine.disk.copy())
-            ends = [(marker.term, marker.index) for marker in log.markers]
-            return max(ends + [(entry.term, entry.index) for entry in log.entries[-1:]], default=(0, 0))
+            folder, disk = str(self._config.wal_path), self._machine.disk.copy()
+            if markers := valid_snapshots(folder, disk=disk):
+                start = max(markers, key=lambda marker: marker.index)
+                entries = read_log(folder, start=start, disk=disk).entries
+                last = entries[-1] if entries else start
+                return last.term, last.index
         return 0, 0
 
     def flip_in_database(self, pattern: bytes, dice: random.Random) -> None:

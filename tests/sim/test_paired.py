@@ -1,0 +1,85 @@
+"""An operator's tasks must not end worse with self-repair than without it."""
+
+from pathlib import Path
+
+import pytest
+
+from kvorum.sim import cli
+from kvorum.sim.operator.comparison import (
+    EXEMPTIONS,
+    TOLERATED_SECONDS,
+    Sample,
+    Service,
+    ServiceRecord,
+    compare,
+)
+from kvorum.sim.profile import OPERATOR_DEFAULTS, OPERATOR_TASKS, Profile
+from kvorum.sim.run import run
+from kvorum.sim.trace import ViolationError
+
+MANUAL = Path(__file__).parents[2] / "docs/design/simulator.md"
+
+
+def _outcome(service: Service, seconds: int = TOLERATED_SECONDS + 1, **facts: bool) -> ServiceRecord:
+    return ServiceRecord([{"m1": Sample(service, **facts)}] * seconds)
+
+
+@pytest.mark.parametrize(
+    ("outcome", "checker"),
+    [
+        (_outcome(Service.NONE), "serves-less"),
+        (_outcome(Service.INCOMPLETE, 1, was_forced_beside_leader=True), "lost-write"),
+        (_outcome(Service.FOREIGN, 1, is_unannounced_copy=True), "foreign-data"),
+        (ServiceRecord(destroyed=1), "lost-write"),
+    ],
+)
+def test_a_bad_outcome_fails_unless_the_control_has_it_too(outcome: ServiceRecord, checker: str) -> None:
+    with pytest.raises(ViolationError, match=checker):
+        compare(outcome, _outcome(Service.CORRECT))
+    assert compare(outcome, outcome) == ()
+
+
+def test_a_short_outage_is_tolerated_and_an_exempt_one_is_counted() -> None:
+    control = _outcome(Service.CORRECT)
+    assert compare(_outcome(Service.NONE, TOLERATED_SECONDS), control) == ()
+    assert compare(_outcome(Service.NONE, is_unannounced_copy=True), control) == ("unannounced-copy",)
+
+
+def test_the_manual_lists_each_exemption_with_its_reason() -> None:
+    section = MANUAL.read_text().split("\n## Where self-repair serves less\n")[1].split("\n## ")[0]
+    rows = [line for line in section.splitlines() if line.startswith("| `")]
+    assert rows == [f"| `{name}` | {row.situation} | {row.reason} |" for name, row in EXEMPTIONS.items()]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("task", "etcd_members", "exemptions"),
+    [
+        ("force_a_copy", 0, ("force-refused",)),
+        ("drill", 0, ()),
+        ("reuse_host", 1, ()),
+        ("change_all_addresses", 0, ()),
+        ("mount_over", 0, ()),
+        ("fill_disk", 0, ()),
+    ],
+)
+def test_an_idle_cluster_does_no_worse(task: str, etcd_members: int, exemptions: tuple[str, ...]) -> None:
+    profile = Profile(
+        **OPERATOR_DEFAULTS, operator_tasks=(task,), paired=True, idle=True, etcd_members=etcd_members
+    )
+    verdict = run(1, profile)
+    assert (verdict.what, verdict.exemptions) == ("", exemptions)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(len(OPERATOR_TASKS)), ids=OPERATOR_TASKS)
+def test_each_task_does_no_worse(seed: int, capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.main(["--paired", "--seed", str(seed)]) == 0, capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    "arguments", ["--set paired=true", "--paired --set etcd_members=9", "--set etcd_members=1"]
+)
+def test_an_impossible_pair_is_refused(arguments: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.main(arguments.split()) == 2
+    assert "paired run" in capsys.readouterr().err
