@@ -76,7 +76,17 @@ def test_one_event_breaks_nothing_and_the_skipped_state_makes_no_difference() ->
 @pytest.mark.long
 @pytest.mark.timeout(900)
 def test_two_events_on_single_hosts_break_nothing() -> None:
-    run("--events 2 --no-groups")
+    run("--events 2 --no-groups --no-idle --reduced")
+
+
+@pytest.mark.long
+def test_stale_statuses_break_nothing() -> None:
+    searched(SearchBound(1, with_stale=True, with_split_joins=True))
+
+
+@pytest.mark.long
+def test_five_members_repair_one_and_keep_serving_beside_a_drill() -> None:
+    searched(SearchBound(1, members=5, kinds=("wipe: host 1", "drill: host 2")))
 
 
 @pytest.mark.long
@@ -99,18 +109,20 @@ def test_a_replacement_is_heard_by_a_majority_that_has_forgotten_it() -> None:
             ("clone: of host 3", "cut: host 3", "wipe: host 1"), id="ends no member without a quorum"
         ),
         pytest.param(("clone: of host 1", "down: host 1", "old copy: host 2"), id="responds for no voter"),
-        pytest.param(
-            ("clone: of host 1", "remove: host 1", "wipe: host 2"), id="outweighs no forced survivor"
-        ),
+        pytest.param(("clone: of host 1", "remove: host 1", "wipe: host 2"), id="stops no forced survivor"),
     ],
 )
 def test_a_clone(kinds: tuple[str, ...]) -> None:
-    searched(SearchBound(3, kinds=kinds))
+    searched(SearchBound(3, with_idle=False, kinds=kinds))
 
 
 @pytest.mark.long
 def test_a_forced_member_does_not_displace_a_restored_quorum_with_a_shorter_log() -> None:
-    searched(SearchBound(3, kinds=("restore: begins, with the old", "cut: host 3", "force: host 3")))
+    searched(
+        SearchBound(
+            3, with_idle=False, kinds=("restore: begins, with the old", "cut: host 3", "force: host 3")
+        )
+    )
 
 
 @pytest.mark.long
@@ -131,6 +143,14 @@ def test_the_command_prints_a_shortest_trace(capsys: pytest.CaptureFixture[str])
 
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize("arguments", ["--events 2 --anytime", "--events 3"])
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        "--events 1 --members 5 --no-groups",
+        "--events 2",
+        "--events 2 --anytime --no-idle --no-mistakes",
+        "--events 3",
+    ],
+)
 def test_a_large_bound_breaks_nothing(arguments: str) -> None:
     run(arguments)

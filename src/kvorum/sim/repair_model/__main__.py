@@ -18,6 +18,7 @@ _SWITCHES: Final = (
     ("--anytime", "is_anytime", "let the operator act between any two steps (default: for one event)"),
     ("--groups", "with_groups", "let one event concern several volumes (default: up to two events)"),
     ("--reduced", "is_reduced", "leave out some orders of the hosts (default: from three events on)"),
+    ("--mistakes", "with_mistakes", "add five more mistakes of an operator (default: up to two events)"),
     ("--idle", "with_idle", "try elections and outages without a write, too (default: up to two events)"),
     ("--links", "with_links", "let single links break (default: up to two events)"),
     ("--compaction", "with_compaction", "let members forget earlier terms (default: up to two events)"),

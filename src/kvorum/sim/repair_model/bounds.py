@@ -12,6 +12,7 @@ class SearchBound(NamedTuple):
     is_reduced: bool = False
     kinds: tuple[str, ...] = ()
     """How the texts of the allowed events begin. If it is empty, all events are allowed."""
+    with_mistakes: bool = True
     with_idle: bool = True
     with_split_joins: bool = False
     with_stale: bool = False
@@ -27,6 +28,7 @@ def usual_bound(count: int) -> SearchBound:
         with_groups=count <= 2,
         is_anytime=count <= 1,
         is_reduced=count >= 3,
+        with_mistakes=count <= 2,
         with_idle=count <= 2,
         with_split_joins=count <= 1,
         with_links=count <= 2,

@@ -77,7 +77,7 @@ _NO_PROOF: Final = tuple(
 )
 
 BUGS: Final = {
-    "set-aside-without-proof": _bug("rule 1", 3, "down, force", *_NO_PROOF),
+    "set-aside-without-proof": _bug("rule 1", 3, "down: host 2, down: host 1, force: host 2", *_NO_PROOF),
     "copy-is-damage": _bug(
         "rule 1",
         1,

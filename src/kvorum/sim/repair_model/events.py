@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache, partial
 from itertools import combinations
-from typing import Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 from kvorum.cluster import conf_changes
 from kvorum.member.self_repair.states import RepairState
@@ -13,6 +13,9 @@ from kvorum.sim.repair_model.bounds import SearchBound
 from kvorum.sim.repair_model.consensus import settled
 from kvorum.sim.repair_model.logs import NAMES
 from kvorum.sim.repair_model.world import ManualStep, ModelDisk, ModelHost, ModelWorld, Move
+
+MISTAKES: Final = ("address:", "drill:", "mount:", "reuse:", "test cluster:")
+"""The kinds of event that ``--no-mistakes`` leaves out."""
 
 _Effect: TypeAlias = Callable[[ModelWorld, ModelHost], ModelWorld]
 
@@ -138,6 +141,10 @@ def _on_spare_host(world: ModelWorld, host: ModelHost) -> Iterator[tuple[str, _E
         return
     spare = f"host {world.spare.place + 1}"
     yield f"replace: {{}} is lost, and {spare} starts with a new name", _replace
+    if host.disk.member_id in host.disk.log.returning:
+        return  # no member list has an address with which that of a copy could be compared
+    if len(host.disk.log.members) > len(host.disk.log.voters) == 1:
+        return  # a copy of a single voter is a quorum, too, and nothing keeps the learners from following it
     yield f"clone: of {{}} starts on {spare}", _clone
     yield (
         f"address: {{}} moves to {spare}, without member update",
@@ -250,8 +257,11 @@ def _drilled(world: ModelWorld, host: ModelHost) -> ModelHost:
 
 
 def _boot_drill(world: ModelWorld, host: ModelHost) -> ModelWorld:
-    to_do = world.to_do | {ManualStep(host.place, "mount", host.disk)}
-    return members.boot(world._replace(to_do=to_do), _drilled(world, host))
+    """Boot on the drill's copy. It makes promises under the member's ID, so the real volume counts as old."""
+    to_do = world.to_do | {
+        ManualStep(host.place, "mount", host.disk._replace(forgot=host.disk.forgot or frozenset()))
+    }
+    return members.boot(members.adding_to_flags(world._replace(to_do=to_do), host), _drilled(world, host))
 
 
 def _separate(place: int) -> ModelHost:

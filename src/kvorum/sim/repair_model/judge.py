@@ -165,9 +165,10 @@ def growth(log: ModelLog) -> None:
 def rest(world: ModelWorld, waits: Sequence[tuple[ModelHost, Wait]]) -> None:
     """Judge who serves, and what the members report."""
     alarmed = {host.place for host, wait in waits if wait.kind == HISTORY}
-    for host, peer in permutations([host for host in world.hosts if host.leader and not host.cover], 2):
-        listed = [(member.name, *member.peer_urls) for member in host.disk.listing.members.values()]
-        has_met = host.reaches(peer) and (peer.name, URLS[peer.place]) in listed
+    for host, peer in permutations(
+        [host for host in world.hosts if host.leader and host.disk.commit and not host.cover], 2
+    ):
+        has_met = host.reaches(peer) and _lists(host, peer)
         if has_met and host.disk.cluster_id == peer.disk.cluster_id and have_parted(host.disk, peer.disk):
             _forbid(
                 {host.place, peer.place} - alarmed,
@@ -175,10 +176,7 @@ def rest(world: ModelWorld, waits: Sequence[tuple[ModelHost, Wait]]) -> None:
             )
     for host in world.hosts:
         if host.is_separate and not host.leads:
-            is_listed = any(
-                URLS[host.place] in peer.disk.listing.addresses for peer in world.reached_by(host)
-            )
-            _forbid(not is_listed, "rule 4: a separate cluster is kept from serving")
+            _forbid(not _is_listed_by_peer(world, host), "rule 4: a separate cluster is kept from serving")
         _forbid(
             _runs_alone_beside_survivor(world, host), "rule 3: a member that was left behind does not wait"
         )
@@ -197,9 +195,30 @@ def _runs_alone_beside_survivor(world: ModelWorld, host: ModelHost) -> bool:
     )
 
 
+def _is_listed_by_peer(world: ModelWorld, host: ModelHost) -> bool:
+    return any(URLS[host.place] in peer.disk.listing.addresses for peer in world.reached_by(host))
+
+
+def hears_all(world: ModelWorld, host: ModelHost) -> bool:
+    """Return whether a host knows all members' addresses or is called from them, as its advice assumes."""
+    spare = world.spare
+    if host.is_separate:
+        return False
+    if host is spare or spare.is_outside or not spare.disk.commit or host.contacts:
+        return True
+    return _lists(host, spare) or _lists(spare, host)
+
+
+def _lists(host: ModelHost, peer: ModelHost) -> bool:
+    entries = host.disk.listing.members.values()
+    return any(entry.name == peer.name and URLS[peer.place] in entry.peer_urls for entry in entries)
+
+
 def _advice(world: ModelWorld, waits: Sequence[tuple[ModelHost, Wait]]) -> None:
     reachable = [host for host in world.hosts if host.is_up and not (host.is_cut_off or host.is_outside)]
-    naming = [wait.why for host, wait in waits if wait.why.survivor and host in reachable]
+    naming = [
+        wait.why for host, wait in waits if wait.why.survivor and host in reachable and hears_all(world, host)
+    ]
     _forbid(len({why.survivor for why in naming}) > 1, "advice: members name different survivors")
     _forbid(len({why.advice for why in naming}) > 1, "advice: members give different advice")
     for why in naming[:1]:
@@ -217,8 +236,7 @@ def strength(world: ModelWorld, *, has_remedy: bool) -> None:
         for peer in world.hosts
         if peer.is_up and not (peer.is_outside or _is_removed_by_hand(world, peer.disk))
     ]
-    is_survivor_unknown = [host for host in hosts if host.leader] == [world.spare]
-    if is_survivor_unknown or all(map(_has_its_role, hosts)):
+    if all(map(_has_its_role, hosts)):
         return
     for host in hosts:
         same = [peer.disk for peer in world.hosts if not have_parted(peer.disk, host.disk)]
@@ -242,7 +260,9 @@ def _may_need_advice(world: ModelWorld, hosts: Sequence[ModelHost]) -> bool:
     waits_for_lost_host = is_host_lost and any(host.state is RepairState.OTHER_HISTORY for host in hosts)
     first_mark = max((host.disk.log.history.marks[0].first for host in hosts if host.disk.commit), default=0)
     is_proof_forgotten = any(0 < host.disk.commit < first_mark for host in hosts)
-    return world.spare.is_clone or is_restoring or waits_for_lost_host or is_proof_forgotten
+    spare = world.spare
+    has_old_address = bool(spare.disk.commit) and URLS[spare.place] not in spare.disk.log.addresses
+    return has_old_address or is_restoring or waits_for_lost_host or is_proof_forgotten
 
 
 def _is_removed_by_hand(world: ModelWorld, disk: ModelDisk) -> bool:

@@ -31,7 +31,7 @@ AFTER_READING: Final = {
 def boot(world: ModelWorld, host: ModelHost) -> ModelWorld:
     """Start a new process, which reads its files."""
     if (cover := host.cover) is not None:
-        if cover.forgot is not None:
+        if cover.forgot is not None and cover.log.lineage == host.disk.log.lineage:
             cover = cover._replace(forgot=cover.forgot | (host.disk.log.writes - cover.log.writes))
         host = host._replace(disk=cover, cover=None)
     if host.disk.damage == "found":
@@ -53,8 +53,20 @@ def force(world: ModelWorld, host: ModelHost) -> ModelWorld:
     if decision.state is not RepairState.RUNNING:
         return world.stopped(host)
     log = logs.forced(host.disk.log, host.disk.member_id, host.disk.term)
+    if log is not host.disk.log:  # a drill that was forced at the same entry has the same lineage
+        world = world._replace(
+            acknowledged=frozenset(tag for tag in world.acknowledged if tag[0] != log.lineage)
+        )
     host = host.storing(log=log, commit=len(log), files=FileState.INTACT, forgot=None)
-    return world.stopped(host, RepairState.RUNNING)
+    return adding_to_flags(world, host).stopped(host, RepairState.RUNNING)
+
+
+def adding_to_flags(world: ModelWorld, member: ModelHost) -> ModelWorld:
+    """Add a member that was forced or has moved to the others' ``--initial-cluster``."""
+    for host in () if member.is_outside else world.hosts:
+        if host.name and not host.is_outside and member.place not in host.founders:
+            world = world.put(host._replace(contacts=(member.place,)))
+    return world
 
 
 def checks(world: ModelWorld, bound: SearchBound, *, is_late: bool) -> Iterator[Move]:

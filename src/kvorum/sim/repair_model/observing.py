@@ -37,7 +37,7 @@ def status_of(
         run=host.place + 1,
         admits=True,
         stays_learner=has_raft and not _wants_vote(disk.member_id),
-        founds=0 if host.only_joins else sum(1 << place for place in host.founders),
+        founds=0 if host.only_joins else sum(1 << place for place in host.founders + host.contacts),
         may_found=host.state is RepairState.FOUNDING,
         is_pristine=has_raft and disk.term == FIRST_TERM and not log.is_restored,
         files=disk.files,
@@ -73,7 +73,7 @@ def _known_addresses(host: ModelHost, reached: Sequence[ModelHost]) -> set[str]:
     """Return the addresses that a host asks without having been called from them."""
     known = set(host.disk.listing.addresses)
     if not host.leader:
-        known.update(URLS[place] for place in host.founders)
+        known.update(URLS[place] for place in host.founders + host.contacts)
         for peer in reached:
             if URLS[peer.place] in known:
                 known |= peer.disk.listing.addresses
@@ -105,7 +105,7 @@ def observe(host: ModelHost, reached: tuple[ModelHost, ...], *, is_late: bool = 
         own=status_of(host),
         peers=peers,
         callers=callers,
-        listed_names=[host.name, *(NAMES[place] for place in host.founders)],
+        listed_names=[host.name, *(NAMES[place] for place in host.founders + host.contacts)],
         silent={(url,): "no response" for url in sorted(known)},
         age=age,
         only_joins=host.only_joins,

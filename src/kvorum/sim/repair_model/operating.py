@@ -27,6 +27,8 @@ def manual_steps(world: ModelWorld, *, is_in_order: bool) -> Iterator[Move]:
             yield f"{where} gets its own name", partial(members.boot, world, _with_own_flags(host))
         if host.cover:
             yield f"{where} gets its directory back", partial(world.put, host._replace(cover=None))
+    if world.spare in world.leaders():  # the runbook's next step after a forced start at a new address
+        yield from _updates(world, world.spare)
     for step in sorted(world.to_do, key=lambda step: step[:2]):
         rest, host = world._replace(to_do=world.to_do - {step}), world.hosts[step.place]
         text = f"the operator continues on host {host.place + 1}: {step.kind}"
@@ -101,10 +103,10 @@ def _ways_to_follow(world: ModelWorld, adviser: ModelHost, remedy: Remedy) -> It
             copies = [host for host in named if host.disk.files is FileState.COPY and not host.is_clone]
             if copies:  # the operator cannot see whether they are current
                 yield "confirm the copies", partial(_confirm, world, copies)
-        case RemedyKind.FORCE:
+        case RemedyKind.FORCE if judge.hears_all(world, adviser):
             if members.can_force(
                 best := max(
-                    named, key=lambda host: (not host.is_clone, host.disk.log.end, -len(host.disk.damage))
+                    named, key=lambda host: (not host.is_outside, host.disk.log.end, -len(host.disk.damage))
                 )
             ):
                 yield f"force host {best.place + 1}", partial(_force, world, best)
@@ -128,7 +130,8 @@ def _ways_to_follow(world: ModelWorld, adviser: ModelHost, remedy: Remedy) -> It
 
 def _is_surplus(world: ModelWorld, host: ModelHost) -> bool:
     """Return whether a host is a test cluster, or a clone whose original still exists."""
-    return host.is_separate or (host.is_clone and all(peer.name for peer in world.hosts))
+    names = [peer.right_name or peer.name for peer in world.hosts if not peer.is_clone]
+    return host.is_separate or (host.is_clone and host.name in names)
 
 
 def _updates(world: ModelWorld, host: ModelHost) -> Iterator[Move]:
@@ -136,6 +139,7 @@ def _updates(world: ModelWorld, host: ModelHost) -> Iterator[Move]:
     change = conf_changes.updating(MemberInfo(host.disk.member_id, (URLS[host.place],)))
     is_surplus = _is_surplus(world, host)
     world = world.put(host._replace(is_clone=False, is_separate=is_surplus))
+    world = members.adding_to_flags(world, world.spare)
     for leader in [world.spare] if is_surplus else world.leaders():
         log = leader.disk.log
         if leader.leads and change.member_id in log.members and URLS[host.place] not in log.addresses:

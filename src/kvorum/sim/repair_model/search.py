@@ -62,6 +62,8 @@ class ModelSearch:
         moves = events.possible(world, bound)
         if bound.is_reduced and not number:
             moves = (move for move in moves if f"host {bound.members}" not in move[0])
+        if not (bound.with_mistakes or bound.kinds):
+            moves = (move for move in moves if not move[0].startswith(events.MISTAKES))
         selected = [move for move in moves if move[0].startswith(bound.kinds or "")]
         self.unmatched.difference_update(
             [kind for kind in self.unmatched for text, _ in selected if text.startswith(kind)]

@@ -57,6 +57,8 @@ class ModelHost(NamedTuple):
     only_joins: bool = False
     founders: tuple[int, ...] = ()
     """The places in its ``--initial-cluster``."""
+    contacts: tuple[int, ...] = ()
+    """The places that the operator has added to that flag."""
     token: str = ""
     right_name: str = ""
     """Its name before a typing error."""
