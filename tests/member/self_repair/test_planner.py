@@ -180,7 +180,8 @@ EXAMPLES = [
     example("nor joined", "EMPTY Wait", empty("a"), FORCED_COPY, says="member update"),
     example("the copy of an only voter leaves its learner alone", "CLONE Wait",
             starts("a", at="d", members=WITH_LEARNER), runs("a", "a", members=WITH_LEARNER)),
-    example("the original reports a forced copy", "RUNNING Wait", runs("c", "a"), *QUORUM, callers=[FORCED_COPY]),
+    example("the original reports a forced copy", "RUNNING Wait",
+            runs("c", "a"), *QUORUM, callers=[FORCED_COPY]),
     example("also if both lead under one ID", "RUNNING Wait",
             runs("c", "c"), runs("a", "c"), callers=[FORCED_COPY], says="2 histories"),
 

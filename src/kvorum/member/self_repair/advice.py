@@ -167,8 +167,8 @@ def survivor_at_other_address(survivor: PeerStatus) -> Explanation:
 def possibly_other_cluster(head: PeerStatus, silent: Mapping[tuple[str, ...], str]) -> Explanation:
     """Explain that an empty member does not join a cluster that may have reused one of its addresses."""
     cause = (
-        f"the cluster of {head.name} lists neither it nor the other members of --initial-cluster, which may be"
-        f" its real cluster: {silence(silent)}"
+        f"the cluster of {head.name} lists neither it nor the other members of --initial-cluster, which may"
+        f" be its real cluster: {silence(silent)}"
     )
     text = (
         f"Start the other members of --initial-cluster. To join {head.name} without them, set"
