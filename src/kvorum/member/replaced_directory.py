@@ -25,8 +25,9 @@ _REMEDIES: Final = {
     Location.MOVED: "Move the newer files back, or restore the link to them. To keep them at their new path,"
     " restart the member with that path in --data-dir or --wal-dir.",
     Location.UNMOUNTED: "Mount the volume with the newer files again.",
-    Location.DELETED: "If no other member has the data, copy the keys out with kvorumctl make-mirror while"
-    " this one still serves. Once it has stopped, only its peers or a backup have the newer data.",
+    Location.DELETED: "If no other member has the data, stop all clients that write, and copy the keys out"
+    " with kvorumctl make-mirror while this one still serves. Once it has stopped, only its peers or a backup"
+    " have the newer data.",
 }
 
 

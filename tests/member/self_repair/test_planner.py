@@ -157,7 +157,7 @@ EXAMPLES = [
     example("it has no claim on a removed host", "RUNNING Found", empty("c"), callers=WITHOUT_C),
     example("nor on another name at a listed address", "RUNNING Found", empty("d", at="c"), callers=QUORUM),
     example("a second cluster at an old address is not joined", "EMPTY Wait",
-            empty("c"), replace(SECOND_CLUSTER, peer_urls=(url("a"),)), silent="b", says="d runs there"),
+            empty("c"), replace(SECOND_CLUSTER, peer_urls=(url("a"),)), silent="b", says="there, d,"),
     example("not even under the old name", "EMPTY Wait",
             empty("c"), SECOND_CLUSTER, silent="b", listed_names="bcd", says="--initial-cluster-state"),
     example("unless the operator says so", "EMPTY Join",

@@ -57,7 +57,7 @@ _TEXTS: Final = {
     ),
     RemedyKind.FINISH: (
         "No data is discarded. If you are restoring a backup or mounting volumes, continue with the remaining"
-        " members."
+        " members. If an address now belongs to an unrelated cluster, remove it from --initial-cluster."
     ),
     RemedyKind.CHOOSE: (
         "Otherwise decide which history to keep, stop all members of any other one, move their data"
@@ -171,8 +171,9 @@ def possibly_other_cluster(head: PeerStatus, silent: Mapping[tuple[str, ...], st
         f" be its real cluster: {silence(silent)}"
     )
     text = (
-        f"Start the other members of --initial-cluster. To join {head.name} without them, set"
-        " --initial-cluster-state existing."
+        f"If {head.name} belongs to another cluster, remove it from --initial-cluster on all members first,"
+        " because they would join it if all are empty. Then start the other members. To join it without them,"
+        " set --initial-cluster-state existing."
     )
     return Explanation(cause, (Remedy(RemedyKind.START, (), text),))
 

@@ -81,7 +81,7 @@ def _without_unrelated_clusters(seen: Observation) -> Observation:
         return seen  # the operator has said to join these addresses, and etcd ignores their names, too
     silent = dict(seen.silent)
     for peer in unrelated:
-        silent[(peer.address,)] = f"{peer.name} runs there, in a cluster with other member names"
+        silent[(peer.address,)] = f"the process there, {peer.name}, is in a cluster with other member names"
     return replace(seen, peers=[peer for peer in seen.peers if peer not in unrelated], silent=silent)
 
 
