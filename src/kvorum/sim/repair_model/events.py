@@ -144,7 +144,7 @@ def _on_spare_host(world: ModelWorld, host: ModelHost) -> Iterator[tuple[str, _E
     if host.disk.member_id in host.disk.log.returning:
         return  # no member list has an address with which that of a copy could be compared
     if len(host.disk.log.members) > len(host.disk.log.voters) == 1:
-        return  # a copy of a single voter is a quorum, too, and nothing keeps the learners from following it
+        return  # while the only voter is down, nothing keeps its learners from following a copy
     yield f"clone: of {{}} starts on {spare}", _clone
     yield (
         f"address: {{}} moves to {spare}, without member update",
