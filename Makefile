@@ -4,10 +4,14 @@ VENV   := .venv
 BIN    := $(VENV)/bin
 SHELL  := /bin/bash
 PIP    := $(BIN)/python -m pip -q --disable-pip-version-check
+INSTALL = scripts/environment.sh '$(PYTHON)' $(VENV)
 INTO   := installed
-SOURCE := pyproject.toml scripts/compile_modules.py $(shell find src -name '*.py' -o -path '*/static/*')
+SOURCE := pyproject.toml scripts/compile_modules.py scripts/compiled_modules.txt $(shell find src -name '*.py' -o -path '*/static/*')
 
-.PHONY: help run install wheels \
+# The development tools are installed without bytecode, so Python must be allowed to cache what it imports.
+unexport PYTHONDONTWRITEBYTECODE
+
+.PHONY: help run demo install wheels \
 	dev peers check docs reference proto lock screenshot clean \
 	test test-long test-compiled test-guides test-portable test-lowest test-types test-browser \
 	test-debian test-newest \
@@ -20,9 +24,8 @@ help: ## list the targets
 	@sed -nE 's/^##@ (.*)/\n\1:/p; s/^([a-z-]+):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 17
 
 $(VENV)/.run: requirements/run.lock pyproject.toml
-	test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
-	$(PIP) install --require-hashes -r requirements/run.lock
-	$(PIP) install --no-deps --no-build-isolation -e .
+	$(INSTALL) --require-hashes -r requirements/run.lock
+	$(INSTALL) --no-deps --no-build-isolation -e .
 	touch $@
 
 # Runs what `make install` installed, unless the source is newer. On a terminal, the log is text for a person.
@@ -30,10 +33,13 @@ run: READABLE = $(if $(ETCD_LOG_FORMAT),,$(if $(MAKE_TERMERR), --log-format cons
 run: $(VENV)/.run ## serve on 127.0.0.1:2379 with data in ./default.etcd
 	exec $(if $(shell find $(SOURCE) -newer $(INTO)/bin/kvorum 2>&1),$(VENV),$(INTO))/bin/kvorum$(READABLE)
 
+demo: $(VENV)/.run ## a cluster of three in the terminal, whose members you can kill; ARGS='--members 5' makes it five
+	exec $(BIN)/kvorum demo $(ARGS)
+
 install: $(VENV)/.run ## install kvorum into installed/bin, compiled if possible; INTO=/opt/kvorum chooses the directory
 	scripts/install.sh $(INTO)
 
-# The package for this machine, with machine code of the modules that pyproject.toml lists.
+# The package for this machine, with machine code of the modules that scripts/compiled_modules.txt lists.
 dist/compiled: $(SOURCE) requirements/compile.lock | $(VENV)/.run
 	rm -rf $@ $@.new
 	$(PIP) install --require-hashes -r requirements/compile.lock
@@ -55,7 +61,7 @@ wheels: dist/compiled ## write two packages to dist: one for any machine, and on
 ##@ Develop
 
 $(VENV)/.dev: requirements/dev.lock pyproject.toml | $(VENV)/.run
-	$(PIP) install --require-hashes -r requirements/dev.lock
+	$(INSTALL) --no-compile --require-hashes -r requirements/dev.lock
 	touch $@
 
 dev: $(VENV)/.run $(VENV)/.dev ## install kvorum and the development tools into .venv, without compiling

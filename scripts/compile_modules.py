@@ -1,6 +1,6 @@
 """Compiles modules with mypyc while ``make install`` or cibuildwheel builds a wheel.
 
-The list is in pyproject.toml. docs/design/compiled-modules.md has the rules for the modules in it.
+The list is compiled_modules.txt. docs/design/compiled-modules.md has the rules for the modules in it.
 
 The wheel has the source of these modules, too, for tracebacks. Python prefers the compiled ones. Nothing is
 written into the source tree: compiled modules there would hide later changes of the source.
@@ -20,6 +20,7 @@ from mypyc.build import mypycify
 from setuptools import Distribution
 from setuptools.command.build_ext import build_ext
 
+MODULES = "scripts/compiled_modules.txt"
 LIMITS = "src/kvorum/base/limits.py"
 LOGS = re.compile(
     r"(.*\b_?(log|logger)|.*\.named\(.*\))\.(debug|info|warn|warning|error|exception|panic|fatal|log)"
@@ -51,7 +52,7 @@ class CompileHook(BuildHookInterface):  # type: ignore[type-arg]
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Compile before hatchling writes the wheel."""
         self._directory = TemporaryDirectory(prefix="kvorum-compile-")
-        sources = [f"src/kvorum/{name}.py" for name in self.config["modules"]]
+        sources = [f"src/kvorum/{name}.py" for name in Path(MODULES).read_text().split()]
         built = compile_modules(sources, Path(self._directory.name))
         build_data["force_include"] |= {
             str(path): str(path.relative_to(built)) for path in built.rglob("*.so")

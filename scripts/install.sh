@@ -9,9 +9,8 @@ if [[ -e $directory && ! -e $directory/pyvenv.cfg ]]; then
   echo "make install needs a directory of its own, but $directory has other files" >&2
   exit 1
 fi
-test -x "$directory/bin/python" || .venv/bin/python -m venv "$directory"
+scripts/environment.sh .venv/bin/python "$directory" --require-hashes -r requirements/run.lock
 pip=("$directory/bin/python" -m pip -q --disable-pip-version-check)
-"${pip[@]}" install --require-hashes -r requirements/run.lock
 
 mkdir -p dist
 package=(--no-build-isolation .)

@@ -94,8 +94,7 @@ def test_functions_with_faults_in_old_pythons_are_avoided(pattern, places, inste
 
 def compiled_functions() -> Iterator[tuple[Path, ast.FunctionDef | ast.AsyncFunctionDef]]:
     """Yield the functions of the modules that ``make install`` compiles."""
-    settings = tomllib.loads(text_of(ROOT / "pyproject.toml"))["tool"]["hatch"]["build"]["targets"]["wheel"]
-    for module in settings["hooks"]["custom"]["modules"]:
+    for module in text_of(ROOT / "scripts" / "compiled_modules.txt").split():
         path = PACKAGE / f"{module}.py"
         for node in ast.walk(parsed(path)):
             if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):

@@ -1,0 +1,64 @@
+"""``make run`` and ``make test`` with an unsuitable Python, and after a first attempt that has failed."""
+
+import shutil
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.long
+
+ROOT = Path(__file__).parents[3]
+
+
+@pytest.mark.parametrize("target", ["run", "test"])
+@pytest.mark.parametrize(
+    ("defect", "remedy"),
+    [
+        ("sys.version_info = (3, 9, 2)", "is 3.9: install a newer one"),
+        ("sys.modules['ensurepip'] = None", "lacks venv: install it"),
+        ("sys.exit(127)", "does not run: install Python"),
+    ],
+)
+def test_an_unsuitable_python_gets_one_line_with_the_remedy(tmp_path, target, defect, remedy):
+    for name in ("Makefile", "pyproject.toml", "requirements", "scripts", "src", "tests"):
+        (tmp_path / name).symlink_to(ROOT / name)
+    python = tmp_path / "python"
+    python.write_text(f"#!{sys.executable}\nimport sys\n{defect}\nexec(sys.argv[2])\n")
+    python.chmod(0o755)
+    done = subprocess.run(
+        ["make", target, "PYTHON=./python"], cwd=tmp_path, capture_output=True, text=True, check=False
+    )
+    assert done.returncode
+    (line,) = (line for line in done.stderr.splitlines() if not line.startswith("make"))
+    assert remedy in line
+    assert not (tmp_path / ".venv").exists()
+
+
+def test_a_later_attempt_repairs_what_an_interrupted_one_has_left(tmp_path):
+    environment, wheel = tmp_path / "my environment", tmp_path / "sample-1-py3-none-any.whl"
+    with zipfile.ZipFile(wheel, "w") as archive:
+        archive.writestr("sample/__init__.py", "")
+        archive.writestr("sample-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: sample\nVersion: 1\n")
+        archive.writestr("sample-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n")
+        archive.writestr("sample-1.dist-info/RECORD", "")
+
+    def installs():
+        command = [ROOT / "scripts/environment.sh", sys.executable, environment, "--no-index", wheel]
+        return subprocess.run(command, check=False).returncode == 0
+
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", environment], check=True)
+    assert installs()
+
+    (packages,) = environment.glob("lib/*/site-packages")
+    hidden = wheel.rename(tmp_path / "hidden")
+    assert not installs()
+    hidden.rename(wheel)
+    shutil.rmtree(packages / "sample")
+    assert installs()
+    assert (packages / "sample").exists()
+
+    shutil.rmtree(packages / "pip" / "_vendor")
+    assert installs()
