@@ -14,7 +14,7 @@ RUNS: Final = "Runs"
 HEADLINES: Final = "Speed"
 """The section of the README."""
 ETCD_LEADS: Final = "**etcd is ahead**"
-"""The beginning of the README's line before the table of the rows in which etcd is ahead."""
+"""The beginning of the README's line before the list of the rows in which etcd is ahead."""
 _README_HEADINGS: Final = ("", "etcd 3.7", "Kvorum, interpreted", "Kvorum, compiled")
 SIZING: Final = "Cores, followers and proxies"
 """The section of the sizing page."""
@@ -118,16 +118,16 @@ def _headline(row: Sequence[str]) -> list[str]:
 
 
 def _with_etcds_leads(readme: str, results: str) -> str:
-    """Return the README with all rows in which etcd is ahead, beginning with those of the compiled build."""
+    """Return the README with a list of all rows in which etcd is ahead of the compiled build."""
     rows = _compared(results).values()
     interpreted, compiled = ([row for row in rows if _is_behind(row, at)] for at in (3, 5))
     text = (
         f"{ETCD_LEADS} of the compiled build in {len(compiled)} of the {len(rows)} recorded comparisons, "
         f"and of the interpreted build in {len(interpreted)}"
     )
-    leads = [*compiled, *(row for row in interpreted if row not in compiled)]
-    text += f", shown in bold:\n\n{_table(_README_HEADINGS, map(_headline, leads))}" if leads else ".\n"
-    return re.sub(rf"^{re.escape(ETCD_LEADS)} .*\n(\n(\|.*\n)+)?", lambda _: text, readme, flags=re.M)
+    leads = "".join(f"- {row[0]} ({row[5]})\n" for row in compiled)
+    text += f". The compiled build is behind in:\n\n{leads}" if leads else ".\n"
+    return re.sub(rf"^{re.escape(ETCD_LEADS)} .*\n(\n(- .*\n)+)?", lambda _: text, readme, flags=re.M)
 
 
 def with_headlines(readme: str, results: str) -> str:

@@ -153,10 +153,7 @@ def test_the_readme_gets_its_rows_and_those_in_which_etcd_is_ahead(root):
     )
     readme = (root / "README.md").read_text()
     assert f"| {cost.title} | 400 µs | 300 µs (0.75x) | 200 µs (0.50x) |" in readme
-    assert readme.partition(counts.format(1, 2))[2].split("\n\n")[1].splitlines()[2:] == [
-        f"| {idle.title} | 10.0 MiB | **30.0 MiB (3.00x)** | **20.0 MiB (2.00x)** |",
-        f"| {rate.title} | 400/s | **200/s (0.50x)** | 800/s (2.00x) |",
-    ]
+    assert readme.partition(counts.format(1, 2))[2].split("\n\n")[1] == f"- {idle.title} (2.00x)"
     assert "2026-01-02, on 96 cores" in readme
 
 
