@@ -9,8 +9,10 @@ import platform
 import socket
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
@@ -46,6 +48,10 @@ USAGE: Final = """Usage:
     Start a member for a test, with temporary data on free ports. Print its address as JSON.
     It ends with the process that started it.
 
+  kvorum demo [flags]
+    Start a temporary cluster, in which you can kill the leader and watch the election.
+    Example: kvorum demo --members 5
+
   kvorum console [flags]
     Show the keys and members of a cluster in a browser.
 
@@ -60,6 +66,9 @@ USAGE: Final = """Usage:
 
   kvorum -h | --help
     Print this help and every flag.
+
+  kvorum help [COMMAND]
+    Print the same, or the help of a command such as demo.
 """
 EXIT_OK: Final = 0
 EXIT_FAILURE: Final = 1
@@ -77,6 +86,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     arguments = list(sys.argv[1:] if argv is None else argv)
     open_standard_streams()
     try:
+        if arguments[:1] == ["help"]:
+            arguments = _help_arguments(arguments[1:])
         if arguments[:1] == ["console"]:
             from kvorum.console import command  # imported late for a fast --help
 
@@ -87,11 +98,31 @@ def main(argv: Sequence[str] | None = None) -> int:
         return EXIT_USAGE
 
 
+def _help_arguments(topic: list[str]) -> list[str]:
+    """Return the command line that prints the help for a command. Raises FlagError."""
+    commands = ("demo", "console", *_SUBCOMMANDS)
+    if not topic or topic[0] == "help" or topic[0].startswith("-"):
+        return ["--help"]
+    if topic[0] not in commands:
+        raise FlagError(f"kvorum has no command {quote(topic[0])}; its commands are {', '.join(commands)}")
+    return [*takewhile(lambda word: not word.startswith("-"), topic), "--help"]
+
+
+def _run_demo(arguments: list[str]) -> int:
+    with suppress(KeyboardInterrupt):  # Ctrl-C may come during the imports
+        from kvorum.demo import command  # imported late for a fast --help
+
+        return command.run(arguments)
+    return EXIT_OK
+
+
 def _serve(arguments: list[str]) -> int:
-    """Run a member or a proxy. Raises FlagError."""
+    """Run a member, a proxy or the demo. Raises FlagError."""
     if sys.platform == "win32":
         sys.stderr.write(f"kvorum: {NOT_ON_WINDOWS}\n")
         return EXIT_FAILURE
+    if arguments[:1] == ["demo"]:
+        return _run_demo(arguments[1:])
     from kvorum.net.connection_limit import raise_descriptor_limit  # Windows lacks the modules that it needs
 
     early = Logger([FdOutput(2)])  # until the flags that configure the log are parsed

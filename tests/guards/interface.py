@@ -84,7 +84,7 @@ def command():
     yield from (f"command kvorum --{flag.name}={flag.default}" for flag in FLAGS.values())
     yield from _commands("kvorumctl", CTL)
     yield from _commands("kvorumutl", UTL)
-    for words in ("main console", "main gateway start", "main grpc-proxy start", "sim"):
+    for words in ("main console", "main demo", "main gateway start", "main grpc-proxy start", "sim"):
         arguments = [sys.executable, "-m", *f"kvorum.{words} --help".split()]
         done = subprocess.run(arguments, capture_output=True, text=True, env=clean_environment())
         name = words.replace("main", "kvorum")

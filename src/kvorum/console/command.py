@@ -5,8 +5,8 @@ import os
 import secrets
 import sys
 import tomllib
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from ipaddress import ip_address
 from typing import Final, final
@@ -161,7 +161,14 @@ class _NewConnection(asyncio.Protocol):
 
 
 async def _serve(server: ConsoleServer, host: str, port: int) -> None:
-    """Listen, and print the address. ``Listener`` is not used, because it does not work on Windows."""
+    async with listening(server, host, port) as address:
+        _print_address(*address, server.access_key)
+        await asyncio.Event().wait()
+
+
+@asynccontextmanager
+async def listening(server: ConsoleServer, host: str, port: int) -> AsyncIterator[tuple[str, int]]:
+    """Listen, and yield host and port. ``Listener`` is not used, because it does not work on Windows."""
     protocol = partial(_NewConnection, server.http)
     try:
         listener = await asyncio.get_running_loop().create_server(protocol, host, port)
@@ -170,12 +177,15 @@ async def _serve(server: ConsoleServer, host: str, port: int) -> None:
         advice = "choose another address with --listen-addr"
         raise OSError(f"cannot listen on {join_host_port(host, port)}: {reason}; {advice}") from None
     try:
-        host, port = listener.sockets[0].getsockname()[:2]
-        _print_address(host, port, server.access_key)
-        await asyncio.Event().wait()
+        yield listener.sockets[0].getsockname()[:2]
     finally:
         listener.close()
         await server.close()
+
+
+def page_address(host: str, port: int, access_key: str | None) -> str:
+    """Return the URL that opens the console. The route of a page, such as ``/raft``, may be appended."""
+    return f"http://{join_host_port(host, port)}{ROOT}#access={access_key}"
 
 
 def _print_address(host: str, port: int, access_key: str | None) -> None:
@@ -184,5 +194,5 @@ def _print_address(host: str, port: int, access_key: str | None) -> None:
         sys.stderr.write("kvorum console: warning: other machines can connect, and nothing is encrypted\n")
     shown = "localhost" if address.is_unspecified else host
     sys.stderr.write("Open this address in a browser. It is valid until you stop the console with Ctrl-C.\n")
-    sys.stdout.write(f"http://{join_host_port(shown, port)}{ROOT}#access={access_key}\n")
+    sys.stdout.write(f"{page_address(shown, port, access_key)}\n")
     sys.stdout.flush()

@@ -10,6 +10,7 @@ from playwright.sync_api import Page, sync_playwright
 
 from kvorum.client import Client
 from kvorum.embed import Cluster
+from tests.demo import picture
 from tests.system.browser import incidents, sample
 from tests.system.browser.pages import PLACES, Place, go_to
 from tests.system.browser.steps import log_in, press
@@ -67,6 +68,7 @@ def take_overview(page: Page, shop: incidents.Shop) -> None:
 
 
 def main() -> None:
+    picture.main()
     with Cluster(5) as cluster, sync_playwright() as playwright:
         follower = next(member for member in cluster.members if member is not cluster.leader())
         with Client(follower.endpoint) as client:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.demo.terminal import Demo
 from tests.support.process import Member, clean_environment
 from tests.system.docs import shell
 from tests.system.docs.pages import matches, page, page_commands
@@ -28,6 +29,21 @@ def first_lines(command: str, count: int, environment: dict[str, str]) -> str:
             process.kill()
 
 
+def follow_the_demo(text: str, directory: Path) -> str:
+    """Press the key of each numbered step, and wait for the text that ends it. Return the first screen."""
+    steps = re.findall(r"^\d\. Press `(\w)`[^`]*`([^`]+)`", text, re.M)
+    assert len(steps) == 5
+    events = {"k": "killed the leader", "p": "paused m", "s": "started m", "w": "wiped the disk"}
+    with Demo(directory) as demo:
+        first = demo.wait("0 lost").string
+        for key, result in steps:
+            demo.wait(r"\A(?!.*m\d +(?:starting|no answer))")
+            demo.press(key, f"(?=.*{events[key]}).*{result}")
+        demo.press("q")
+        assert demo.wait_end() == 0
+    return first
+
+
 def test_the_tutorial(kvorum: Member, tmp_path: Path) -> None:
     """The fixture stands for ``make run``. Like a reader, the test copies the ID of its own lease."""
     text = page("docs/tutorial.md").replace(":2379", f":{kvorum.client_port}")
@@ -43,6 +59,8 @@ def test_the_tutorial(kvorum: Member, tmp_path: Path) -> None:
         typed = command.text.replace(shown, lease)
         if typed.startswith("kvorumctl watch"):
             printed = first_lines(typed, len(command.output.splitlines()), environment)
+        elif typed == "kvorum demo":
+            printed = follow_the_demo(text, tmp_path)
         else:
             done = subprocess.run(
                 typed, shell=True, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False

@@ -1,0 +1,8 @@
+"""``kvorum demo``: a temporary cluster on this machine, whose members the user can kill, pause and wipe.
+
+``command.py`` starts and ends everything. ``members.py`` observes the members and causes their faults,
+``traffic.py`` writes keys and reads them back, and ``table.py`` turns both into text for ``terminal.py``.
+
+The members are those of ``kvorum.embed``, which ends them with this process.
+The demo uses only their ordinary API.
+"""
