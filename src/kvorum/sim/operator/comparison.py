@@ -38,6 +38,7 @@ class Sample:
     misses_a_status: bool = False
     """Whether a member is stopped, out of reach, without a log, or without the status route."""
     waits_for_directory: bool = False
+    """Whether it has stopped below a mount, or its quorum needs a member that has."""
     waits_beside_other_history: bool = False
     """Whether it waits for that reason, after the operator has made a second history possible."""
     is_outdated_among_etcd: bool = False
@@ -71,7 +72,7 @@ class Exemption(NamedTuple):
     applies: Callable[[Sample, Sample], bool]
     situation: str
     reason: str
-    excuses: Service = Service.NONE
+    excuses: tuple[Service, ...] = (Service.NONE,)
 
 
 EXEMPTIONS: Final = {
@@ -108,16 +109,18 @@ EXEMPTIONS: Final = {
     ),
     "replaced-directory": Exemption(
         lambda sample, _control: sample.waits_for_directory,
-        "A volume was mounted over a running member, which then needs a new file.",
+        "A volume was mounted over a running member, which then needs a new file and stops. That may cost"
+        " the others their quorum.",
         "A restart would exchange the member's newer files for the older ones on the volume.",
     ),
     "drill-beside-etcd": Exemption(
         lambda sample, _control: sample.is_idle_drill_beside_etcd,
         "A forced copy boots at a member's address, in an idle cluster whose quorum needs a member of etcd."
-        " That member exits as removed, and the others follow the copy and serve its data.",
+        " That member exits as removed, and the others follow the copy and serve its data. This lasts"
+        " after the copy has stopped.",
         "Without a quorum or an entry beyond the fork, this looks exactly like a real recovery. The former"
         " data stays in `set-aside` and on the member of etcd.",
-        excuses=Service.FOREIGN,
+        excuses=(Service.FOREIGN, Service.NONE),
     ),
 }
 """All deliberate exceptions. ``docs/design/simulator.md`` has the same table. None excuses a lost write."""
@@ -146,7 +149,7 @@ def compare(repaired: ServiceRecord, control: ServiceRecord) -> tuple[str, ...]:
 def _exemption(sample: Sample, control: Sample) -> str:
     """Return the name of the first exemption that applies, or an empty text."""
     for name, row in EXEMPTIONS.items():
-        if row.excuses is sample.service and row.applies(sample, control):
+        if sample.service in row.excuses and row.applies(sample, control):
             return name
     return ""
 

@@ -109,6 +109,7 @@ class Rounds:
         trusted = {member.name for member in reached} - done.lost - done.copied - done.unmounted
         is_copy = host in hosts.clones or host.name in done.copied & done.unannounced
         is_among_etcd = not any(member.config.auto_repair for member in hosts.members if member is not host)
+        waiting = [member for member in reached if member.waits_for_directory]
         state = None if host.self_repair is None else host.self_repair.shell.state
         samples[host.name] = Sample(
             await self._writes.sample(host),
@@ -116,7 +117,8 @@ class Rounds:
             is_unannounced_copy=is_copy and host not in hosts.separate,
             lacks_trusted_majority=2 * len(trusted) <= len(hosts.members) < 2 * len(reached),
             misses_a_status=sum(map(_can_describe_log, reached)) < len(hosts.members),
-            waits_for_directory=host.waits_for_directory,
+            waits_for_directory=host.waits_for_directory
+            or (bool(waiting) and 2 * (len(reached) - len(waiting)) <= len(hosts.members)),
             waits_beside_other_history=(done.is_forked or done.has_new_ids)
             and state is RepairState.OTHER_HISTORY,
             is_idle_drill_beside_etcd=is_idle_drill and profile.etcd_members >= profile.members // 2,
