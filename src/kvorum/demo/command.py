@@ -17,7 +17,7 @@ from kvorum.console.server import ConsoleServer
 from kvorum.demo import table
 from kvorum.demo.members import DemoCluster
 from kvorum.demo.terminal import END_OF_INPUT, LiveTerminal, is_interactive
-from kvorum.demo.traffic import SAMPLE_KEYS, Traffic
+from kvorum.demo.traffic import Traffic, write_samples
 from kvorum.embed import Cluster, StartError
 
 _MAX_MEMBERS: Final = 9
@@ -69,8 +69,7 @@ async def _serve(size: int) -> None:
     sys.stderr.write(f"Starting a cluster of {size}. Ctrl-C stops it and removes its data.\n")
     async with Cluster(size, auto_repair=True) as processes, _console(processes.endpoints) as address:
         async with AsyncClient(processes.endpoints) as client:
-            for key, value in SAMPLE_KEYS.items():
-                await client.put(key, value)
+            await write_samples(client)
         endpoints = ",".join(url.removeprefix("http://") for url in processes.endpoints)
         heading = (
             f"Open the console in a browser:\n  {address}/raft\n"

@@ -38,7 +38,7 @@ class DemoMember:
             return "wiped" if self.is_wiped else "down"
         if self.process.paused:
             return "paused"
-        if not self.process.ready:
+        if not self.process.ready.is_set():
             return "rejoining" if self.is_wiped else "starting"
         if self.status is None:
             return "no answer"
@@ -73,7 +73,7 @@ class DemoCluster:
             while True:
                 pid = member.process.pid
                 try:
-                    is_serving = member.is_active and member.process.ready
+                    is_serving = member.is_active and member.process.ready.is_set()
                     status = await member.client.maintenance.status() if is_serving else None
                 except EtcdError:
                     status = None

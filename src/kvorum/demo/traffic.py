@@ -7,7 +7,7 @@ from typing import Final, final
 from kvorum.client import AsyncClient, EtcdError, prefix
 from kvorum.demo.members import DemoCluster
 
-SAMPLE_KEYS: Final = {
+_SAMPLE_KEYS: Final = {
     "config/colour": "green",
     "config/database": '{"host": "db.example.com", "port": 5432, "pool": 20}',
     "features/dark-mode": "on",
@@ -18,6 +18,15 @@ _PREFIX: Final = "writes/"
 _WRITE_SECONDS: Final = 0.2
 _READS_PER_WRITE: Final = 200
 """Each check reads all keys, so the checks become rarer as the keys grow in number."""
+
+
+async def write_samples(client: AsyncClient) -> None:
+    """Write some keys to look at. Raises EtcdError."""
+    for key, value in _SAMPLE_KEYS.items():
+        try:
+            await client.put(key, value)
+        except EtcdError:  # on a busy machine, a new cluster may hold a second election
+            await client.put(key, value)
 
 
 @final
