@@ -36,12 +36,12 @@ SPACE_ROWS: Final = 10_000
 PREFIX_DEPTH: Final = 16
 """Levels of prefixes that a survey tells apart. One key can have a million separators."""
 PREFIX_BYTES: Final = 1024
-"""The longest such prefix, without the part that all keys of the survey have."""
+"""The longest prefix that a survey reports, not counting the part that all its keys share."""
 CROWDED_KEYS: Final = 5000
 """Keys of a prefix from which the console's tree takes its size from a survey, and does not measure it again.
 ``static/keys/sizes.js`` has the same number."""
 CROWDED_PREFIXES: Final = 2000
-"""Such prefixes in one survey."""
+"""The largest number of prefixes with at least ``CROWDED_KEYS`` keys whose sizes a survey keeps."""
 SIZES_SECONDS: Final = 30.0
 """How long a member may send no sizes. It sends none while it applies a very large entry."""
 # --- top ----------------------------------------------------------------------------------------------------

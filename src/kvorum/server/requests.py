@@ -39,6 +39,10 @@ _TAGS: Final = {
 }
 _HEADER_TAG: Final = varint(100 << 3 | 2)
 _ID_TAG: Final = b"\x08"
+_HEADER_TAG_FIRST: Final = 0xA2
+_HEADER_TAG_SECOND: Final = 0x06
+_ID_TAG_BYTE: Final = 0x08
+"""The bytes of these two tags as numbers, which ``decode`` can compare without making a slice."""
 _HIGH_BITS: Final = bytes(byte >> 7 for byte in range(256))
 _VARINT_SHAPES: Final = tuple(b"\1" * length + b"\0" for length in range(10))
 """By length minus one: the highest bits of the bytes of a varint."""
@@ -98,9 +102,15 @@ def decode(data: bytes, known: Container[bytes] = ()) -> tuple[bytes, int, bytes
             except IndexError:
                 return _NOTHING
         end = at + length
-        # Kvorum's own format: the request, then a header with only an ID and a user.
+        # Kvorum's own format: the request, then a header with only an ID and a user. Four bytes precede
+        # the ID: two for the header's tag, one for the header's length, and one for the ID's tag.
         start, stop = end + 4, len(data)
-        if start < stop and data[end] == 0xA2 and data[end + 1] == 0x06 and data[end + 3] == 0x08:
+        if (
+            start < stop
+            and data[end] == _HEADER_TAG_FIRST
+            and data[end + 1] == _HEADER_TAG_SECOND
+            and data[end + 3] == _ID_TAG_BYTE
+        ):
             length = stop - start
             if data[end + 2] == length + 1 and data[stop - 1] < 128:
                 header = data[start:stop]

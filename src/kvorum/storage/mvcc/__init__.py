@@ -12,7 +12,7 @@
 - ``lmdb/``: the library's errors and crashes, and reads of its files from outside the store
 - ``check``: verifies the same invariants in a database file at rest
 
-May import: ``errors``, ``limits``, ``failpoint``, ``keyset``, ``large_dict``. Only ``apply`` writes to it.
-Leases, users and watchers are in packages above it. Snapshots in bbolt's format are in ``snapshot``. It uses
-no protobuf runtime.
+Only ``apply`` writes to the store. Leases, users and watchers are in packages above it. Snapshots in bbolt's
+format are in ``snapshot``. Records are encoded and parsed without the protobuf runtime; only ``sizes``, which
+measures the space that keys use, builds a generated message.
 """
