@@ -44,7 +44,12 @@ def _page(tool, note=""):
             if word in tool.groups:
                 sections += f"### {command.name}\n\n{command.help}\n\n"
             usage = f"{name} {command.name} {command.words}".strip()
-            sections += f"`{usage}`\n\n{_flags(command.options())}"
+            sections += f"`{usage}`\n\n"
+            if details := tool.details.get(command.name):
+                sections += f"{details}\n\n"
+            if examples := tool.examples.get(command.name):
+                sections += "\n".join(["```text", *examples, "```\n\n"])
+            sections += _flags(command.options())
     text += f"\n## Flags of all commands\n\n{note}{_flags(tool.options())}{sections}"
     return text.rstrip() + "\n"
 

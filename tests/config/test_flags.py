@@ -76,8 +76,10 @@ def test_empty_urls_leave_the_default() -> None:
 def test_errors_name_the_flag() -> None:
     with pytest.raises(FlagError, match=r"^flag needs an argument: -name$"):
         parse_command_line(["--name"], FLAGS)
-    with pytest.raises(FlagError, match=r'^strconv|invalid value "x" for flag -max-concurrent-streams'):
+    with pytest.raises(FlagError) as refused:
         parse_command_line(["--max-concurrent-streams=x"], FLAGS)
+    reason = 'strconv.ParseUint: parsing "x": invalid syntax'
+    assert str(refused.value) == f'invalid value "x" for flag -max-concurrent-streams: {reason}'
 
 
 def rows() -> list[dict[str, str]]:

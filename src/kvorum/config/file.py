@@ -16,6 +16,7 @@ from kvorum.base.golang import MAX_INT64, MAX_UINT32, MAX_UINT64, MIN_INT64
 from kvorum.config.flag_table import REMOVED, SETTINGS
 from kvorum.config.flags import BOOL, DURATION, GATES, INT, LIST, NAMES, STRING, UINT, UINT32, Flag, Value
 from kvorum.config.keys import ETCDS_KEYS, KEYS, KEYS_WITHOUT_EFFECT, SECTIONS, known_key, nearest_key
+from kvorum.config.typos import invisible_character
 from kvorum.config.yaml_values import Node, Scalar, read_yaml
 from kvorum.telemetry.logging import Logger
 
@@ -82,8 +83,10 @@ def _known_items(section: dict[str, Node], prefix: str, log: Logger) -> Iterator
     for typed, item in section.items():
         key = "" if "." in typed else known_key(prefix + typed)
         if not key:
+            invisible = invisible_character(typed)
             log.warn(
                 "unknown key in the configuration file has no effect",
+                {"reason": f"it contains {invisible}"} if invisible else {},
                 key=prefix + typed.partition(":")[0],  # without a space, a password is a part of its key
                 nearest_key=nearest_key(prefix + typed),
             )

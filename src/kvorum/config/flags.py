@@ -21,7 +21,7 @@ from kvorum.base.golang import (
     quote,
 )
 from kvorum.base.urls import Url, parse_urls
-from kvorum.config.feature_gates import parse_gates
+from kvorum.config.typos import flag_hint
 
 BOOL: Final = "bool"
 UINT: Final = "uint"
@@ -104,6 +104,8 @@ class Flag(NamedTuple):
         if kind == LIST:
             return tuple(text.split(","))
         if kind == GATES:
+            from kvorum.config.feature_gates import parse_gates  # imported late for a fast kvorumctl
+
             return parse_gates(text)
         if kind == CHOICE and text not in self.choices:
             raise ValueError("invalid value")
@@ -181,7 +183,8 @@ def parse_command_line(arguments: Sequence[str], table: Mapping[str, Flag]) -> C
         if flag is None:
             if name in ("help", "h"):
                 return CommandLine(values, help=True)
-            raise FlagError(f"flag provided but not defined: -{name}")
+            names = (known.name for known in table.values() if known.kind != IGNORED)
+            raise FlagError(f"flag provided but not defined: -{name}{flag_hint(name, ['help', *names])}")
         if not equals and flag.kind in (BOOL, IGNORED):
             text = "true"
         elif not equals:

@@ -10,6 +10,7 @@ A `FlagError` prints one line for the user and exits with code 2. A `ConfigError
 code 1. Source of behaviour: etcd ``server/embed/config.go`` and ``server/config/config.go``.
 """
 
+import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,6 +23,7 @@ from kvorum.config.feature_gates import FeatureGates, setting
 from kvorum.config.flag_support import GATES_WITHOUT_EFFECT, NO_EFFECT, UNSUPPORTED
 from kvorum.config.flag_table import FLAGS
 from kvorum.config.flags import FlagError, Value
+from kvorum.config.typos import member_name_problem
 from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.net.tls.names import check_versions
 from kvorum.storage import layout
@@ -424,6 +426,7 @@ class Config:
         except ValueError as error:
             raise ConfigError(str(error)) from None
         self._validate_cluster()
+        self._validate_paths()
         self._validate_timing()
         self._validate_self_repair()
         if self.scrub_interval < 0:
@@ -445,6 +448,18 @@ class Config:
                 f"distributed tracing configurition is not valid: (tracing sampling rate must be {limit})"
             )
         self._refuse_unsupported()
+
+    def _validate_paths(self) -> None:
+        """Refuse file names that the locale cannot encode. A configuration file may have any character."""
+        for name, path in {**self.values, "data-dir": self.data_dir}.items():
+            if name.endswith(("-dir", "-file", "-log")) and isinstance(path, str):
+                try:
+                    os.fsencode(path)
+                except UnicodeEncodeError as error:
+                    raise ConfigError(
+                        f"--{name} {quote(path)} cannot be a file name in the locale's encoding,"
+                        f" {error.encoding}; set PYTHONUTF8=1, or use a UTF-8 locale"
+                    ) from None
 
     def _validate_cluster(self) -> None:
         if self.initial_cluster_state not in ("new", "existing"):
@@ -521,7 +536,8 @@ class Config:
         try:
             return parse_cluster(self.initial_cluster)
         except ValueError as error:
-            raise ConfigError(f"error setting up initial cluster: {error}") from None
+            problem = member_name_problem(self.name) or error
+            raise ConfigError(f"error setting up initial cluster: {problem}") from None
 
     def verify_bootstrap(self) -> None:
         """Check the settings for bootstrapping a new cluster. Raises ConfigError with etcd's text."""
@@ -540,7 +556,8 @@ class Config:
         members = self.initial_members()
         if self.name not in members:
             raise ConfigError(
-                f"couldn't find local name {quote(self.name)} in the initial cluster configuration"
+                member_name_problem(self.name)
+                or f"couldn't find local name {quote(self.name)} in the initial cluster configuration"
             )
         return members
 

@@ -21,6 +21,7 @@ from kvorum.config.flag_table import FLAGS, REMOVED, RENAMED_FLAGS, SETTINGS
 from kvorum.config.flags import IGNORED, Value, parse_command_line
 from kvorum.config.settings import DEFAULT_NAME, Config, ConfigError, ShadowedVariableError, flag_of
 from kvorum.config.stray_text import stray_text_warnings
+from kvorum.config.typos import character_hint, yaml_hint
 from kvorum.runtime.system.regular_files import read_file
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.redaction import HIDDEN, shown_value
@@ -59,7 +60,7 @@ def load(
     """
     line = parse_command_line(arguments, FLAGS)
     if line.rest:
-        raise ConfigError(f"'{line.rest[0]}' is not a valid flag")
+        raise ConfigError(f"'{line.rest[0]}' is not a valid flag{character_hint(line.rest[0])}")
     path = str(line.values.get("config-file") or environment.get("ETCD_CONFIG_FILE", ""))
     if path:
         _warn_of_stray_text({_source("config-file", line.values): path}, "", log)
@@ -101,11 +102,12 @@ def _source(name: str, line: Mapping[str, Value]) -> str:
 
 def _from_file(path: str, read_file: Callable[[str], bytes], log: Logger) -> dict[str, tuple[str, Value]]:
     try:
-        return parse_config_file(read_file(path), log.with_fields(path=path))
+        data = read_file(path)
+        return parse_config_file(data, log.with_fields(path=path))
     except OSError as error:
         raise ConfigError(f"open {path}: {(error.strerror or str(error)).lower()}") from None
     except ConfigFileError as error:
-        raise ConfigError(str(error)) from None
+        raise ConfigError(f"{error}{yaml_hint(data)}") from None
 
 
 def _from_environment(

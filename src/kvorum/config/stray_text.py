@@ -1,4 +1,4 @@
-"""Finds comments, quotes and spaces that a file of settings has left in a value.
+"""Finds comments, quotes, spaces and invisible characters that a file of settings has left in a value.
 
 systemd keeps a comment at the end of a line, and ``docker --env-file`` also keeps quotes, whereas a shell
 drops both. The value is still used as it is: etcd does so, and a member may have its data under that name.
@@ -7,6 +7,8 @@ drops both. The value is still used as it is: etcd does so, and a member may hav
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final
+
+from kvorum.config.typos import invisible_character
 
 _QUOTE: Final = "[\"'\u2018\u2019\u201c\u201d\u201e]"
 _PASSWORD_NAME: Final = re.compile("password|secret|user", re.IGNORECASE)
@@ -22,7 +24,10 @@ _FINDINGS: Final = (
 def stray_text_warnings(values: Mapping[str, object], prefix: str = "") -> Iterator[str]:
     """Yield a warning for each such value. It has the name after ``prefix``, but no part of the value."""
     for name, value in values.items():
-        texts = [one for one in (value if isinstance(value, tuple) else [value]) if isinstance(one, str)]
+        texts = [part for part in (value if isinstance(value, tuple) else [value]) if isinstance(part, str)]
+        if not _PASSWORD_NAME.search(name) and (found := invisible_character("".join(texts))):
+            yield f"{prefix}{name} contains {found}; that counts as a part of the value, so remove it"
+            continue
         for usual, in_password, finding, remedy in _FINDINGS:
             pattern = in_password if _PASSWORD_NAME.search(name) else usual
             if any(re.search(pattern, text) for text in texts):

@@ -29,6 +29,7 @@ LONG_COLLECTION_SECONDS: Final = 0.010
 MIN_BLOCKS_TO_SCAN_AGAIN: Final = 1_000_000
 """Number of memory blocks in use at which excluded objects are scanned again. They use some 100 MB."""
 
+_OBJECTS_OF_A_SHORT_COMMAND: Final = 50_000
 _GROWTH: Final = 2
 """Growth of the memory blocks at which excluded objects are scanned again."""
 _GROWTH_DURING_LARGE_WORK: Final = 16
@@ -69,6 +70,11 @@ def own_process() -> None:
     """Allow freezing: this process runs no other program."""
     global _owns_process
     _owns_process = True
+
+
+def collect_seldom() -> None:
+    """Let a short command end without any collection. Its imports leave hardly any garbage."""
+    gc.set_threshold(_OBJECTS_OF_A_SHORT_COMMAND)
 
 
 def freeze(generation: int | None = 1) -> None:

@@ -53,12 +53,16 @@ def test_the_version_needs_no_other_packages() -> None:
     assert not modules & {"asyncio", "ssl", "logging", "kvorum.client"}
 
 
-def test_a_write_needs_only_messages_and_connections(start_member: StartMember) -> None:
-    modules = imported("--endpoints", start_member(process.kvorum()).endpoint, "put", "a", "b")
+@pytest.mark.parametrize("words", ["put a b", "get a"])
+def test_a_call_needs_only_messages_and_connections(words: str, start_member: StartMember) -> None:
+    modules = imported("--endpoints", start_member(process.kvorum()).endpoint, *words.split())
     assert packages(modules) == {"google", "hpack", "kvorum"}
     assert not modules & {
         "kvorum.client.public",
         "kvorum.tools.ctl.commands.users",
         "kvorum.telemetry.logging",
         "shutil",
+        "difflib",
+        "kvorum.config.feature_gates",
+        "kvorum.tools.cli.help",
     }

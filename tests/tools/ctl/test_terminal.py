@@ -87,6 +87,24 @@ def test_a_long_command_shows_its_progress(start_member: StartMember, tmp_path: 
     assert shown.endswith("s\n")
 
 
+def test_verify_and_a_redirected_export_show_their_progress(start_member: StartMember) -> None:
+    def shown(tool: str, *words: str, setup: str = "pass") -> str:
+        at_once = "from kvorum.tools.cli import terminal; terminal._FIRST_SECONDS = 0"
+        program = f"{at_once}; {setup}; from kvorum.tools.{tool}.main import main; exit(main())"
+        status, text = typed(sys.executable, "-c", program, *words)
+        assert status == 0, text
+        return text
+
+    member = start_member(process.kvorum())
+    export = ("ctl", "--endpoints", member.endpoint, "export")
+    assert shown(*export) == ""
+    assert "\rExporting keys" in shown(*export, setup="import os; os.dup2(os.pipe()[1], 1)")
+    member.stop()
+    verified = shown("utl", "verify", str(member.data_dir))
+    assert "\rVerifying: " in verified
+    assert "\r\x1b[Kall is well" in verified
+
+
 @pytest.mark.parametrize(
     ("done", "total", "line"),
     [

@@ -18,6 +18,7 @@ from kvorum.client.errors import (
     UnavailableError,
 )
 from kvorum.client.keys import Keys, Text
+from kvorum.client.transport.connection import NO_TLS
 from kvorum.client.watch import Event
 from kvorum.runtime import timeouts
 
@@ -29,10 +30,8 @@ T = TypeVar("T")
 _LOGGER: Final = logging.getLogger(__name__)
 _STOPPING: Final = ("context canceled", "etcdserver: request cancelled")
 """What a member of etcd answers to the calls that it has accepted when it stops."""
-_TLS_REFUSAL: Final = re.compile(
-    r"_alert_\w*(certificate|unknown_ca)|wrong_version_number|record_layer_failure"
-)
-"""OpenSSL's reasons if a member refuses the client's certificate, or does not use TLS."""
+_TLS_REFUSAL: Final = re.compile(rf"_alert_\w*(certificate|unknown_ca)|record_layer_failure|{NO_TLS}")
+"""The reasons of a failed connection if a member refuses the client's certificate, or does not use TLS."""
 _REPORTED: Final["weakref.WeakKeyDictionary[ClientSession, set[str]]"] = weakref.WeakKeyDictionary()
 """The recipes of each client that have logged the present outage. A thousand waiting tasks log one line."""
 

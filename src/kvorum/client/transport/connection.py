@@ -30,6 +30,9 @@ _POLLRDHUP: Final[int] = getattr(select, "POLLRDHUP", 0)
 """Only Linux has it. Other systems report POLLHUP, at the latest after a reset."""
 _HTTPS_ONLY: Final = b"Client sent an HTTP request to an HTTPS server"
 """What Kvorum answers on a port with TLS. etcd only closes the connection."""
+_NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
+"""The reasons that versions of OpenSSL give if the response to a handshake is not TLS."""
+NO_TLS: Final = "the member does not use https on this port; use http://, without certificates"
 
 
 @final
@@ -149,6 +152,12 @@ class MemberConnection(asyncio.Protocol):
                     raise
         except BaseException as error:  # also if the member was ready, and the client was closed meanwhile
             connection._abort("the member does not respond")
+            if getattr(error, "reason", None) in _NOT_TLS:
+                raise ConnectionError(NO_TLS) from error
+            if isinstance(error, ConnectionResetError) and not error.args:  # asyncio's error for this case
+                raise ConnectionError(
+                    "the member has closed the connection during the handshake; does it use http://?"
+                ) from error
             if isinstance(error, TimeoutError):
                 through = " through the proxy of HTTPS_PROXY" * isinstance(host, forward_proxy.Proxy)
                 raise TimeoutError(f"the member does not respond{through}") from None

@@ -1,13 +1,17 @@
-"""The standard streams of a process that was started without them."""
+"""The standard streams of a process: they are always open, and can print any text."""
 
+import codecs
+import io
 import os
 import sys
+from contextlib import suppress
 
 
 def open_standard_streams() -> None:
     """Open /dev/null for each standard stream that was closed at startup, as Go does.
 
     Otherwise the next opened file, perhaps the log, would get the stream's number and its output.
+    Also make stdout accept the characters that the locale's encoding lacks.
     """
     for number in (0, 1, 2):
         try:
@@ -20,3 +24,13 @@ def open_standard_streams() -> None:
         sys.stdout = os.fdopen(1, "w", closefd=False)
     if sys.stderr is None:
         sys.stderr = os.fdopen(2, "w", closefd=False)
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        codecs.register_error("kvorum.as_utf8", _as_utf8)
+        with suppress(OSError):  # it cannot seek if a forked member has replaced the file by a pipe
+            sys.stdout.reconfigure(errors="kvorum.as_utf8")
+
+
+def _as_utf8(error: UnicodeError) -> tuple[str | bytes, int]:
+    """Print a character that the locale lacks in UTF-8, as Go does. File names keep their own bytes."""
+    assert isinstance(error, UnicodeEncodeError)
+    return error.object[error.start : error.end].encode("utf-8", "surrogateescape"), error.end

@@ -13,7 +13,7 @@ The check reads the records one by one and uses nothing that the store derives f
 """
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final, final
 
@@ -132,8 +132,8 @@ class _Checker:
         self.keys[view.key] = _Key(main, view.create_revision, view.version, True)
 
 
-def check_database(path: str) -> Report:
-    """Check a database file that no member has open.
+def check_database(path: str, on_record: Callable[[], None] = lambda: None) -> Report:
+    """Check a database file that no member has open. ``on_record`` is called for each version of a key.
 
     Raises:
         DamagedDatabaseError: a record is damaged, missing or stale.
@@ -151,6 +151,7 @@ def check_database(path: str) -> Report:
             checker.problem(f"compaction markers: scheduled {scheduled}, finished {finished}")
         for packed, kv in view.records(KEY_TABLE):
             checker.record(packed, kv)
+            on_record()
         consistent_index = int.from_bytes(view.get(META_TABLE, CONSISTENT_INDEX) or b"", "big")
     return Report(
         records=checker.records,

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, final
 from kvorum.base.golang import MAX_INT64, MAX_UINT64, MIN_INT64, quote
 from kvorum.config.flags import BOOL, LIST, Flag
 from kvorum.config.stray_text import stray_text_warnings
+from kvorum.config.typos import character_hint, flag_hint
 from kvorum.telemetry.redaction import HIDDEN
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 
@@ -73,7 +74,9 @@ def find_command(
     """
     node, path, rest = root, list[str](), list[str]()
     waiting = iter(arguments)
+    previous = ""
     for word in waiting:
+        may_be_value, previous = _is_unknown_flag(previous, node), word
         if word == "--":
             rest += [word, *waiting]
         elif word.startswith("-") and len(word) > 1:
@@ -82,17 +85,32 @@ def find_command(
                 rest += [next_word for next_word in [next(waiting, None)] if next_word is not None]
         elif node.commands:
             child = _child(node, word)
+            if child is None and may_be_value:  # ``parse`` names the flag if the command lacks it, too
+                rest.append(word)
+                continue
             if child is None:
                 where = " ".join([program, *path])
                 near = "".join(f"\t{name}\n" for name in _suggestions(node, word))
                 hint = f"\nDid you mean this?\n{near}\n" if near else ""
-                problem = f'unknown command "{word}" for "{where}"\n{hint}Run \'{where} --help\' for usage.'
-                raise CtlError(EXIT_ERROR, problem)
+                problem = f'unknown command "{word}" for "{where}"{character_hint(word)}'
+                raise CtlError(EXIT_ERROR, f"{problem}\n{hint}Run '{where} --help' for usage.")
             node = child
             path.append(child.name)
         else:
             rest.append(word)
     return node, path, rest
+
+
+def _is_unknown_flag(word: str, group: CommandNode) -> bool:
+    """Return whether a word is a flag without a value that the group does not have."""
+    if not word.startswith("-") or "=" in word or word in HELP_FLAGS:
+        return False
+    return _option(group, word if word.startswith("--") else word[:2]) is None
+
+
+def _flag_hint(word: str, command: CommandNode) -> str:
+    typed = word.lstrip("-").partition("=")[0]
+    return flag_hint(typed, ["help", *(option.name for option in command.options)])
 
 
 def _suggestions(group: CommandNode, word: str) -> list[str]:
@@ -151,7 +169,7 @@ def _long(word: str, command: CommandNode, waiting: Iterator[str], line: ParsedC
         raise CtlError(EXIT_ERROR, f"bad flag syntax: {word}")
     option = _option(command, f"--{name}")
     if option is None:
-        raise CtlError(EXIT_ERROR, f"unknown flag: --{name}")
+        raise CtlError(EXIT_ERROR, f"unknown flag: --{name}{_flag_hint(word, command)}")
     if not equals:
         value = "true" if option.kind == BOOL else _next(waiting, f"--{name}")
     line.flags.append((name, value))
@@ -166,7 +184,8 @@ def _short(word: str, command: CommandNode, waiting: Iterator[str], line: Parsed
             if letter == "h":
                 line.help = True
                 continue
-            raise CtlError(EXIT_ERROR, f"unknown shorthand flag: '{letter}' in {word}")
+            hint = _flag_hint(word, command)
+            raise CtlError(EXIT_ERROR, f"unknown shorthand flag: '{letter}' in {word}{hint}")
         name = option.name
         if letters.startswith("="):
             value, letters = letters[1:], ""

@@ -7,20 +7,33 @@ from typing import Final
 
 from kvorum.config.flags import BOOL, DURATION, INT, UINT, Flag
 from kvorum.tools.cli.arguments import CommandNode
+from kvorum.tools.cli.tool import Tool
 
 _WIDEST: Final = 80
 _LEFT_COLUMN: Final = 30
 _VALUE_NAMES: Final = {BOOL: "", INT: " INT", UINT: " INT", DURATION: " DURATION"}
 
 
-def help_of(command: CommandNode, where: str) -> str:
-    """Return the help of a command. ``where`` is the program and the names that lead to the command."""
+def help_of(tool: Tool, command: CommandNode, program: str, name: str) -> str:
+    """Return the help of a command, such as ``member add``. The tool itself has an empty name."""
+    where = f"{program} {name}".rstrip()
     rest = "COMMAND [ARGS]..." if command.commands else command.words
-    text = f"Usage: {where} [OPTIONS] {rest}".rstrip() + f"\n\n  {command.help}\n\nOptions:\n"
-    text += _columns([*_rows(command.options), ("--help", "print this help")])
+    text = f"Usage: {where} [OPTIONS] {rest}".rstrip() + f"\n\n  {command.help}\n\n"
+    if name in tool.details:
+        text += textwrap.indent(tool.details[name], "  ") + "\n\n"
+    if name in tool.examples:
+        text += "Examples:\n"
+        for example in tool.examples[name]:  # the shell would not find the end of an indented here-document
+            text += ("" if "\n" in example else "  ") + example.replace(tool.names[0], program) + "\n"
+        text += "\n"
+    inherited = tool.options() if name else []
+    own = [option for option in command.options if option not in inherited]
+    text += "Options:\n" + _columns([*_rows(own), ("--help", "print this help")])
     if command.commands:
         text += "\nCommands:\n"
         text += _columns(sorted((name, child.help) for name, child in command.commands.items()))
+    if inherited:
+        text += f"\nRun '{program} --help' for the options of all commands.\n"
     return text
 
 

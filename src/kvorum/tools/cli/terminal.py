@@ -56,9 +56,13 @@ class ProgressLine:
         what: What the command does now.
         total: The amount at the end, or 0 if it is not known.
         form: Formats an amount.
+        is_hidden: Show nothing, because the command prints other lines to the terminal meanwhile.
     """
 
-    def __init__(self, what: str, total: int = 0, form: Callable[[int], str] = str) -> None:
+    def __init__(
+        self, what: str, total: int = 0, form: Callable[[int], str] = str, *, is_hidden: bool = False
+    ) -> None:
+        self._is_hidden: Final = is_hidden
         self.total = total
         self.done = 0
         self._what: Final = what
@@ -68,7 +72,7 @@ class ProgressLine:
         self._lock: Final = threading.Lock()
 
     def __enter__(self) -> "ProgressLine":
-        if is_terminal(sys.stderr):
+        if is_terminal(sys.stderr) and not self._is_hidden:
             self._drawing.start()
         return self
 
@@ -104,5 +108,6 @@ class ProgressLine:
             return f"{self._what}: {amount}{seconds:.0f} s"
         part = min(done / total, 1.0)
         filled = round(part * _BAR_WIDTH)
-        bar = "━" * filled + "─" * (_BAR_WIDTH - filled)
+        full, empty = "━─" if sys.stderr.encoding.lower() == "utf-8" else "#-"
+        bar = full * filled + empty * (_BAR_WIDTH - filled)
         return f"{self._what} {bar} {part:.0%}, {self._form(done)} of {self._form(total)}, {seconds:.0f} s"

@@ -2,18 +2,17 @@
 
 import atexit
 import errno
-import io
 import os
 import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property, partial
 from itertools import chain
 from typing import Any, NamedTuple
 
-from kvorum.config.flags import Flag
+from kvorum.config.flags import BOOL, Flag
 from kvorum.runtime import garbage
 from kvorum.runtime.system.standard_streams import open_standard_streams
 from kvorum.tools.cli.arguments import CommandNode, ParsedCommand, find_command, parse, values_of
@@ -60,6 +59,10 @@ class Tool:
     """Runs a command with the values of its flags, and of the flags that all commands have."""
     prepare: Callable[[ParsedCommand], None] = lambda _: None
     """Called before the flags are converted."""
+    examples: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """Shell commands for the help, by the name of the command."""
+    details: Mapping[str, str] = field(default_factory=dict)
+    """Longer explanations for the help, by the name of the command."""
 
     def main(self, argv: Sequence[str] | None = None) -> int:
         """Run a command. Returns the exit code.
@@ -71,9 +74,8 @@ class Tool:
         if argv is None:
             signal.signal(signal.SIGTERM, _terminate)
             garbage.own_process()
+            garbage.collect_seldom()
             atexit.register(garbage.freeze, None)  # the last collections take a sixth of a short command
-        if isinstance(sys.stdout, io.TextIOWrapper):
-            sys.stdout.reconfigure(errors="surrogateescape")  # file names may have any bytes
         try:
             code = self._run(list(sys.argv[1:] if argv is None else argv))
             sys.stdout.flush()
@@ -105,10 +107,12 @@ class Tool:
             arguments = [*arguments[1:], "--help"]
         node, path, rest = find_command(arguments, self.root, program)
         line = parse(rest, node, path)
+        if not path and not line.help and values_of(line.flags, node.options)["version"]:
+            return self._run(["version"])
         if line.help or node.commands:
             from kvorum.tools.cli.help import help_of  # imported late, because other commands do not need it
 
-            sys.stdout.write(help_of(node, " ".join([program, *path])))
+            sys.stdout.write(help_of(self, node, program, " ".join(path)))
             return 0
         self.prepare(line)
         command = next(command for command in self.commands if command.name == " ".join(path))
@@ -125,7 +129,8 @@ class Tool:
             )
             for name, group in self.groups.items()
         ]
-        return CommandNode(self.names[0], self.options, [*groups, *self._commands("")], help_text=self.help)
+        options = partial(self._options, lambda: [Flag("version", BOOL, "false", "print the version")])
+        return CommandNode(self.names[0], options, [*groups, *self._commands("")], help_text=self.help)
 
     def _commands(self, group: str) -> list[CommandNode]:
         """Return the commands of a group, or those of no group if its name is empty."""

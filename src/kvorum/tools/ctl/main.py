@@ -9,6 +9,7 @@ from kvorum.telemetry.redaction import HIDDEN
 from kvorum.tools.cli.arguments import ParsedCommand, add_environment
 from kvorum.tools.cli.tool import Command, Tool, say
 from kvorum.tools.ctl.errors import CallError
+from kvorum.tools.ctl.examples import DETAILS, EXAMPLES
 from kvorum.tools.ctl.session import Session, StandardStreams
 from kvorum.tools.ctl.settings import GLOBAL_NAMES, NAMES, Settings, global_options, settings_of
 from kvorum.tools.ctl.table import COMMANDS, GROUPS
@@ -70,6 +71,8 @@ TOOL: Final = Tool(
     options=global_options,
     call=_call,
     prepare=_prepare,
+    examples=EXAMPLES,
+    details=DETAILS,
 )
 main: Final = TOOL.main
 

@@ -27,6 +27,7 @@ from kvorum.base.golang import human_bytes
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.base.urls import parse_cluster, parse_urls
 from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.config.typos import member_name_problem
 from kvorum.member.migrate import new_cluster
 from kvorum.member.start.joining import JoinError, initial_members
 from kvorum.runtime.helpers import process
@@ -218,6 +219,8 @@ class Restore:
 
     def _members(self, contents: str = "") -> tuple[list[MemberInfo], MemberInfo]:
         """Return the new cluster's members by ID, and the member of this directory."""
+        if problem := member_name_problem(self.name):
+            raise BackupError(problem)
         try:
             token = self.initial_cluster_token + contents
             members = initial_members(parse_cluster(self.initial_cluster), token)

@@ -33,6 +33,7 @@ from kvorum.tools.utl.datadir import DataDir, DataDirError
 from kvorum.tools.utl.directory_backup import back_up_directory
 from kvorum.tools.utl.dump_keys import Selection, dump_history, dump_keys
 from kvorum.tools.utl.dump_wal import ENTRY_TYPES, Filter, dump_wal
+from kvorum.tools.utl.examples import EXAMPLES
 from kvorum.tools.utl.maintenance import check_migration, defragment, hash_file
 from kvorum.tools.utl.piped_backup import backup_file, backup_name
 from kvorum.tools.utl.repair.command import repair_options, run_repair
@@ -170,8 +171,8 @@ def _verify(words: Words, params: Params) -> int:
     """Check all files. Returns the exit code."""
     data = _data_dir(_path(words), params)
     as_json = _only(params, "simple", "json")
-    with data.locked():
-        result = verify_data_dir(data)
+    with data.locked(), ProgressLine("Verifying", form="{} records".format) as progress:
+        result = verify_data_dir(data, progress.add)
     if (mark := data.member / layout.RETIRED_FILE).exists():
         note = f"{mark} says why the member has given up these files; even intact ones may be out of date"
         print(f"note: {note}", file=sys.stderr)
@@ -566,6 +567,7 @@ TOOL: Final = Tool(
     ),
     options=_common_options,
     call=_call,
+    examples=EXAMPLES,
 )  # fmt: skip
 main: Final = TOOL.main
 

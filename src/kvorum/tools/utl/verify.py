@@ -5,7 +5,7 @@ other tables), every record of the log, and every ``.snap`` file. Then it compar
 it starts (``server/checks/log_check.py``).
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -56,10 +56,10 @@ class VerifyResult:
     findings: tuple[Finding, ...]
 
 
-def verify_data_dir(data: DataDir) -> VerifyResult:
+def verify_data_dir(data: DataDir, on_record: Callable[[], None] = lambda: None) -> VerifyResult:
     """Check all files. Raises DataDirError if there is no database, and PermissionError."""
     findings: list[Finding] = []
-    report = _database(data, findings)
+    report = _database(data, findings, on_record)
     scan = _log(data, findings)
     names = data.snap_names()
     findings += _snapshots(data, names)
@@ -76,13 +76,13 @@ def verify_data_dir(data: DataDir) -> VerifyResult:
     )
 
 
-def _database(data: DataDir, findings: list[Finding]) -> Report | None:
+def _database(data: DataDir, findings: list[Finding], on_record: Callable[[], None]) -> Report | None:
     file = str(data.database)
     report = None
     try:
         if data.database.is_file():
             data.database.open("rb").close()  # LMDB's error would not tell a missing permission from damage
-            report = check_database(file)
+            report = check_database(file, on_record)
             findings += [Finding(file, problem, REMEDY) for problem in report.problems]
         if not findings:
             with data.store() as store:

@@ -11,6 +11,7 @@ from google.protobuf.message import Message
 from kvorum.base.golang import quote
 from kvorum.base.urls import parse_urls
 from kvorum.config.flags import BOOL, STRING, Flag
+from kvorum.config.typos import member_name_problem
 from kvorum.errors import ERR_LEARNER_NOT_READY
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.arguments import parse_number
@@ -57,6 +58,8 @@ def run_add(session: Session, words: Words, params: Params) -> None:
         hints = [f", did you mean --peer-urls={text}" for text in texts if text.lower().startswith("http")]
         raise CtlError(EXIT_BAD_ARGUMENTS, "too many arguments" + "".join(hints))
     (name,) = texts
+    if problem := member_name_problem(name):  # the cluster learns the name only when the member starts
+        session.streams.error(f"Warning: {problem}; start the member with another name\n")
     urls = _peer_urls(params)
     request = pb.MemberAddRequest(peerURLs=urls, isLearner=params["learner"])
     response = session.call("Cluster/MemberAdd", request, pb.MemberAddResponse)

@@ -65,9 +65,12 @@ def diff_options() -> list[Flag]:
 
 def run_export(session: Session, words: Words, params: Params) -> None:
     """Print the keys with a prefix, all at one revision."""
-    for page in key_pages(session.range, _prefix(words), _revision(params, "rev")):
-        for pair in page.kvs:
-            session.printer.line(exported_line(pair, is_text=params["text"]))
+    with ProgressLine("Exporting keys", is_hidden=session.streams.columns() > 0) as progress:
+        for page in key_pages(session.range, _prefix(words), _revision(params, "rev")):
+            progress.total = progress.total or page.count
+            for pair in page.kvs:
+                session.printer.line(exported_line(pair, is_text=params["text"]))
+            progress.add(len(page.kvs))
 
 
 def run_import(session: Session, words: Words, params: Params) -> None:

@@ -1,0 +1,85 @@
+"""The examples and explanations that ``--help`` and the reference show for the commands of ``kvorumctl``."""
+
+from typing import Final
+
+DETAILS: Final = {
+    "txn": """\
+The input has three blocks, and each of them ends with an empty line:
+
+1. Conditions, one on each line.
+2. The requests to run if all conditions are true.
+3. The requests to run otherwise.
+
+A condition has the form `TARGET("KEY") OPERATOR "VALUE"`. The target is
+`value`, `version`, `create` or `mod` (the revision that created or last
+changed the key), or `lease`. The operator is `=`, `!=`, `<` or `>`. For
+example, `create("colour") = "0"` is true if that key does not exist.
+
+A request is a `get`, `put` or `del` command, with its usual flags.""",
+}
+
+_TXN: Final = """\
+kvorumctl txn <<'END'
+value("/app/colour") = "green"
+
+put /app/colour blue
+
+get /app/colour
+
+END"""
+
+EXAMPLES: Final = {
+    "put": ("kvorumctl put /app/colour green", "kvorumctl put /app/settings < settings.json"),
+    "get": ("kvorumctl get /app/colour", "kvorumctl get /app/ --prefix --keys-only"),
+    "del": ("kvorumctl del /app/colour", "kvorumctl del /app/ --prefix"),
+    "txn": (_TXN,),
+    "compaction": ("kvorumctl compaction 2",),
+    "watch": ("kvorumctl watch /app/ --prefix", "kvorumctl watch /app/settings -- ./reload.sh"),
+    "lock": ("kvorumctl lock nightly-report ./report.sh",),
+    "elect": ("kvorumctl elect scheduler host-1", "kvorumctl elect scheduler --listen"),
+    "make-mirror": ("kvorumctl make-mirror --prefix /app/ standby.example.com:2379",),
+    "ls": ("kvorumctl ls /app/",),
+    "du": ("kvorumctl du /app/ --limit 5",),
+    "export": ("kvorumctl export /app/ > keys.jsonl",),
+    "import": ("kvorumctl import < keys.jsonl",),
+    "history": ("kvorumctl history /app/colour",),
+    "diff": ("kvorumctl diff /app/ --rev 2",),
+    "revert": ("kvorumctl revert /app/ --to-revision 2 --dry-run",),
+    "audit": ("kvorumctl audit /app/ --prefix --deletions",),
+    "slow": ("kvorumctl slow --limit 5",),
+    "doctor": ("kvorumctl doctor --endpoints m1.example.com:2379",),
+    "scrub": ("kvorumctl scrub --cluster",),
+    "top": ("kvorumctl top --once",),
+    "move-leader": ("kvorumctl move-leader 8e9e05c52164694d",),
+    "defrag": ("kvorumctl defrag --cluster",),
+    "endpoint health": ("kvorumctl endpoint health --cluster",),
+    "endpoint status": ("kvorumctl endpoint status --cluster -w table",),
+    "endpoint hashkv": ("kvorumctl endpoint hashkv --cluster",),
+    "member add": ("kvorumctl member add m4 --learner --peer-urls http://m4.example.com:2380",),
+    "member remove": ("kvorumctl member remove 8e9e05c52164694d",),
+    "member update": ("kvorumctl member update 8e9e05c52164694d --peer-urls http://example.com:2380",),
+    "member promote": ("kvorumctl member promote 8e9e05c52164694d --wait",),
+    "member list": ("kvorumctl member list -w table",),
+    "lease grant": ("kvorumctl lease grant 60",),
+    "lease revoke": ("kvorumctl lease revoke 694d77aa9e38260f",),
+    "lease timetolive": ("kvorumctl lease timetolive 694d77aa9e38260f --keys",),
+    "lease keep-alive": ("kvorumctl lease keep-alive 694d77aa9e38260f",),
+    "snapshot save": ("kvorumctl snapshot save backup.db",),
+    "snapshot status": ("kvorumctl snapshot status backup.db -w table",),
+    "snapshot restore": ("kvorumctl snapshot restore backup.db --data-dir restored.etcd",),
+    "downgrade validate": ("kvorumctl downgrade validate 3.6",),
+    "downgrade enable": ("kvorumctl downgrade enable 3.6",),
+    "user add": ("kvorumctl user add alice",),
+    "user delete": ("kvorumctl user delete alice",),
+    "user get": ("kvorumctl user get alice --detail",),
+    "user passwd": ("kvorumctl user passwd alice",),
+    "user grant-role": ("kvorumctl user grant-role alice editor",),
+    "user revoke-role": ("kvorumctl user revoke-role alice editor",),
+    "role add": ("kvorumctl role add editor",),
+    "role delete": ("kvorumctl role delete editor",),
+    "role get": ("kvorumctl role get editor",),
+    "role grant-permission": ("kvorumctl role grant-permission editor readwrite /app/ --prefix",),
+    "role revoke-permission": ("kvorumctl role revoke-permission editor /app/ --prefix",),
+    "auth enable": ("kvorumctl auth enable --create-root",),
+    "completion": ("kvorumctl completion bash > kvorumctl.bash",),
+}
