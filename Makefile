@@ -23,7 +23,11 @@ unexport PYTHONDONTWRITEBYTECODE
 help: ## list the targets
 	@sed -nE 's/^##@ (.*)/\n\1:/p; s/^([a-z-]+):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 17
 
-$(VENV)/.run: requirements/run.lock pyproject.toml
+# A clone that was moved or copied needs a new environment.
+MOVED := $(shell [[ -s $(VENV)/.path && ! $$(<$(VENV)/.path) -ef $(VENV) ]] && echo moved)
+.PHONY: moved
+
+$(VENV)/.run: requirements/run.lock pyproject.toml $(MOVED)
 	$(INSTALL) --require-hashes -r requirements/run.lock
 	$(INSTALL) --no-deps --no-build-isolation -e .
 	touch $@
@@ -60,7 +64,7 @@ wheels: dist/compiled ## write two packages to dist: one for any machine, and on
 
 ##@ Develop
 
-$(VENV)/.dev: requirements/dev.lock pyproject.toml | $(VENV)/.run
+$(VENV)/.dev: requirements/dev.lock pyproject.toml $(MOVED) | $(VENV)/.run
 	$(INSTALL) --no-compile --require-hashes -r requirements/dev.lock
 	touch $@
 

@@ -18,6 +18,8 @@ has_pip() {
 
 # An environment that only lacks pip may be the user's own, so it keeps its packages.
 is_usable() {
+  # After a move or a copy, its commands would run the files at the old path.
+  [[ ! -s $directory/.path || $(<"$directory/.path") -ef $directory ]] || return 1
   "$own_python" -c "$is_supported" 2>/dev/null && [[ -e $directory/pyvenv.cfg ]] || return 1
   has_pip || { "$own_python" -m ensurepip --default-pip >/dev/null 2>&1 && has_pip; }
 }
@@ -35,6 +37,7 @@ create() {
 }
 
 is_usable || create
+(cd "$directory" && pwd -P >.path)
 # pip takes a package for installed once its metadata is there, even if other files are missing.
 again=
 if [[ -e $unfinished ]]; then again=--ignore-installed; fi

@@ -68,7 +68,7 @@ USAGE: Final = """Usage:
     Print this help and every flag.
 
   kvorum help [COMMAND]
-    Print the same, or the help of a command such as demo.
+    Print this help alone, or the help of a command such as demo.
 """
 EXIT_OK: Final = 0
 EXIT_FAILURE: Final = 1
@@ -86,6 +86,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     arguments = list(sys.argv[1:] if argv is None else argv)
     open_standard_streams()
     try:
+        if arguments == ["help"]:
+            sys.stdout.write(USAGE)
+            return EXIT_OK
         if arguments[:1] == ["help"]:
             arguments = _help_arguments(arguments[1:])
         if arguments[:1] == ["console"]:
@@ -101,7 +104,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 def _help_arguments(topic: list[str]) -> list[str]:
     """Return the command line that prints the help for a command. Raises FlagError."""
     commands = ("demo", "console", *_SUBCOMMANDS)
-    if not topic or topic[0] == "help" or topic[0].startswith("-"):
+    if topic[0] == "help" or topic[0].startswith("-"):
         return ["--help"]
     if topic[0] not in commands:
         raise FlagError(f"kvorum has no command {quote(topic[0])}; its commands are {', '.join(commands)}")

@@ -145,3 +145,13 @@ def test_the_command_line(arguments, status, text):
     done = subprocess.run([KVORUM, *arguments.split()], capture_output=True, text=True, check=False)
     assert done.returncode == status
     assert text in done.stdout + done.stderr
+
+
+def test_ctrl_s_does_not_stop_the_table_which_names_authentication_as_a_cause(tmp_path):
+    with Demo(tmp_path) as demo:
+        demo.wait(ALL_WELL)
+        demo.press("\x13", ALL_WELL)
+        endpoints = re.search(r"ETCDCTL_ENDPOINTS=([^,]+)", demo.screen())[1]
+        for command in ("user add root:secret", "auth enable"):
+            subprocess.run([f"{KVORUM}ctl", "--endpoints", endpoints, *command.split()], check=True)
+        demo.wait("no access.*auth disable")

@@ -6,7 +6,7 @@ import time
 from collections import deque
 from typing import Final, final
 
-from kvorum.client import AsyncClient, EtcdError, Status
+from kvorum.client import AsyncClient, AuthenticationError, EtcdError, Status
 from kvorum.embed import Cluster, Member, StartError
 
 _POLL_SECONDS: Final = 0.2
@@ -23,6 +23,7 @@ class DemoMember:
         self.name: Final = process.name
         self.client: Final = AsyncClient(process.endpoints, timeout=_CALL_SECONDS)
         self.status: Status | None = None
+        self.needs_login = False
         self.is_wiped = False
         """Whether it has lost its data, and has not become a voting member again."""
 
@@ -41,7 +42,7 @@ class DemoMember:
         if not self.process.ready.is_set():
             return "rejoining" if self.is_wiped else "starting"
         if self.status is None:
-            return "no answer"
+            return "no access" if self.needs_login else "no answer"
         if self.status.is_learner:
             return "learner"
         return "leader" if self.status.is_leader else "follower" if self.status.leader_id else "no leader"
@@ -75,8 +76,9 @@ class DemoCluster:
                 try:
                     is_serving = member.is_active and member.process.ready.is_set()
                     status = await member.client.maintenance.status() if is_serving else None
-                except EtcdError:
-                    status = None
+                    member.needs_login = False
+                except EtcdError as error:
+                    status, member.needs_login = None, isinstance(error, AuthenticationError)
                 # The user may have killed or restarted the member during the call.
                 member.status = status if member.is_active and member.process.pid == pid else None
                 self._record_changes(member)

@@ -48,4 +48,6 @@ def _problem(cluster: DemoCluster, traffic: Traffic) -> str:
         )
     if available < quorum:
         return f"No quorum: it takes {quorum} of {size} members, with {available} available. Press s."
+    if any(member.needs_login for member in cluster.members):
+        return "The demo has no password. Run `kvorumctl --user root auth disable` to let it continue."
     return f"Requests are failing: {traffic.problem}" if traffic.problem else ""

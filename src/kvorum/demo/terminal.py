@@ -71,6 +71,9 @@ class LiveTerminal:
     def _begin(self, clear: str) -> None:
         with suppress(termios.error):
             tty.setcbreak(_INPUT, termios.TCSANOW)
+            mode = termios.tcgetattr(_INPUT)
+            mode[tty.IFLAG] &= ~termios.IXON  # Ctrl-S would block the output, and with it the console
+            termios.tcsetattr(_INPUT, termios.TCSANOW, mode)
         self._write(f"{clear}{self._heading}\n")
         self._shown = []
 

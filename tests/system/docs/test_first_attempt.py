@@ -62,3 +62,7 @@ def test_a_later_attempt_repairs_what_an_interrupted_one_has_left(tmp_path):
 
     shutil.rmtree(packages / "pip" / "_vendor")
     assert installs()
+
+    environment = environment.rename(tmp_path / "moved")
+    assert installs()
+    assert str(environment) in (environment / "bin" / "pip").read_text()

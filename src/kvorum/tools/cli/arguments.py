@@ -85,7 +85,8 @@ def find_command(
                 rest += [next_word for next_word in [next(waiting, None)] if next_word is not None]
         elif node.commands:
             child = _child(node, word)
-            if child is None and may_be_value:  # ``parse`` names the flag if the command lacks it, too
+            # If the word is the value of a mistyped flag, a command follows, and ``parse`` names the flag.
+            if child is None and may_be_value and not _is_mistyped_command(node, word, arguments):
                 rest.append(word)
                 continue
             if child is None:
@@ -106,6 +107,10 @@ def _is_unknown_flag(word: str, group: CommandNode) -> bool:
     if not word.startswith("-") or "=" in word or word in HELP_FLAGS:
         return False
     return _option(group, word if word.startswith("--") else word[:2]) is None
+
+
+def _is_mistyped_command(group: CommandNode, word: str, arguments: Sequence[str]) -> bool:
+    return bool(_suggestions(group, word)) and not any(other in group.commands for other in arguments)
 
 
 def _flag_hint(word: str, command: CommandNode) -> str:
