@@ -116,10 +116,10 @@ PYTEST  := $(BIN)/python -m pytest $(WORKERS)
 # The test files below the paths $(1), without those that match the patterns $(2). Both are relative to tests.
 files = $(filter-out $(addprefix tests/,$(2)),$(sort $(shell find $(addprefix tests/,$(1)) -name 'test_*.py')))
 
-# Most of the CPU time goes into tests that a change seldom breaks: the simulator, most clusters, proxies,
-# tools, comparisons with etcd, full disks, floods and very many keys. They have the marker `long`.
-test: $(VENV)/.run $(VENV)/.dev ## the quick tests; two to five minutes on two cores
-	$(PYTEST) -m 'not slow and not long' --ignore tests/test_tidy.py
+# A test that needs more than about a third of a second of CPU time has the marker `long`. The others wait little,
+# so three workers keep two cores busy.
+test: $(VENV)/.run $(VENV)/.dev ## the quick tests; about two minutes on two cores
+	$(BIN)/python -m pytest -n 3 --dist worksteal -m 'not slow and not long' --ignore tests/test_tidy.py
 
 test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, except slow ones; ten to twenty minutes
 	$(PYTEST) -m 'long and not slow'

@@ -2,6 +2,7 @@
 
 import gc
 import os
+import re
 import sys
 from collections.abc import Callable, Generator, Iterator, Sequence
 from importlib.util import find_spec
@@ -32,6 +33,7 @@ collect_ignore += [] if find_spec("basedpyright") else ["system/types"]  # `make
 collect_ignore += ["system/hosts"]  # `make test-hosts` names its files, and gives them a private network
 
 _POSITION: Final = pytest.StashKey[int]()
+_ONLY_COSTLY_TESTS: Final = re.compile(rb"^pytestmark = \[?\s*pytest\.mark\.(long|slow)\b", re.M)
 
 
 class StartMember(Protocol):
@@ -61,6 +63,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--rewrite", action="store_true", help="write what happens now into the Raft transcripts"
     )
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Keep ``make test`` from importing files without a quick test, which each worker would compile."""
+    if config.option.markexpr == "not slow and not long" and collection_path.match("test_*.py"):
+        return bool(_ONLY_COSTLY_TESTS.search(collection_path.read_bytes())) or None
+    return None
 
 
 @pytest.hookimpl(wrapper=True)

@@ -3,6 +3,8 @@
 import random
 import time
 
+import pytest
+
 from kvorum.base.large_dict import LargeDict
 
 
@@ -42,6 +44,7 @@ def insertion_seconds() -> list[float]:
     return times
 
 
+@pytest.mark.long
 def test_no_insertion_takes_long() -> None:
     """A dict copies itself when it grows: at 700,000 keys, one insertion takes as long as 200,000 others.
 

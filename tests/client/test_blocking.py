@@ -13,6 +13,8 @@ import kvorum.client
 from kvorum.client import AsyncClient, Client, Instance
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 
 def test_the_blocking_client_is_up_to_date() -> None:
     done = subprocess.run(

@@ -276,6 +276,7 @@ async def test_a_watch_ends_with_its_client(client: AsyncClient) -> None:
             await anext(events)
 
 
+@pytest.mark.long
 def test_a_lease_lives_until_the_end_of_its_block(client: Client) -> None:
     with client.lease(2) as lease:
         client.put("leased", "1", lease=lease)

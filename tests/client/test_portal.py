@@ -218,6 +218,7 @@ service.itself = service
 """
 
 
+@pytest.mark.long
 def test_the_interpreter_can_end_with_objects_that_use_a_client(member: Member) -> None:
     """It finalizes them when the client's thread has stopped."""
     ended = subprocess.run([sys.executable, "-c", AT_EXIT, member.endpoint], timeout=20, check=False)

@@ -104,6 +104,7 @@ def test_a_watch_can_be_closed_after_its_client(client: Client, kind: str) -> No
 
 
 @pytest.mark.parametrize("threads", ["allowed", "refused"])
+@pytest.mark.long
 def test_the_first_call_may_come_in_atexit(member: Member, threads: str) -> None:
     assert output_of(FIRST_AT_EXIT, member.client_port, threads) == "yes\n"
 

@@ -219,6 +219,7 @@ def test_the_renewals_of_a_cancelled_call_are_not_sent() -> None:
     run(scenario)
 
 
+@pytest.mark.long
 def test_cancelled_calls_take_no_turns_from_others() -> None:
     """One answer of the leader wakes thousands of calls, and only some of them continue in each turn."""
 
@@ -272,6 +273,7 @@ def test_a_leader_without_batches_gets_single_requests() -> None:
     run(scenario)
 
 
+@pytest.mark.long
 def test_a_leader_that_etcd_has_left_gets_batches_again() -> None:
     """Members of etcd are replaced by Kvorum one by one, and keep their IDs."""
 
@@ -430,6 +432,7 @@ def test_renewals_are_done_here_if_this_member_becomes_the_leader() -> None:
 
 @pytest.mark.parametrize(("leader", "error"), [(0, errors.ERR_NO_LEADER()), (LEADER, errors.ERR_TIMEOUT())])
 @pytest.mark.parametrize("lease_ids", [[1], [1, 2]])
+@pytest.mark.long
 def test_renewals_time_out(leader: int, error: EtcdError, lease_ids: list[int]) -> None:
     async def scenario(follower: Follower) -> None:
         follower.leader = leader

@@ -2,6 +2,7 @@
 
 import contextlib
 
+import pytest
 import yaml
 from hypothesis import example, given
 from hypothesis import strategies as st
@@ -61,6 +62,7 @@ KEYS = st.one_of(NAMES, st.sampled_from(["client-transport-security", "peer-tran
 
 
 @given(st.dictionaries(KEYS, VALUES, max_size=4))
+@pytest.mark.long
 def test_any_file(document: dict[str, object]) -> None:
     with contextlib.suppress(FlagError, ConfigError):
         checked(

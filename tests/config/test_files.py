@@ -137,6 +137,7 @@ def test_the_discovery_section_is_used(program, kvorum, tmp_path):
 
 
 @pytest.mark.parametrize("program", [process.etcd37, process.kvorum])
+@pytest.mark.long
 def test_discovery_with_tls_and_a_token(program, tmp_path):
     authority = Authority(tmp_path / "ca")
     pair = authority.issue("registry")

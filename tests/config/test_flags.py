@@ -138,6 +138,7 @@ def obeyed() -> set[str]:
     return {flag_of(name) for name in names if re.search(rf"config\.{READ_THROUGH.get(name, name)}\b", text)}
 
 
+@pytest.mark.long
 def test_every_flag_is_used_unsupported_or_without_effect() -> None:
     done = obeyed()
     elsewhere = set(RENAMED_FLAGS) | set(FLAGS_OF_GATES) | {"debug", "config-file", "version", "check-config"}

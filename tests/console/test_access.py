@@ -19,6 +19,8 @@ from tests.support.clients.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 CALLS: Final = ("clusters", "about", "login", "logout", *table.READS, *table.WRITES, *table.FILES)
 PUT: Final = json.dumps({"key": "a", "value": "b", "mod_revision": 0}).encode()
 
@@ -35,7 +37,6 @@ def refusal(console: Console, path: str, body: bytes, headers: dict[str, str]) -
         return response.status, json.load(response)["error"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("name", CALLS)
 def test_each_call_needs_the_access_key(name: str, alone: Console) -> None:
     for headers in ({}, {"Authorization": "Bearer "}, {"Authorization": "Bearer \xff"}):
@@ -112,7 +113,6 @@ def test_connections_are_limited() -> None:
         wait_until(lambda: is_served(connect()), "a free connection")
 
 
-@pytest.mark.long
 def test_a_write_that_was_not_sent_differs_from_one_without_an_answer(kvorum: Member, alone: Console) -> None:
     with pytest.raises(RefusedCallError, match=r"503 unavailable: .*connection refused"):
         alone.call("put", key="a", value="b", mod_revision=0)

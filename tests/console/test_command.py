@@ -15,6 +15,8 @@ from tests.support.clients.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.system.docs.pages import matches, page, page_commands
 
+pytestmark = pytest.mark.long
+
 
 def run(*words: str) -> tuple[int, str, str]:
     command = [*process.kvorum().command, "console", *words]
@@ -59,7 +61,6 @@ def test_ctrl_c_ends_it_quietly_beside_an_open_page(kvorum: Member) -> None:
         assert (console.process.returncode, stderr.count("\n")) == (0, 1)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("flag", "code", "text"),
     [
@@ -94,7 +95,6 @@ def test_several_clusters_have_separate_keys_and_logins(kvorum: Member, etcd: Me
             console.call("get?cluster=other", key="a")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("content", "text"),
     [

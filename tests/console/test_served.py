@@ -60,6 +60,7 @@ def test_only_browsers_are_led_to_the_console(kvorum: Member) -> None:
         assert "Access-Control-Allow-Origin" not in response.headers
 
 
+@pytest.mark.long
 def test_a_terminal_gets_the_address(tmp_path: Path) -> None:
     member = Member(process.kvorum(), tmp_path / "member.etcd", flags=["--log-format=console"])
     ours, theirs = pty.openpty()
@@ -82,6 +83,7 @@ def test_a_terminal_gets_the_address(tmp_path: Path) -> None:
         (("--enable-grpc-gateway=false", "--console"), 200, 200),
     ],
 )
+@pytest.mark.long
 def test_the_flag_decides(flags: tuple[str, ...], on_loopback: int, elsewhere: int, tmp_path: Path) -> None:
     """A Unix socket stands for the other listeners, because tests open no port to the network."""
     member = Member(process.kvorum(), tmp_path / "member.etcd")
@@ -204,6 +206,7 @@ def test_it_starts_again_if_its_sockets_are_removed(kvorum: Member) -> None:
     assert has_ended(child)
 
 
+@pytest.mark.long
 def test_an_idle_process_ends(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member.etcd") as inside:
         console = ServedConsole(inside.member.running.console_address)
@@ -247,6 +250,7 @@ def test_large_calls_do_not_displace_the_request_of_another_client(kvorum: Membe
         assert other.getresponse().status == 200
 
 
+@pytest.mark.long
 def test_a_failed_start_is_explained(tmp_path: Path) -> None:
     (folder := tmp_path / ("long" * 30)).mkdir()
     with Member(process.kvorum(), tmp_path / "member.etcd", env={"TMPDIR": str(folder)}) as member:

@@ -1,7 +1,11 @@
 """The calls about space."""
 
+import pytest
+
 from kvorum.client import Client, Put
 from tests.support.clients.console import Console
+
+pytestmark = pytest.mark.long
 
 
 def test_the_rows_of_the_tree_have_the_sizes_of_a_survey(console: Console, client: Client) -> None:

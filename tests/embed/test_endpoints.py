@@ -85,6 +85,7 @@ def test_a_timeout_ends_the_start_of_a_member_that_waits_for_its_peer() -> None:
 
 
 @pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.long
 def test_a_timeout_ends_a_start_that_waits_for_the_disk(size: int) -> None:
     """Such a member does not react to SIGTERM."""
     started = Member() if size == 1 else Cluster(size)

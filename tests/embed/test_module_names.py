@@ -4,6 +4,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.long
+
 
 def test_a_module_beside_the_program_does_not_replace_one_of_the_member(tmp_path: Path) -> None:
     (tmp_path / "secrets.py").write_text("KEY = 1\n")

@@ -9,6 +9,8 @@ import pytest
 
 from kvorum.embed import LoopMember, Member, StartError
 
+pytestmark = pytest.mark.long
+
 
 def test_temporary_data_cannot_have_a_kept_log() -> None:
     with pytest.raises(ValueError, match="wal-dir needs a data directory"):

@@ -53,6 +53,7 @@ class Extended(etcd3.Etcd3Client):
             yield kv.key
 
 
+@pytest.mark.long
 def test_a_library_that_imports_etcd3_gets_the_same_classes():
     command = [sys.executable, "-c", LIBRARY, str(free_port())]
     done = subprocess.run(command, capture_output=True, text=True, check=False)

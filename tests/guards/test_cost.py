@@ -23,6 +23,8 @@ from kvorum.telemetry.logging import ERROR, Logger
 from tests.support.peers import needs_interpreted_modules
 from tests.support.ports import free_port
 
+pytestmark = pytest.mark.long
+
 RECORDED = {
     "put": 71,
     "get": 42,

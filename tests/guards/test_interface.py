@@ -21,6 +21,7 @@ def missing(released, offered):
 
 
 @pytest.mark.parametrize("kind", interface.KINDS)
+@pytest.mark.long
 def test_the_released_interface_is_still_there(kind):
     released = [line for line in RELEASED if line.startswith(kind.__name__)]
     assert len(released) > (30 if kind is interface.make else 100)

@@ -5,6 +5,8 @@ import subprocess
 import sys
 from contextlib import ExitStack
 
+import pytest
+
 from tests.support import process
 from tests.support.cluster import forming
 from tests.support.process import Member
@@ -31,6 +33,7 @@ def test_a_founder_that_waits_for_others_does_not_make_them_wait(tmp_path):
         assert member.running
 
 
+@pytest.mark.long
 def test_a_member_does_not_import_what_only_flags_ask_for():
     program = "import sys, kvorum.main, kvorum.member.process.lifecycle; print(*sys.modules)"
     modules = set(subprocess.check_output([sys.executable, "-c", program], text=True).split())

@@ -3,6 +3,8 @@
 import shutil
 from pathlib import Path
 
+import pytest
+
 from kvorum.base.limits import MAX_PLAUSIBLE_TERM
 from kvorum.cluster.conf_changes import MemberInfo, adding, removing
 from kvorum.member.migrate import force_new_cluster
@@ -26,6 +28,7 @@ LOCAL, SECOND, THIRD = 1, 2, 3
 MEMBERS = ConfState((LOCAL, SECOND, THIRD))
 
 
+@pytest.mark.long
 def test_a_lone_member_killed_after_a_response(tmp_path: Path) -> None:
     """A kill leaves the files as they are when a client has just received its response."""
     killed = tmp_path / "killed"

@@ -297,6 +297,7 @@ def test_messages_that_would_block_the_member_are_refused(flood: bytes) -> None:
         codec.decode_message(codec.encode_message(Message(types.MSG_PROP, to=1, from_=2)) + flood)
 
 
+@pytest.mark.long
 def test_a_full_message_of_the_shortest_entries_is_accepted() -> None:
     entries = [Entry(1, 1)] * (RAFT_MAX_SIZE_PER_MESSAGE // 6 - 20)
     message = Message(types.MSG_APP, to=1, from_=2, term=1, entries=entries)

@@ -86,6 +86,7 @@ def lead(member: Follower) -> None:
 
 
 @pytest.mark.parametrize("leads", [False, True])
+@pytest.mark.long
 def test_any_message_is_survived(leads: bool) -> None:
     for seed in range(400):
         hostile = Hostile(seed)

@@ -127,6 +127,7 @@ def test_a_lone_surrogate_in_the_path(inside: Inside, where: str) -> None:
     serves(inside)
 
 
+@pytest.mark.long
 def test_a_client_disconnects_while_its_hash_is_computed(inside: Inside) -> None:
     """The hash stops, and the member continues."""
     with Client(inside.endpoint) as client:

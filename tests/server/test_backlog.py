@@ -65,6 +65,7 @@ def apply_again() -> None:
     woken.set()
 
 
+@pytest.mark.long
 def test_a_member_that_is_far_behind_starts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It refuses proposals until it has caught up, also that of its own attributes."""
     with running_inside(tmp_path) as inside:
@@ -118,6 +119,7 @@ def test_v2_writes_count_until_they_are_applied(tmp_path: Path, monkeypatch: pyt
 
 
 @pytest.mark.parametrize("is_leader", [False, True])
+@pytest.mark.long
 def test_a_slow_member_takes_no_more_entries_than_may_wait(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_leader: bool
 ) -> None:

@@ -91,6 +91,7 @@ def test_a_hash_stops_when_its_call_is_cancelled(inside: Inside) -> None:
     assert inside.call(lambda: store.pinned_revisions) == {}
 
 
+@pytest.mark.long
 def test_only_a_hash_of_the_backend_waits_for_a_compaction(inside: Inside) -> None:
     last, hashes = fill(inside), inside.node.background_jobs.hashes
     inside.call(lambda: inside.node.store.compact(last))
@@ -105,6 +106,7 @@ def test_only_a_hash_of_the_backend_waits_for_a_compaction(inside: Inside) -> No
     assert inside.run(hash_during_the_compaction()) == last
 
 
+@pytest.mark.long
 def test_continuous_hashes_do_not_block_a_compaction(inside: Inside) -> None:
     last = fill(inside)
     hashes, store = inside.node.background_jobs.hashes, inside.node.store
@@ -129,6 +131,7 @@ def test_continuous_hashes_do_not_block_a_compaction(inside: Inside) -> None:
     assert inside.call(lambda: count(store)) == 1
 
 
+@pytest.mark.long
 def test_a_hash_does_not_wait_for_all_hashes_of_another_client(inside: Inside) -> None:
     fill(inside)
     hashes = inside.node.background_jobs.hashes

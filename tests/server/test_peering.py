@@ -99,6 +99,7 @@ def test_unknown_senders_are_not_recorded(tmp_path: Path) -> None:
         assert inside.call(receive) == [member]
 
 
+@pytest.mark.long
 def test_a_stop_while_a_snapshot_is_written_to_the_log(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:

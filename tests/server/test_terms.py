@@ -3,6 +3,8 @@
 import asyncio
 from pathlib import Path
 
+import pytest
+
 from kvorum.cluster import conf_changes
 from kvorum.proto.rpc_pb2 import LeaseGrantRequest
 from kvorum.sim.cluster import SimulatedCluster
@@ -11,6 +13,7 @@ from kvorum.state import request_numbers
 from tests.support.simulated import leader_of, propose, simulate
 
 
+@pytest.mark.long
 def test_a_refused_membership_change_does_not_begin_a_term(tmp_path: Path) -> None:
     """Raft logs an empty entry for each refused change, which looks like the first entry of a term."""
 

@@ -63,6 +63,7 @@ def test_the_expiry_of_a_lease_does_not_revoke_a_new_one_with_its_id(tmp_path: P
     simulate(scenario, tmp_path)
 
 
+@pytest.mark.long
 def test_refused_grants_do_not_delay_an_expiry(tmp_path: Path) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         leader = await leader_of(cluster)

@@ -83,6 +83,7 @@ async def check_swap(cluster):
 
 
 @pytest.mark.parametrize("leads", [(0, 0, 0), (2, 2, 0), (0, 7, 3), (0, 1, 600)])
+@pytest.mark.long
 def test_the_first_writes_wait_until_all_members_have_one_index(tmp_path, leads):
     async def scenario(cluster):
         await diverge(cluster, leads)
@@ -109,6 +110,7 @@ DIFFERENCES = {
 
 
 @pytest.mark.parametrize(("leads", "values", "keys"), DIFFERENCES.values(), ids=DIFFERENCES)
+@pytest.mark.long
 def test_trees_that_differ_are_repaired(tmp_path, leads, values, keys):
     async def scenario(cluster):
         await diverge(cluster, leads, values, keys=keys)
@@ -121,6 +123,7 @@ def test_trees_that_differ_are_repaired(tmp_path, leads, values, keys):
     simulate(scenario, tmp_path, streams=True)
 
 
+@pytest.mark.long
 def test_a_member_that_has_missed_writes_keeps_its_keys_if_the_others_have_lost_theirs(tmp_path):
     """It has got a snapshot from etcd 3.7, and the others were converted from that release."""
 
@@ -148,6 +151,7 @@ def test_without_a_majority_no_value_is_discarded(tmp_path):
     simulate(scenario, tmp_path, streams=True)
 
 
+@pytest.mark.long
 def test_quorum_reads_fail_until_an_absent_voter_settles_the_difference(tmp_path):
     async def scenario(cluster):
         await diverge(cluster, (0, 0, 0), "aab")
@@ -164,6 +168,7 @@ def test_quorum_reads_fail_until_an_absent_voter_settles_the_difference(tmp_path
 
 
 @pytest.mark.parametrize(("leads", "value"), [((2, 2, 0), None), ((0, 1, 9), None), ((0, 0, 3), "own")])
+@pytest.mark.long
 def test_a_member_that_missed_the_first_write_needs_no_majority_to_get_it_right(tmp_path, leads, value):
     async def scenario(cluster):
         first, second, late = cluster.members

@@ -186,6 +186,7 @@ def test_values(value: object, text: str) -> None:
 
 
 @given(st.text(st.characters()), st.text(st.characters(codec="utf-8")))
+@pytest.mark.long
 def test_every_line_is_one_json_object(message: str, key: str) -> None:
     lines = Lines()
     Logger([lines]).info(message, {key: message})

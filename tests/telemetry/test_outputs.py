@@ -310,6 +310,7 @@ def test_the_journal(tmp_path: Path) -> None:
     os.close(fallback_reading)
 
 
+@pytest.mark.long
 def test_lines_of_several_processes_do_not_mix(tmp_path: Path) -> None:
     path = tmp_path / "log"
     code = (

@@ -84,6 +84,7 @@ def test_a_refused_client_may_end_its_body_early(start, monkeypatch):
     assert (answer.statuses, answer.is_complete, answer.reset) == ([413], True, None)
 
 
+@pytest.mark.long
 def test_headers_may_be_longer_than_a_frame(start):
     _, client = start()
     long = "b=" + "x" * 40_000

@@ -19,6 +19,8 @@ from tests.support.ports import free_port
 from tests.support.process import Member, etcd37, kvorum
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 LARGE = b64encode(b"v" * 500_000).decode()
 PUT = json.dumps({"key": "aw==", "value": LARGE}).encode()
 HEALTHY = b'{"health":"true","reason":""}'
@@ -144,7 +146,6 @@ def test_separate_ports_check_users_and_certificates(program, authority, tls_fla
             assert client.ask("GET", "/health").statuses == [415]
 
 
-@pytest.mark.long
 def test_the_proxies_serve_http2(start_member, authority, tls_flags, tmp_path):
     member = start_member(kvorum())
     with (

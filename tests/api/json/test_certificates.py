@@ -9,6 +9,8 @@ from tests.api.v2.test_certificates import answer_of
 from tests.support.certificates import Authority
 from tests.support.process import Member, Program, etcd37, kvorum
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("program", [etcd37(), kvorum()], ids=lambda program: program.name)
 def test_a_named_client_is_refused_while_users_are_enabled(tmp_path: Path, program: Program) -> None:

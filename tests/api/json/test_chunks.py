@@ -9,6 +9,8 @@ import pytest
 
 from tests.support.process import etcd37, kvorum
 
+pytestmark = pytest.mark.long
+
 
 def next_result(stream):
     """Parse the next chunk. etcd may send a line end as a chunk of its own."""

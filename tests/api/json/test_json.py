@@ -62,6 +62,7 @@ def written(kind: Descriptor, data: bytes) -> Any:
     return json.loads(b"".join(pieces))
 
 
+@pytest.mark.long
 def test_every_message_is_written_and_read_like_protobuf(monkeypatch: pytest.MonkeyPatch) -> None:
     chance = random.Random(5)
     for _ in range(20):

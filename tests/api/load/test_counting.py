@@ -34,6 +34,7 @@ def test_few_samples_estimate_floods_and_a_quiet_client_is_counted_exactly():
     assert meter.weight(tallies["flood"], LARGE_BYTES) == 1
 
 
+@pytest.mark.long
 def test_a_table_has_fixed_memory_keeps_all_counts_and_the_culprits():
     table = LoadTable()
     tracemalloc.start()

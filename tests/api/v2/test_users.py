@@ -130,6 +130,7 @@ def test_basic_auth(header: str, shown: tuple[str, str] | None) -> None:
     assert basic_auth(header) == shown
 
 
+@pytest.mark.long
 def test_passwords() -> None:
     async def run() -> None:
         hasher = PasswordHasher()

@@ -2,6 +2,7 @@
 
 import time
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -156,6 +157,7 @@ def test_a_value_larger_than_the_queue_is_sent() -> None:
     assert leadership.take() is None
 
 
+@pytest.mark.long
 def test_a_long_key_is_not_compared_for_each_observer() -> None:
     election = Election()
     observers = [Leadership(lambda: None, BOUND) for _ in range(2000)]

@@ -129,6 +129,7 @@ def paths(ops: list[RequestOp]) -> list[list[tuple[str, bytes, int]]]:
 
 @settings(max_examples=examples(300))
 @given(st.lists(OPS, max_size=3))
+@pytest.mark.long
 def test_a_valid_transaction_puts_no_key_twice(ops: list[RequestOp]) -> None:
     error = error_of(kv_checks.check_txn, txn_of(TxnRequest(success=ops)), 100)
     doubled = any(

@@ -51,6 +51,7 @@ def create(client: Client, *keys: bytes) -> list[CreatedKey]:
     return [(key, revision) for key in keys]
 
 
+@pytest.mark.long
 def test_one_read_serves_all_keys_of_a_queue(inside: Inside, client: Client) -> None:
     """The keys of many queues arrive in turns. Each read may take long, and other queues wait for it."""
     names = [b"q%d/" % number for number in range(100)]

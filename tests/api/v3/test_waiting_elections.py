@@ -58,6 +58,7 @@ def test_calls_share_the_key_that_they_wait_for(inside: Inside, client: Client, 
 
 
 @pytest.mark.parametrize(("key", "value"), [(b"k/1", LONG), (b"k/" + LONG, b"")], ids=["value", "key"])
+@pytest.mark.long
 def test_observers_do_not_keep_what_they_have_sent(client: Client, key: bytes, value: bytes) -> None:
     client.put(key, value)
     method = "v3electionpb.Election/Observe"

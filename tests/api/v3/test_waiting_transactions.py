@@ -42,6 +42,7 @@ def test_reads_count_with_their_memory(inside: Inside, monkeypatch: pytest.Monke
         assert refused.details() == ERR_REQUEST_TOO_MANY_REQUESTS.message
 
 
+@pytest.mark.long
 def test_writes_are_not_kept_in_parsed_form(inside: Inside) -> None:
     operations = [RequestOp(request_put=PutRequest(key=b"%d" % number)) for number in range(128)]
     with Client(inside.endpoint) as client:

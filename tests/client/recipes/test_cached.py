@@ -16,8 +16,9 @@ from kvorum.client import AsyncClient, Client, Delete, EtcdError, Instance, Oper
 from kvorum.embed import Member
 from tests.client.asynchronous import expire, wait_keys, with_clients
 
+pytestmark = pytest.mark.long
 
-@pytest.mark.long
+
 @with_clients(2)
 async def test_a_cached_prefix_equals_the_store_at_its_revision(one: AsyncClient, other: AsyncClient) -> None:
     draw = random.Random(3)
@@ -116,7 +117,6 @@ async def test_a_closed_client_ends_its_cached_prefixes(client: AsyncClient) -> 
             len(cached)
 
 
-@pytest.mark.long
 def test_threads_see_whole_transactions(client: Client, request: pytest.FixtureRequest) -> None:
     """Each transaction sets both keys to the same number."""
     request.addfinalizer(partial(sys.setswitchinterval, sys.getswitchinterval()))

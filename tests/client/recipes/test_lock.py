@@ -16,6 +16,7 @@ from tests.support.waiting import wait_until
 
 
 @with_clients(3)
+@pytest.mark.long
 async def test_clients_get_a_lock_one_by_one_in_the_order_of_their_requests(*clients: AsyncClient) -> None:
     owners: list[int] = []
     tokens: list[int] = []
@@ -111,6 +112,7 @@ async def test_a_lost_lock_cannot_write_and_its_owner_gets_an_error(
 
 
 @with_clients(2)
+@pytest.mark.long
 async def test_a_client_whose_lease_expires_while_it_waits_joins_again(
     one: AsyncClient, other: AsyncClient
 ) -> None:

@@ -78,6 +78,7 @@ async def test_competing_workers_get_each_item_once(*clients: AsyncClient) -> No
 
 
 @with_clients(4)
+@pytest.mark.long
 async def test_items_of_failing_workers_are_processed_again(*clients: AsyncClient) -> None:
     draw = random.Random(7)
     done: Counter[str] = Counter()

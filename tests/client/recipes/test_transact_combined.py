@@ -21,6 +21,8 @@ from kvorum.client import (
 from tests.client.asynchronous import SECONDS, expire, with_clients
 from tests.support.process import Member, kvorum
 
+pytestmark = pytest.mark.long
+
 
 @with_clients(1)
 async def test_a_lock_that_is_lost_before_the_commit_ends_the_transaction(client: AsyncClient) -> None:

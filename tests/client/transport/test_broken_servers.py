@@ -36,6 +36,8 @@ from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
 from tests.client.scripted import Served, serving
 
+pytestmark = pytest.mark.long
+
 
 def watching(served: Served, stream: int, path: str) -> None:
     """Confirm each watch, and say that there are no keys."""

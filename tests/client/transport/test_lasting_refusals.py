@@ -14,6 +14,8 @@ from kvorum.proto.kv_pb2 import KeyValue
 from tests.client.scripted import Served, serving
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
+pytestmark = pytest.mark.long
+
 HEADER: Final = pb.ResponseHeader(revision=5)
 TOO_MANY: Final = "etcdserver: too many requests"
 

@@ -22,6 +22,7 @@ from tests.support.cluster import forming
 from tests.support.waiting import wait_until
 
 
+@pytest.mark.long
 def test_a_proposal_that_etcd_drops_during_a_transfer_is_repeated(tmp_path: Path) -> None:
     """The target is paused, so the transfer lasts until the leader gives it up.
 

@@ -6,6 +6,8 @@
 import asyncio
 from typing import Final
 
+import pytest
+
 from kvorum.base.urls import Url
 from kvorum.cluster.discovery import errors
 from kvorum.cluster.discovery.srv import MemberLookup, Resolver, client_endpoints
@@ -15,6 +17,7 @@ from tests.system.docs.pages import blocks, page
 PAGE: Final = "docs/operating/discovery.md"
 
 
+@pytest.mark.long
 def test_the_records_name_the_members_and_the_endpoints() -> None:
     (shown,) = (block.text for block in blocks(page(PAGE)) if block.language == "dns")
     zone: Zone = {f"host{number}.example.com.": {"A": [[f"127.0.0.{number}"]]} for number in (1, 2, 3)}

@@ -85,6 +85,7 @@ def saying(answer: bytes) -> Talk:
         (STREAM + chunk(b"\x00" * 100) + b"0\r\n\r\n", "EOF"),
     ],
 )  # fmt: skip
+@pytest.mark.long
 def test_invalid_answers_to_a_request_for_a_stream(run: Run, answer: bytes, told: str) -> None:
     async def talk() -> None:
         async with peer_that(saying(answer)) as (url, lines), FakeMember(A) as a:
@@ -126,6 +127,7 @@ def test_messages_before_invalid_bytes_are_received(run: Run) -> None:
     run(talk())
 
 
+@pytest.mark.long
 def test_a_flood_of_names_creates_few_labels(run: Run) -> None:
     async def talk() -> None:
         async with FakeMember(A) as a, FakeMember(B) as b:

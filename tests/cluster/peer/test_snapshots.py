@@ -280,6 +280,7 @@ def test_endless_uploads_do_not_block_others(run: Run, monkeypatch: pytest.Monke
     run(talk())
 
 
+@pytest.mark.long
 def test_the_upload_of_a_leader_that_hangs_ends_when_another_one_begins(run: Run) -> None:
     """The new leader's snapshot may have the same index, and no write is possible until it is installed."""
 

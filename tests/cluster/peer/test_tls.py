@@ -14,6 +14,8 @@ from tests.cluster.peer.test_transport import A, B, Run, append, run
 from tests.support.certificates import Authority
 from tests.support.process import etcd
 
+pytestmark = pytest.mark.long
+
 __all__ = ["run"]
 
 Contexts: TypeAlias = tuple[ssl.SSLContext, ssl.SSLContext]

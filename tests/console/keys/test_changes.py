@@ -12,6 +12,8 @@ from tests.support.clients.streams import metric
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 def watchers(member: Member) -> float:
     return metric(member.url, "etcd_debugging_mvcc_watcher_total")
@@ -57,7 +59,6 @@ def test_the_watch_ends_with_its_page(kvorum: Member) -> None:
         wait_until(lambda: watchers(kvorum) == 0, "the end of the watch", limits.QUIET_SECONDS - 1)
 
 
-@pytest.mark.long
 def test_the_stream_ends_if_the_cluster_is_gone(kvorum: Member) -> None:
     with (
         Console("--endpoints", kvorum.endpoint, "--command-timeout=2s") as console,

@@ -19,6 +19,8 @@ from tests.support.clients.console import Console, RefusedCallError
 from tests.support.clients.streams import metric
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 Row = tuple[bytes, int | None]
 _RANGE_CALLS = (
     'grpc_server_started_total{grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"}'
@@ -58,7 +60,6 @@ def model(keys: Iterable[bytes], prefix: bytes, separator: bytes) -> list[Row]:
     return sorted(rows, key=lambda row: row[0])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_the_tree_equals_a_model(seed: int, console: Console, client: Client) -> None:
     chance = random.Random(seed)
@@ -84,7 +85,6 @@ def test_a_wide_branch_comes_in_parts(console: Console, client: Client) -> None:
     assert [len(part) for part in parts] == [limits.ROWS, limits.ROWS, 1]
 
 
-@pytest.mark.long
 def test_very_long_keys_come_in_small_parts(kvorum: Member) -> None:
     """Together, they are larger than the largest answer that the console accepts."""
     keys = [b"%02d" % number + b"k" * 1_400_000 for number in range(50)]

@@ -44,6 +44,7 @@ def test_unary(client: grpc.Channel, size: int) -> None:
 
 
 @pytest.mark.parametrize("sizes", [[], [0], [1, 2, 3], [70_000, 0, 1_500_000, 5], [100] * 2000])
+@pytest.mark.long
 def test_bidi(client: grpc.Channel, sizes: list[int]) -> None:
     messages = [bytes(size) for size in sizes]
     echo = client.stream_stream("/test.Svc/Bidi")
@@ -53,6 +54,7 @@ def test_bidi(client: grpc.Channel, sizes: list[int]) -> None:
 @pytest.mark.parametrize(
     "sizes", [[], [0], [1, 2, 3], [70_000, 0, 1_500_000, 5], [500] * 1000, [511, 512] * 50]
 )
+@pytest.mark.long
 def test_batches(client: grpc.Channel, sizes: list[int]) -> None:
     messages = [bytes([n % 256]) * size for n, size in enumerate(sizes)]
     batches = client.stream_stream("/test.Svc/Batches")
@@ -89,6 +91,7 @@ def test_closing_from_outside_the_handler(server: Running, small_window: grpc.Ch
     server.ask(lambda: standing.close(OUT_OF_RANGE, "again"))
 
 
+@pytest.mark.long
 def test_client_stream(client: grpc.Channel) -> None:
     sum_ = client.stream_unary("/test.Svc/Sum")
     assert sum_((bytes(size) for size in range(1000)), timeout=SECONDS) == b"499500"
@@ -212,6 +215,7 @@ def test_a_closed_connection_cancels(server: Running) -> None:
         assert pending.code() == grpc.StatusCode.CANCELLED
 
 
+@pytest.mark.long
 def test_many_at_once(client: grpc.Channel) -> None:
     later = unary(client, "Later")
     pending = [later.future(b"%d" % number, timeout=SECONDS) for number in range(2000)]

@@ -265,6 +265,7 @@ def test_goaway_when_the_server_shuts_down(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @given(st.text(max_size=200))
+@pytest.mark.long
 def test_status_messages_are_printable_ascii_and_decode_to_themselves(text: str) -> None:
     encoded = encode_status_message(text)
     assert encoded.isascii()
@@ -309,6 +310,7 @@ def test_invalid_timeouts(text: str) -> None:
     assert failed.value.code == 13
 
 
+@pytest.mark.long
 def test_decompression_stops_at_its_bound() -> None:
     bomb = gzip.compress(bytes(100 * 1024 * 1024))
     with pytest.raises(StatusError) as failed:

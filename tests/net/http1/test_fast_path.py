@@ -56,6 +56,7 @@ def is_fast(server, data):
     return True
 
 
+@pytest.mark.long
 def test_a_request_with_any_byte_changed_is_read_alike_or_left_to_httptools():
     server = new_server()
     assert is_fast(server, PUT)

@@ -348,6 +348,7 @@ def conversations(draw: st.DrawFn) -> tuple[bytes, list[tuple[str, bytes]], list
 
 @given(conversations())
 @settings(max_examples=examples(250))
+@pytest.mark.long
 def test_pipelined_requests_are_answered_in_order_however_they_are_cut(
     server: Serving, conversation: tuple[bytes, list[tuple[str, bytes]], list[int]]
 ) -> None:
@@ -393,6 +394,7 @@ def split_answers(data: bytes) -> list[tuple[int, bytes]]:
     return answers
 
 
+@pytest.mark.long
 def test_a_thousand_pipelined_requests(server: Serving) -> None:
     for path in (b"/echo", b"/slow", b"/later"):
         one = b"GET %b?n=1 HTTP/1.1\r\n%b\r\n" % (path, HOST)
@@ -407,6 +409,7 @@ TEXT = st.text(st.characters(exclude_categories=["Cs"]))
 
 
 @given(st.lists(st.tuples(TEXT, TEXT)))
+@pytest.mark.long
 def test_queries_come_back_as_they_were_encoded(pairs: list[tuple[str, str]]) -> None:
     wanted: dict[str, list[str]] = {}
     for name, value in pairs:

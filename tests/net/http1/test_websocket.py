@@ -124,6 +124,7 @@ def test_garbage(server: Serving) -> None:
     assert "failed" not in server.log.text()
 
 
+@pytest.mark.long
 def test_a_client_that_reads_nothing_is_dropped(server: Serving) -> None:
     """It is not read in the meantime, because each ping needs an answer."""
     with opened(server) as client:

@@ -114,6 +114,7 @@ class Pair:
     window=st.sampled_from((1, 1000, 65_535, 1_000_000)),
     calls=st.integers(1, 5),
 )
+@pytest.mark.long
 def test_messages_of_any_size_arrive_whole(
     seed: int, requests: list[int], answers: list[int], window: int, calls: int
 ) -> None:
@@ -194,6 +195,7 @@ def test_requests_that_time_out_before_they_are_sent_cause_few_resets(is_paused:
 
 
 @pytest.mark.parametrize("is_paused", [False, True])
+@pytest.mark.long
 def test_calls_that_wait_for_room_begin_in_their_order(is_paused: bool) -> None:
     pair = Pair(settings={frames.SETTINGS_MAX_CONCURRENT_STREAMS: 10_000})
     pair.engine.set_paused(is_paused)

@@ -3,6 +3,7 @@
 import random
 from typing import Final
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -57,6 +58,7 @@ def settle(peer: Peer) -> None:
 
 @settings(max_examples=examples(300))
 @given(st.lists(FRAMES, max_size=40), st.integers(1, 100))
+@pytest.mark.long
 def test_any_frames(sent: list[bytes], size: int) -> None:
     peer = answering()
     data = b"".join(sent)
@@ -92,6 +94,7 @@ def test_the_result_does_not_depend_on_the_pieces(sent: list[bytes], seed: int) 
     assert cut.engine.why == whole.engine.why
 
 
+@pytest.mark.long
 def test_a_mutated_conversation() -> None:
     """A valid conversation with a few changed bytes, many times."""
     good = b"".join(

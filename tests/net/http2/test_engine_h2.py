@@ -6,6 +6,7 @@ from typing import Any, Final, final
 import h2.config
 import h2.connection
 import h2.events
+import pytest
 from h2.settings import SettingCodes
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -200,6 +201,7 @@ SETTINGS: Final = st.fixed_dictionaries(
     st.lists(st.integers(1, 3) | st.integers(1, 40_000), max_size=6),
     SETTINGS,
 )
+@pytest.mark.long
 def test_both_sides_receive_what_the_other_sent(
     calls: list[Call], cuts: list[int], client_settings: dict[int, int]
 ) -> None:

@@ -32,6 +32,7 @@ def pairs(decoder: HeaderDecoder, block: bytes) -> list[tuple[str, str]] | None:
 
 
 @given(st.lists(st.tuples(FIELDS, st.booleans(), TABLE_SIZES), max_size=8))
+@pytest.mark.long
 def test_decodes_what_hpack_encodes(blocks: list[Block]) -> None:
     encoder = Encoder()
     decoder = HeaderDecoder(1 << 20)

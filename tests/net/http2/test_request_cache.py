@@ -52,6 +52,7 @@ def expected_of(fields: list[tuple[str, str]]) -> tuple[list[tuple[str, str]], f
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.long
 def test_cached_requests_equal_those_that_hpack_decodes(seed: int) -> None:
     draw, peer, encoder, twin = random.Random(seed), Peer(), Encoder(), Decoder()
     calls, fields = 400, REQUEST

@@ -22,6 +22,8 @@ from tests.net.tls.test_verdicts import WAIT_SECONDS, knock
 from tests.support import peers, process
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 VERSIONS = (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3)
 OPENSSL_REFUSES = "renewed, sent with the expired one"
 """OpenSSL follows the serial number to the expired certificate. See docs/reference/certificates.md."""
@@ -53,7 +55,6 @@ def serving(program, directory, own, ca, *flags):
     return process.serving([Member(program, directory / "data", flags=flags, client_scheme="https")])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("program", [process.kvorum, process.etcd37])
 def test_the_chains_of_clients(program, files, tmp_path):
     expected = (
@@ -149,7 +150,6 @@ def accepts(client, directory, case, endpoint="", version=ssl.TLSVersion.TLSv1_3
     return False
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("client", "version"),
     [(etcdctl, VERSIONS[1]), (library, VERSIONS[1]), (peer, VERSIONS[0]), (blocking, VERSIONS[1])],

@@ -38,6 +38,8 @@ from tests.support.examples import examples
 from tests.support.lanes import most_steps, one_step_a_turn
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 __all__ = ["run"]
 
 BOUND: Final = 12

@@ -36,6 +36,7 @@ FORMS = {
 
 @pytest.mark.parametrize("in_memory", [True, False])
 @pytest.mark.parametrize("form", FORMS)
+@pytest.mark.long
 def test_saved_files_load(form, in_memory, tmp_path, monkeypatch):
     if not in_memory:
         monkeypatch.delattr(os, "memfd_create", raising=False)

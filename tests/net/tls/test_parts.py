@@ -140,6 +140,7 @@ def test_addresses_and_names(tmp_path: Path) -> None:
     assert refused.startswith('tls: "127.0.0.1" does not match any of DNSNames ["no-such-host.invalid"]')
 
 
+@pytest.mark.long
 def test_an_address_with_several_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """In Kubernetes, a pod has a name for each of its services. Any of them may match."""
     names = ["10-0-0-9.clients.test.", "e0.peers.test."]

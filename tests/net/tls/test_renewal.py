@@ -22,6 +22,8 @@ from tests.support.client import Client
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def authority(tmp_path: Path) -> Authority:

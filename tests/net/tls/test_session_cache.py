@@ -103,6 +103,7 @@ def test_a_session_leaves_the_cache(contexts: tuple[ssl.SSLContext, ssl.SSLConte
 
 
 @pytest.mark.parametrize("last_record", [half_a_hello, many_hellos, the_start_of_many_hellos])
+@pytest.mark.long
 def test_a_renegotiation_ends_the_session_without_an_answer(
     contexts: tuple[ssl.SSLContext, ssl.SSLContext], last_record: Callable[[Encrypt], bytes]
 ) -> None:

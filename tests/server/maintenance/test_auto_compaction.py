@@ -128,6 +128,7 @@ def without_time(line: str) -> dict[str, Any]:
     return {name: value for name, value in json.loads(line).items() if name not in ("ts", "caller", "took")}
 
 
+@pytest.mark.long
 def test_members_compact_and_log_like_etcd(tmp_path: Path) -> None:
     def run(program: Program) -> list[dict[str, Any]]:
         flags = ("--auto-compaction-retention=1s", "--logger=zap")

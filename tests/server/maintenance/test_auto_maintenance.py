@@ -19,6 +19,8 @@ from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import CORRUPT, NONE, NOSPACE
 from tests.support.simulated import leader_of, propose, simulate
 
+pytestmark = pytest.mark.long
+
 STEADY = limits.MAINTENANCE_STEADY_CHECKS + 5.0
 """Seconds in which a task acts if nothing holds it back."""
 QUOTA = 1_000_000
@@ -70,7 +72,6 @@ async def add_learner(cluster: SimulatedCluster, **flags: object) -> SimulatedMe
     return learner
 
 
-@pytest.mark.long
 def test_members_defragment_in_turn_and_once_and_wait_for_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -153,7 +154,6 @@ def test_a_learner_is_promoted_only_while_it_answers_and_agrees(tmp_path: Path) 
     simulate(scenario, tmp_path, members=1, streams=True, care=True)
 
 
-@pytest.mark.long
 def test_the_best_member_leads_and_respects_an_operator_for_a_while(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -177,7 +177,6 @@ def test_the_best_member_leads_and_respects_an_operator_for_a_while(
     simulate(scenario, tmp_path, streams=True, care=True)
 
 
-@pytest.mark.long
 def test_a_member_that_restarts_in_a_loop_takes_the_leadership_only_twice(tmp_path: Path) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         _, second, third = cluster.members
@@ -192,7 +191,6 @@ def test_a_member_that_restarts_in_a_loop_takes_the_leadership_only_twice(tmp_pa
     simulate(scenario, tmp_path, streams=True, care=True)
 
 
-@pytest.mark.long
 def test_a_slow_disk_or_an_equal_priority_does_not_move_the_leadership(tmp_path: Path) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         first, second, third = cluster.members

@@ -70,6 +70,7 @@ def test_an_idle_member_pauses_once_for_each_batch(store: Store) -> None:
 
 
 @pytest.mark.parametrize("writes", [False, True])
+@pytest.mark.long
 def test_clients_get_a_whole_pause_after_each_slice(store: Store, writes: bool) -> None:
     pauses = []
     for pause in compact(store):

@@ -63,6 +63,7 @@ def test_an_entry_is_appended_then_stored_then_applied(tmp_path: Path) -> None:
     simulate(scenario, tmp_path)
 
 
+@pytest.mark.long
 def test_a_busy_member_samples_appends_but_not_an_election(tmp_path: Path) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         leader = await leader_of(cluster)

@@ -15,6 +15,8 @@ from kvorum.state.apply.decode import condition_of
 from kvorum.storage.mvcc.store import Store
 from tests.support.examples import examples
 
+pytestmark = pytest.mark.long
+
 BOUNDS = st.sampled_from([b"\0", b"a", b"b", b"c", b"d", b"e", b"f", b"g", b"h", b"m", b"m0600", b"n", b"z"])
 OPERANDS = {0: "version", 1: "create_revision", 2: "mod_revision", 4: "lease", 9: "version"}
 

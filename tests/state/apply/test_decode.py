@@ -9,6 +9,8 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.state.apply import decode, quick_decode
 from tests.support.examples import examples
 
+pytestmark = pytest.mark.long
+
 KEYS = st.sampled_from([b"a", b"b", b"c" * 200])
 ENDS = st.sampled_from([b"", b"", b"\0", b"c"])
 VALUES = st.sampled_from([b"", b"v", b"v" * 127, b"v" * 128, b"v" * 2**14])

@@ -117,6 +117,7 @@ def large_store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
 @pytest.mark.parametrize("order", ["ASCEND", "DESCEND"])
 @pytest.mark.parametrize("limit", [1, 100, 700])
 @pytest.mark.parametrize("lowest", [0, 4 * STEP_KEYS])
+@pytest.mark.long
 def test_the_first_of_many_values(large_store: Store, order: str, limit: int, lowest: int) -> None:
     request = RangeRequest(
         key=b"\0",

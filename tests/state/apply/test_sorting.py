@@ -86,6 +86,7 @@ def test_every_item_is_a_candidate_until_the_limit_is_reached() -> None:
 
 @pytest.mark.parametrize("descending", [False, True])
 @pytest.mark.parametrize("limit", [1, 120])
+@pytest.mark.long
 def test_only_the_first_of_long_items_are_kept(descending: bool, limit: int) -> None:
     chance = random.Random(limit)
     values = [b"%d" % chance.randrange(20) + bytes(chance.choice([9, 100_000])) for _ in range(800)]

@@ -297,6 +297,7 @@ def test_a_put_that_keeps_a_lease_which_is_not_there() -> None:
         assert there.store.revision == 3
 
 
+@pytest.mark.long
 def test_a_lack_of_memory_in_the_parser_is_not_an_invalid_entry() -> None:
     """The other members have enough memory, and apply the entry."""
     script = """
@@ -346,6 +347,7 @@ def test_a_user_with_an_unknown_option_from_etcd_is_read() -> None:
         assert AuthStore(there.store).known_user("u").options.no_password
 
 
+@pytest.mark.long
 def test_a_transaction_with_very_many_operations_is_read_in_steps() -> None:
     """Members of etcd log it before they check its user."""
     level = pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))] * 100)

@@ -45,6 +45,7 @@ def inside(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inside]:
         yield running
 
 
+@pytest.mark.long
 def test_a_role_has_a_largest_size(tmp_path: Path) -> None:
     """Each change of a role parses and stores all of it."""
     with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
@@ -59,6 +60,7 @@ def test_a_role_has_a_largest_size(tmp_path: Path) -> None:
         auth.auth("RoleGrantPermission", name="large", perm=permissions[4])
 
 
+@pytest.mark.long
 def test_a_user_who_reads_a_very_large_role_does_not_block_the_loop(tmp_path: Path) -> None:
     permissions = [Permission(permType=Permission.READ, key=b"%d" % number) for number in range(50_000)]
     with running_inside(tmp_path / "member", ("--bcrypt-cost=4",)) as inside:

@@ -20,6 +20,8 @@ from tests.support.inside import running_inside
 from tests.support.tables import MemoryTable, MemoryTables
 from tests.support.turns import fixed_work, watched_turns
 
+pytestmark = pytest.mark.long
+
 LEASE: Final = 7
 KEYS: Final = [b"%c%d" % (letter, number) for letter in b"abcd" for number in range(5)]
 

@@ -61,6 +61,7 @@ def first_line(inside, method, path, fields):
             return response.status, next(filter(bytes.strip, response), b"")
 
 
+@pytest.mark.long
 def test_every_route_without_credentials(inside, users):
     paths = list(inside.member._ports.http.router.paths)
     paths += [path + "root" for path in paths if path.endswith("/")]
@@ -81,6 +82,7 @@ def test_every_route_without_credentials(inside, users):
 
 
 @pytest.mark.parametrize("path", ["keys/root", "keys/root?quorum=true", "keys/?recursive=true", "auth/users"])
+@pytest.mark.long
 def test_v2_admits_only_the_root_of_v3(inside, users, path):
     url = f"http://{inside.endpoint}/v2/{path}"
     for user in ("", "writer:writer", "root:wrong", ":"):

@@ -32,6 +32,7 @@ def test_every_password_can_be_hashed(password: bytes) -> None:
 
 
 @pytest.mark.parametrize("can_start", [True, False])
+@pytest.mark.long
 def test_a_log_entrys_password_is_hashed_even_without_a_thread(
     can_start: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

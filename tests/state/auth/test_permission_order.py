@@ -3,11 +3,15 @@
 from random import Random
 from typing import Any, Final
 
+import pytest
+
 from kvorum.proto.auth_pb2 import Permission
 from tests.conftest import StartMember
 from tests.state.auth.users import Users
 from tests.support import process
 from tests.support.process import Member
+
+pytestmark = pytest.mark.long
 
 GRANTS: Final = 60
 KEYS: Final = (1, 2, 3, 7, 20)

@@ -55,6 +55,7 @@ def permitted(member: Member, seed: int) -> dict[tuple[str, bytes, bytes], bool]
 
 
 @pytest.mark.parametrize("seed", range(2))
+@pytest.mark.long
 def test_reversed_ranges_are_permitted_as_in_etcd(start_member: StartMember, seed: int) -> None:
     """Members of both kinds in one cluster must agree about each transaction."""
     flags = ("--bcrypt-cost=4",)

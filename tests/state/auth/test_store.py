@@ -165,6 +165,7 @@ TestAgainstTheModel = AgainstTheModel.TestCase
 TestAgainstTheModel.settings = settings(max_examples=examples(60), stateful_step_count=30)
 
 
+@pytest.mark.long
 def test_adjacent_ranges_of_two_roles_are_merged_once() -> None:
     """One role has every even range and the other every odd one. The users may read them all together."""
     tables = MemoryTables()

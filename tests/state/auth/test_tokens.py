@@ -199,6 +199,7 @@ def keys_for(method: str) -> tuple[bytes, bytes]:
 
 
 @pytest.mark.parametrize("method", sorted(METHODS))
+@pytest.mark.long
 def test_every_method_signs_and_verifies(method: str) -> None:
     clock = Clock()
     public, private = keys_for(method)
@@ -267,6 +268,7 @@ def test_invalid_claims_are_rejected(claims: dict[str, Any]) -> None:
 
 
 @given(st.text(max_size=200))
+@pytest.mark.long
 def test_arbitrary_text_is_rejected(text: str) -> None:
     tokens = JwtTokens(make_keys("HS256", b"", b"s" * 64), 60, Clock())
     assert tokens.identify(text, 1) is None

@@ -222,6 +222,7 @@ def test_a_restart_restores_leases_and_their_keys() -> None:
 
 
 @pytest.mark.parametrize(("tick", "most"), [(0.1, LEASE_REVOKE_BURST), (0.5, 500)])
+@pytest.mark.long
 def test_ten_thousand_expired_leases_are_revoked_at_a_limited_rate(tick: float, most: int) -> None:
     leases = lessor()
     for lease_id in range(1, 10_001):
@@ -254,6 +255,7 @@ def test_a_new_leader_spreads_expiries_and_shortens_no_lease() -> None:
     assert at[-1] == 61 + (5000 - 1) // 750
 
 
+@pytest.mark.long
 def test_an_election_takes_many_short_turns() -> None:
     """With 500,000 leases, it would block the event loop for a second."""
     leases = lessor(primary=False)
@@ -299,6 +301,7 @@ def test_take_limits_the_entries_it_examines() -> None:
     deadlines.check_invariants()
 
 
+@pytest.mark.long
 def test_a_list_of_all_leases_is_made_quickly() -> None:
     leases = lessor(MemoryTable())
     for lease_id in range(1, 100_001):
@@ -309,6 +312,7 @@ def test_a_list_of_all_leases_is_made_quickly() -> None:
     assert sorted(map(number_of, names)) == [*range(1, 100_001)]
 
 
+@pytest.mark.long
 def test_keys_are_attached_quickly_after_a_snapshot() -> None:
     """Only the grouping takes long, which another thread does before the snapshot is installed."""
     leases = lessor(MemoryTable())
@@ -322,6 +326,7 @@ def test_keys_are_attached_quickly_after_a_snapshot() -> None:
     leases.check_invariants()
 
 
+@pytest.mark.long
 def test_chosen_ids_do_not_slow_leases_down() -> None:
     leases = lessor()
     ids, missing = colliding_numbers()
@@ -342,6 +347,7 @@ def test_chosen_ttls_do_not_slow_an_election_down() -> None:
     assert cost_of_collisions(spread.choose, missing) < 20
 
 
+@pytest.mark.long
 def test_no_removal_rebuilds_all_deadlines() -> None:
     deadlines, count = Deadlines[int](), 200_000
     for name in range(count):

@@ -9,6 +9,7 @@ from tests.state.lease.test_lessor import lessor
 
 
 @pytest.mark.parametrize("seed", range(30))
+@pytest.mark.long
 def test_a_listing_has_the_keys_of_its_start(seed: int) -> None:
     chance, leases = random.Random(seed), lessor()
 

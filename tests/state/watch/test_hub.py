@@ -104,6 +104,7 @@ def test_ids_are_assigned_as_in_etcd() -> None:
     assert [(got.watch_id, got.cancel_reason) for got in refused] == [(-1, DUPLICATE_ID), (-1, EMPTY_RANGE)]
 
 
+@pytest.mark.long
 def test_chosen_ids_do_not_slow_a_stream_down() -> None:
     stream = HubWithStore(queue_bytes=1 << 30).hub.open_stream(0.0)
     ids, missing = colliding_numbers()
@@ -189,6 +190,7 @@ def test_a_progress_request_waits_for_unsynced_watchers() -> None:
     assert [got.watch_id for got in responses_of(stream)] == [-1]
 
 
+@pytest.mark.long
 def test_a_progress_request_takes_the_same_time_for_any_number_of_watches() -> None:
     setup = HubWithStore(queue_bytes=1 << 30)
     stream = setup.hub.open_stream(0.0)
@@ -229,6 +231,7 @@ def test_watchers_without_events_get_periodic_progress_if_requested() -> None:
     assert len(responses_of(late)) == 1
 
 
+@pytest.mark.long
 def test_all_watchers_of_a_stream_get_periodic_progress() -> None:
     """The queue has room for some of them at a time."""
     setup = HubWithStore()
@@ -292,6 +295,7 @@ def _cut(whole: WatchResponse, limit: int) -> list[list[Event]]:
     return parts
 
 
+@pytest.mark.long
 def test_an_event_for_ten_thousand_watchers_is_built_once() -> None:
     setup = HubWithStore()
     streams = [setup.hub.open_stream(0.0) for _ in range(10_000)]
@@ -310,6 +314,7 @@ def test_an_event_for_ten_thousand_watchers_is_built_once() -> None:
     assert keys(responses_of(late)) == [b"k"] * 10
 
 
+@pytest.mark.long
 def test_an_event_for_very_many_watchers_is_delivered_in_steps() -> None:
     """Those that read history, too. Meanwhile a watch may begin or end, and the next events wait."""
     setup = HubWithStore(queue_bytes=1 << 26)
@@ -349,6 +354,7 @@ def test_an_event_for_very_many_watchers_is_delivered_in_steps() -> None:
     assert [[event.kv.value for event in got.events] for got in responses_of(late)] == 15_000 * [[b"2", b"3"]]
 
 
+@pytest.mark.long
 def test_very_many_watches_are_blocked_in_steps() -> None:
     """To remove 20,000 overlapping ranges takes a fraction of a second."""
     setup = HubWithStore(queue_bytes=100_000)
@@ -442,6 +448,7 @@ def test_many_watchers_of_large_revisions_begin_in_steps() -> None:
     assert len(keys(responses_of(stream))) == 50 * 51 // 2
 
 
+@pytest.mark.long
 def test_ranges_that_do_not_overlap_are_served_at_once() -> None:
     """Only the ranges that match a change count, not all that exist."""
     setup = HubWithStore()
@@ -542,6 +549,7 @@ def test_watches_of_future_revisions_are_moved_in_steps() -> None:
     assert received == {number: [b"l", b"m"][number % 3 :] for number in range(100) if number % 3 < 2}
 
 
+@pytest.mark.long
 def test_watchers_of_two_revisions_meet_in_steps() -> None:
     setup = HubWithStore(steps=10)
     for _ in range(100):
@@ -578,6 +586,7 @@ def test_very_many_watchers_of_compacted_revisions_end_in_steps() -> None:
     assert sum(got.compact_revision == 50 for got in responses_of(stream)) == 1000
 
 
+@pytest.mark.long
 def test_very_many_watchers_continue_quickly_after_a_snapshot() -> None:
     setup = HubWithStore()
     streams = [setup.hub.open_stream(0.0) for _ in range(30_000)]

@@ -162,6 +162,7 @@ class RandomSteps:
 
 
 @pytest.mark.parametrize("seed", range(48))
+@pytest.mark.long
 def test_long_programs(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     if seed % 2:  # the delivery of a large revision stops as soon as others wait
         monkeypatch.setattr("kvorum.state.watch.large_revisions._SECTIONS_IN_A_TURN", 0)

@@ -54,6 +54,7 @@ def test_a_tick_notifies_some_streams_and_stays_due() -> None:
     assert [len(responses_of(stream)) for stream in streams] == [4000] * 4
 
 
+@pytest.mark.long
 def test_one_tick_of_the_member_reaches_all_streams() -> None:
     hub, streams = reporting_streams()
     with closing(SimulatedLoop(lambda error: pytest.fail(repr(error)))) as loop:

@@ -155,6 +155,7 @@ def _spans(number: int) -> Range:
 
 
 @pytest.mark.parametrize("span", [_prefixes, _spans])
+@pytest.mark.long
 def test_unrelated_ranges_cost_few_comparisons(span: Callable[[int], Range]) -> None:
     index: RangeIndex[int] = RangeIndex()
     for number in range(100_000):

@@ -45,6 +45,7 @@ def contents(store: Store) -> list[tuple[bytes, bytes]]:
     return list(store.records(b"\0"))
 
 
+@pytest.mark.long
 def test_compaction_resumes_after_a_crash_at_each_slice(tmp_path: Path) -> None:
     store = write_history(tmp_path / "db", 1, 2500)
     store.compact(store.revision // 3)
@@ -111,6 +112,7 @@ def test_compactions_queue_and_report_when_they_are_done(tmp_path: Path) -> None
     store.close()
 
 
+@pytest.mark.long
 def test_work_stops_when_the_budget_is_spent(tmp_path: Path) -> None:
     store = write_history(tmp_path / "db", 3, 3000)
     store.compact(store.revision)
@@ -170,6 +172,7 @@ def test_compaction_waits_for_a_hash(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.long
 def test_a_hash_is_the_same_at_any_time_of_a_compaction(tmp_path: Path) -> None:
     store = write_history(tmp_path / "db", 4, 500)
     store.compact(300)
@@ -374,6 +377,7 @@ def test_skipped_revisions_count_as_compacted(tmp_path: Path) -> None:
     assert check_database(str(tmp_path / "db")).problems == ()
 
 
+@pytest.mark.long
 def test_a_slice_visits_few_long_keys(tmp_path: Path) -> None:
     """Each of them is copied and hashed."""
     store = open_store(tmp_path / "db")

@@ -65,6 +65,7 @@ def copy_file(store: Store, target: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
+@pytest.mark.long
 def test_changes_during_the_copy(store: Store, tmp_path: Path, seed: int) -> None:
     dice = random.Random(seed)
     change(store, dice, dice.choice((0, 300)))

@@ -11,6 +11,8 @@ from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, Store
 from tests.support.client import Client, op_delete, op_put, refused_with
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 
 def compare(client: Client, store: Store, revisions: list[int]) -> None:
     for revision in revisions:

@@ -6,6 +6,7 @@ from itertools import repeat
 from operator import getitem
 from threading import Thread
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -36,6 +37,7 @@ def compare_keys(keys: KeySet, twin: list[bytes], start: bytes, end: bytes | Non
     assert keys.rank(start) == sum(key < start for key in twin)
 
 
+@pytest.mark.long
 def test_key_set_over_many_blocks() -> None:
     random_ = random.Random(7)
     keys = KeySet()
@@ -80,6 +82,7 @@ def test_deleting_and_adding_ranges_keeps_blocks_valid() -> None:
 
 @settings(max_examples=examples(200))
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 6 * LOAD), st.integers(1, 3 * LOAD)), max_size=12))
+@pytest.mark.long
 def test_pages_move_between_two_key_sets(moves: list[tuple[bool, int, int]]) -> None:
     everything = [b"%04d" % number for number in range(6 * LOAD)]
     sets, twins = (KeySet.of(everything), KeySet()), (set(everything), set[bytes]())

@@ -15,6 +15,8 @@ from kvorum.storage.mvcc.lmdb.salvage import DamagedFile
 from kvorum.storage.mvcc.lmdb.walk import Lost, check_structure
 from kvorum.storage.mvcc.store import Store
 
+pytestmark = pytest.mark.long
+
 PAGE = 4096
 TABLES = (b"key", b"meta", b"lease")
 RELEASES = [{"lib_version": 0}, {"lib_version": 1}] if hasattr(lmdb.Environment, "lib_version") else [{}]

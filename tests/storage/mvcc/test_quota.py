@@ -11,6 +11,8 @@ from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.export_bbolt import export
 
+pytestmark = pytest.mark.long
+
 
 def opened(path):
     return Store.open(str(path), clock=lambda: 0.0, synced=False)

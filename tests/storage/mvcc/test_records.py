@@ -55,6 +55,7 @@ def check_refused(path, fault="is damaged"):
 
 
 @pytest.mark.parametrize("text", [FORMAT_KEY + b"5", DIGESTS_KEY, b"consistent_index" + (77).to_bytes(8)])
+@pytest.mark.long
 def test_no_flipped_bit_in_meta_makes_the_file_pass_as_an_older_or_newer_one(path, text):
     for bit in range(8 * len(text)):
         with flipped(path, text, bit):

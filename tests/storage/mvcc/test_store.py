@@ -74,6 +74,7 @@ def test_a_value_that_fills_a_step_is_read_alone(store: Store) -> None:
         assert [keys_of(scan.read()) for _ in keys] == [[b"a"], [b"b"], [b"c"]]
 
 
+@pytest.mark.long
 def test_long_deleted_keys_are_sorted_a_few_at_a_time(store: Store) -> None:
     keys = [bytes(1_000_000) + b"%02d" % number for number in range(40)]
     put(store, *keys)

@@ -45,6 +45,7 @@ def index_after_restart(path):
 
 
 @pytest.mark.parametrize("seed", range(25))
+@pytest.mark.long
 def test_a_power_cut_leaves_the_last_synced_commit(tmp_path, seed):
     """Compactions and overwritten records free pages, which later commits would reuse."""
     dice, disk, path = random.Random(seed), DatabaseDisk(), tmp_path / "db"

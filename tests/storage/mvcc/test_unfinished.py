@@ -4,6 +4,8 @@ import time
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 from kvorum.base.limits import COMMIT_PART_BYTES
 from kvorum.storage.mvcc.backend import KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.check import check_database
@@ -115,6 +117,7 @@ def test_a_small_revision_is_not_committed_in_parts(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.long
 def test_a_part_counts_with_the_changes_before_it(tmp_path: Path) -> None:
     """One commit writes them all, and the event loop waits for it."""
     store = opened(tmp_path / "db")

@@ -64,6 +64,7 @@ def file(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @given(buckets=BUCKETS, page_bytes=st.sampled_from([1024, 4096, 65536]))
 @settings(max_examples=examples(150))
+@pytest.mark.long
 def test_written_files_are_read_back(file: Path, buckets: Buckets, page_bytes: int) -> None:
     size = write(file, buckets, page_bytes)
     assert size == file.stat().st_size
@@ -90,6 +91,7 @@ def test_deep_trees(file: Path, count: int, size: int) -> None:
 
 
 @pytest.mark.parametrize("count", [0, 1, 2, 100, 203, 204, 205, 40_000])
+@pytest.mark.long
 def test_bbolts_own_code_accepts_written_files(file: Path, count: int) -> None:
     # 204 entries fill one branch; another entry would create a second branch with a single child.
     revisions = {struct.pack(">QcQ", number + 2, b"_", 0): bytes(4000) for number in range(count)}
@@ -224,6 +226,7 @@ def fill(seed: int) -> Iterator[tuple[bytes, bytes]]:
 
 @given(data=st.data())
 @settings(max_examples=examples(300))
+@pytest.mark.long
 def test_scrambled_files_are_rejected_or_read(file: Path, data: st.DataObject) -> None:
     """Damage is either reported, or only changed a key or a value."""
     buffer = io.BytesIO()

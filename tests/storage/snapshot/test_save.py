@@ -105,6 +105,7 @@ def test_a_backup_under_load_is_consistent(
     assert [name for name in leftovers if name.startswith("tmp")] == []
 
 
+@pytest.mark.long
 def test_a_client_that_does_not_read_prevents_no_backup(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -122,6 +123,7 @@ def test_a_client_that_does_not_read_prevents_no_backup(
                 list(unread)
 
 
+@pytest.mark.long
 def test_a_cancelled_backup_is_released(kvorum: Member, connect: Callable[[Member], Client]) -> None:
     client = connect(kvorum)
     for number in range(40):

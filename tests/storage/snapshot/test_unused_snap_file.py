@@ -2,11 +2,15 @@
 
 from pathlib import Path
 
+import pytest
+
 from kvorum.config.sources import load
 from kvorum.member.start.bootstrap import Bootstrap, MemberParts
 from kvorum.raft.types import ConfState, Entry, HardState, Snapshot, SnapshotMetadata
 from kvorum.storage.wal.record import WalSnapshot
 from tests.support.logs import silent_log
+
+pytestmark = pytest.mark.long
 
 VOTERS = ConfState((1, 2, 3))
 

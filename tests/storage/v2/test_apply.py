@@ -75,6 +75,7 @@ def test_operations_of_requests() -> None:
     side.store.check_invariants()
 
 
+@pytest.mark.long
 def test_many_nodes_are_removed_in_steps() -> None:
     """All watchers of the removed nodes are notified, and the store's invariants hold."""
     side = Side()

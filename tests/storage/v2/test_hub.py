@@ -216,6 +216,7 @@ def test_few_watchers_search_the_history_of_a_snapshot() -> None:
     assert sum(len(watcher.events) for watcher in watchers) < 20_000
 
 
+@pytest.mark.long
 def test_a_snapshot_during_a_deletion_does_not_repeat_its_event() -> None:
     ahead = MemoryTables()
     leader, follower = V2Store(ahead, Clock()), V2Store(MemoryTables(), Clock())

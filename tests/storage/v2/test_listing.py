@@ -194,6 +194,7 @@ def listed_and_checked(store: V2Store, recursive: bool, ordered: bool) -> Iterat
     st.lists(changes(), max_size=30),
     st.lists(st.tuples(st.booleans(), st.booleans(), st.lists(changes(), max_size=4)), max_size=20),
 )
+@pytest.mark.long
 def test_every_listing_shows_the_state_at_its_beginning(
     first: list[Change], turns: list[tuple[bool, bool, list[Change]]]
 ) -> None:

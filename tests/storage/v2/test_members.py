@@ -9,6 +9,8 @@ from itertools import permutations
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.v2 import V2Members, is_rebuilt
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
@@ -87,6 +89,7 @@ def live(program: Program, data_dir: Path) -> tuple[list[str], list[tuple[str, s
         return indices, tree_below(saved_state(member), "/0")
 
 
+@pytest.mark.long
 def test_the_same_changes_create_the_same_tree_at_the_same_index(tmp_path: Path) -> None:
     etcds, ours = (live(program, tmp_path / program.name) for program in (etcd34(), kvorum()))
     assert ours[0] == etcds[0]

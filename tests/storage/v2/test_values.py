@@ -112,6 +112,7 @@ def test_the_deep_parser_agrees_with_pythons(value: object, indent: int | None, 
     assert parse_deep(json.dumps(value, indent=indent, ensure_ascii=ascii_only)) == value
 
 
+@pytest.mark.long
 def test_json_deeper_than_the_stack() -> None:
     depth = 100_000
     value = parse('{"a":[' * depth + "1" + "]}" * depth)

@@ -36,6 +36,8 @@ from tests.support import peers
 from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member, clean_environment, distro_binary, etcd
 
+pytestmark = pytest.mark.long
+
 KEYS = 30
 BIG = "v" * 3000
 

@@ -94,6 +94,7 @@ def calls_of_a_run(seed: int, steps: int) -> int:
 
 @pytest.mark.parametrize("number", [errno.EIO, errno.ENOSPC])
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.long
 def test_a_failure_at_any_call_stops_the_log_and_loses_nothing(number: int, seed: int) -> None:
     for at in range(calls_of_a_run(seed, 25)):
         disk = MemoryDisk()
@@ -118,6 +119,7 @@ def test_a_failure_at_any_call_stops_the_log_and_loses_nothing(number: int, seed
 
 
 @pytest.mark.parametrize("seed", range(40))
+@pytest.mark.long
 def test_a_power_cut_at_any_call_loses_nothing_acknowledged(seed: int) -> None:
     chance = random.Random(seed)
     total = calls_of_a_run(seed, 30)

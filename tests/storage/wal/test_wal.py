@@ -120,6 +120,7 @@ def test_deferred_records_are_bounded() -> None:
     )
 
 
+@pytest.mark.long
 def test_commit_indexes_are_in_the_file_at_once_and_leave_room_for_another() -> None:
     """The member defers one more before a snapshot's marker, and expects no batch for it."""
     disk = MemoryDisk()
@@ -157,6 +158,7 @@ def test_batches_may_be_prepared_ahead_across_a_cut(tmp_path: Path) -> None:
     assert recover(str(tmp_path / "wal"), WalSnapshot()).entries == entries
 
 
+@pytest.mark.long
 def test_a_log_can_be_read_from_a_marker(tmp_path: Path) -> None:
     wal = make(tmp_path)
     entries = fill(wal, 20, each=1, size=500)
@@ -295,6 +297,7 @@ def test_an_inconsistent_log_is_rejected(entries: list[object], state: HardState
         reopen(disk)
 
 
+@pytest.mark.long
 def test_one_process_per_data_directory(tmp_path: Path) -> None:
     wal = make(tmp_path)
     lock = DirectoryLock(str(tmp_path))

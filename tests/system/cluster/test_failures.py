@@ -59,6 +59,7 @@ def test_writes_resume_within_two_election_timeouts_of_a_leader_crash(trio: Clus
     assert statistics.median(took) < 2 * ELECTION_SECONDS, took
 
 
+@pytest.mark.long
 def test_a_follower_keeps_requests_for_the_next_leader(trio: Cluster) -> None:
     """Until the election timeout, it knows no other leader than the dead one."""
     leader, (follower, other) = trio.wait_leader(), trio.followers()
@@ -107,6 +108,7 @@ def test_no_request_waits_for_a_leader_that_has_handed_over(trio: Cluster) -> No
     assert max(longest.values()) < 6.0, "the request timeout is 7 s"
 
 
+@pytest.mark.long
 def test_a_killed_follower_returns_without_an_election(trio: Cluster) -> None:
     cluster = trio
     load = Load(cluster, seed=1)
@@ -122,6 +124,7 @@ def test_a_killed_follower_returns_without_an_election(trio: Cluster) -> None:
     assert {status.raftTerm for status in cluster.statuses().values()} == {term}, "no election was needed"
 
 
+@pytest.mark.long
 def test_a_minority_serves_no_writes_and_no_linearizable_reads(trio: Cluster) -> None:
     cluster = trio
     leader, others = cluster.wait_leader(), cluster.followers()
@@ -147,6 +150,7 @@ def test_a_minority_serves_no_writes_and_no_linearizable_reads(trio: Cluster) ->
     assert cluster.client(leader).get(b"other") == b"of the majority"
 
 
+@pytest.mark.long
 def test_a_leader_that_was_paused_serves_no_stale_reads(trio: Cluster) -> None:
     cluster = trio
     leader, others = cluster.wait_leader(), cluster.followers()
@@ -168,6 +172,7 @@ def test_a_leader_that_was_paused_serves_no_stale_reads(trio: Cluster) -> None:
         assert client.put(b"k", b"newest").header.revision > 0
 
 
+@pytest.mark.long
 def test_a_paused_majority_stops_writes_and_loses_none(trio: Cluster) -> None:
     cluster = trio
     load = Load(cluster, seed=2)
@@ -187,6 +192,7 @@ def test_a_paused_majority_stops_writes_and_loses_none(trio: Cluster) -> None:
     load.check()
 
 
+@pytest.mark.long
 def test_a_lock_call_that_ends_during_an_outage_leaves_no_key(trio: Cluster) -> None:
     """Its key is created only after the outage, and would keep the others from the lock."""
     leader, followers = trio.wait_leader(), trio.followers()
@@ -205,6 +211,7 @@ def test_a_lock_call_that_ends_during_an_outage_leaves_no_key(trio: Cluster) -> 
 
 
 @pytest.mark.parametrize("service", ["lock", "campaign"])
+@pytest.mark.long
 def test_a_member_that_was_paused_takes_a_lock_from_no_client(trio: Cluster, service: str) -> None:
     """The client has called another member meanwhile. The paused one then ends the call that it still has."""
     leader, (paused, other) = trio.wait_leader(), trio.followers()
@@ -233,6 +240,7 @@ def test_a_member_that_was_paused_takes_a_lock_from_no_client(trio: Cluster, ser
     party.revoke(0x912)
 
 
+@pytest.mark.long
 def test_a_leader_with_a_stalled_disk_steps_down(form: Form) -> None:
     """In etcd such a leader keeps its term and blocks the cluster (etcd issue 13527)."""
     cluster = form([process.kvorum()] * 3, failpoints={0: "wal_before_fsync=sleep(6)@60*1"})
@@ -252,6 +260,7 @@ def test_a_leader_with_a_stalled_disk_steps_down(form: Form) -> None:
     cluster.check_equal()
 
 
+@pytest.mark.long
 def test_all_members_are_restarted(trio: Cluster) -> None:
     cluster = trio
     lease = cluster.client(cluster.members[1]).grant(600).ID
@@ -269,6 +278,7 @@ def test_all_members_are_restarted(trio: Cluster) -> None:
     assert cluster.check_equal() == revision
 
 
+@pytest.mark.long
 def test_all_members_are_killed_at_once_under_load(form: Form) -> None:
     cluster = form(3, ["--snapshot-count=50"])
     load = Load(cluster, seed=11, workers=6)

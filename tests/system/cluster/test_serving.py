@@ -14,6 +14,8 @@ from tests.support.cluster import Cluster
 from tests.support.process import Member
 from tests.system.cluster.conftest import Form
 
+pytestmark = pytest.mark.long
+
 
 def test_writes_and_reads_through_every_member(trio: Cluster) -> None:
     for writer in trio.members:
@@ -69,7 +71,6 @@ def test_members_are_equal_after_load_from_many_clients(trio: Cluster) -> None:
     load.check()
 
 
-@pytest.mark.long
 def test_five_members_serve_without_two(form: Form) -> None:
     cluster = form(5)
     load = Load(cluster, seed=6, workers=3)

@@ -12,6 +12,8 @@ from tests.support.clients.streams import KeepAliveCall, WatchCall
 from tests.support.cluster import Cluster
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 HAS_LEADER = [("hasleader", "true")]
 
 
@@ -70,7 +72,6 @@ def test_leases_outlive_their_leader(trio: Cluster) -> None:
     assert cluster.client(follower).get(b"outlives") == b"v"
 
 
-@pytest.mark.long
 def test_a_watch_on_a_follower_loses_no_event_when_the_leader_changes(trio: Cluster) -> None:
     cluster = trio
     watching = cluster.followers()[0]

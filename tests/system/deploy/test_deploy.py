@@ -99,6 +99,7 @@ def unit(name: str) -> configparser.RawConfigParser:
     return parser
 
 
+@pytest.mark.long
 def test_units_parse_and_say_when_they_are_ready(tmp_path: Path) -> None:
     for name in ("kvorum.service", "kvorum-grpc-proxy.service"):
         service = unit(name)["Service"]

@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from tests.system.docs.pages import ROOT, blocks, documents, page
 from tests.tidy.source import text_of, tree
 
@@ -19,6 +21,7 @@ def examples():
     return [block.text for name in documents() for block in blocks(page(name))] + files_in("examples")
 
 
+@pytest.mark.long
 def test_nothing_says_to_install_kvorum_by_name():
     """PyPI has no such package, and a stranger could publish one."""
     for wrong in (

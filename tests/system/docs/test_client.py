@@ -16,6 +16,8 @@ from tests.support.process import clean_environment
 from tests.support.waiting import wait_until
 from tests.system.docs.pages import Block, blocks, page
 
+pytestmark = pytest.mark.long
+
 PAGES = (
     "docs/using/python.md",
     "docs/reference/python.md",

@@ -66,6 +66,7 @@ def installed(words: list[str], directory: Path) -> str | None:
     return None if done.returncode == 0 else done.stdout + done.stderr
 
 
+@pytest.mark.long
 def test_the_python_example(kvorum: Member, tmp_path: Path) -> None:
     """The client is installed in its own folder. It uses grpcio and protobuf from this environment."""
     install, run = commands_below("From Python")

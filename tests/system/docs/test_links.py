@@ -3,6 +3,8 @@
 import re
 from urllib.parse import unquote
 
+import pytest
+
 from tests.system.docs.pages import ROOT
 from tests.tidy.source import text_of, tree
 
@@ -31,6 +33,7 @@ def test_all_links_lead_somewhere():
     assert not broken, "\n".join(broken)
 
 
+@pytest.mark.long
 def test_pages_that_the_code_names_exist():
     for path in tree():
         if path.suffix in (".py", ".sh", ".yml", ".yaml"):

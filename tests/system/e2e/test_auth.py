@@ -36,6 +36,8 @@ from tests.support.peers import needs_interpreted_modules
 from tests.support.process import Member, clean_environment, distro_binary
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 CHEAP: Final = "--bcrypt-cost=4"
 DENIED: Final = errors.ERR_PERMISSION_DENIED()
 OTHERS: Final = 11

@@ -22,6 +22,8 @@ from tests.support.ports import free_port
 from tests.support.process import Member
 from tests.system.e2e.test_disk import limited
 
+pytestmark = pytest.mark.long
+
 LIMIT: Final = 500
 FLOOD: Final = 400
 ETCD_WATCHES: Final = 1024 - 150
@@ -74,7 +76,6 @@ def read_until(client: socket.socket, *texts: bytes) -> bytes:
     return received
 
 
-@pytest.mark.long
 def test_a_full_member_has_about_as_many_watches_as_etcd_and_answers_probes(tmp_path: Path) -> None:
     raise_descriptor_limit()
     metrics_port = free_port()
@@ -107,7 +108,6 @@ def test_a_full_member_has_about_as_many_watches_as_etcd_and_answers_probes(tmp_
             read_until(again, b"created")
 
 
-@pytest.mark.long
 def test_a_full_member_answers_probes_over_tls_only_with_a_certificate(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     pair = authority.issue("localhost")

@@ -312,6 +312,7 @@ def test_etcdctl_elect_with_invalid_arguments(both: Both, words: Sequence[str]) 
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.long
 def test_etcdctl_elect(both: Both, number: signal.Signals) -> None:
     """One client leads, one waits and a third observes. After a signal to the first, the second leads."""
     told = []
@@ -351,6 +352,7 @@ NAMED: Final = LeaderKey(name=MILLION, key=b"k/1", rev=1, lease=1)
         ("long_requests", CampaignRequest(name=b"k", value=bytes(300_000), lease=1)),
     ],
 )
+@pytest.mark.long
 def test_waiting_calls_have_a_bound_for_long_requests(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -370,6 +372,7 @@ def test_waiting_calls_have_a_bound_for_long_requests(
             call.cancel()
 
 
+@pytest.mark.long
 def test_refused_campaigns_have_a_bound_for_long_values(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -122,6 +122,7 @@ def test_no_space_for_a_lease(start_member: StartMember) -> None:
 # --- renewing and expiring --------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_a_renewed_lease_survives_and_an_expired_one_deletes_its_keys(client: Client) -> None:
     kept, left = client.grant(MINIMUM_TTL).ID, client.grant(MINIMUM_TTL).ID
     client.put(b"expiry/kept", b"", lease=kept)
@@ -139,6 +140,7 @@ def test_a_renewed_lease_survives_and_an_expired_one_deletes_its_keys(client: Cl
         client.revoke(kept)
 
 
+@pytest.mark.long
 def test_many_keepalives_are_answered_in_order(client: Client) -> None:
     ids = [client.grant(1000 + n).ID for n in range(20)]
     with KeepAliveCall(client) as stream:

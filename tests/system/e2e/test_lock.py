@@ -33,6 +33,8 @@ from tests.support.waiting import wait_until
 from tests.system.e2e.conftest import Both
 from tests.system.e2e.turns import SECONDS, Answer, Party, Pending, key_of
 
+pytestmark = pytest.mark.long
+
 EXPIRED = ("UNKNOWN", "mutex: session is expired")
 
 

@@ -93,6 +93,7 @@ def test_half_closing_does_not_end_the_watches(client: Client) -> None:
         assert watch.take().events[0].kv.value == b"1"
 
 
+@pytest.mark.long
 def test_watches_of_many_small_streams_do_not_end_in_one_turn(tmp_path: Path) -> None:
     async def end_calls() -> None:
         for task in asyncio.all_tasks() - others - {asyncio.current_task()}:
@@ -237,6 +238,7 @@ def test_four_thousand_watchers_share_the_cost_of_an_event(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize(("connections", "size"), [(100, 200_000), (600, 1)])
+@pytest.mark.long
 def test_an_event_reaches_many_connections_in_several_turns(
     tmp_path: Path, connections: int, size: int
 ) -> None:
@@ -283,6 +285,7 @@ def test_a_slow_client_costs_only_its_queue_and_delays_nobody_else(member: Membe
         assert stalled.events(1)[0].kv.value == b"last"
 
 
+@pytest.mark.long
 def test_a_compaction_just_after_a_large_revision_ends_no_watch(client: Client) -> None:
     """Such a revision is delivered in steps, and the watchers then read on in the history."""
     for first in range(0, 20_000, 125):
@@ -325,6 +328,7 @@ def test_streams_that_do_not_read_a_large_revision_are_ended_and_others_are_not(
         assert len(hub.streams) < 6, "the revision was not read again before a stream had ended"
 
 
+@pytest.mark.long
 def test_a_stopping_member_ends_its_watches(tmp_path: Path) -> None:
     member = Member(process.kvorum(), tmp_path / "m.etcd")
     with member, Client(member.endpoint) as client, WatchCall(client) as watch:

@@ -14,6 +14,8 @@ from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
 from tests.support.clients.console import Console
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 _WINDOWS_PYTHON: Final = os.environ.get("WINDOWS_PYTHON")
 _HIDE: Final = """
 import os, select, signal, sys
