@@ -16,6 +16,8 @@ from tests.client.asynchronous import SECONDS
 from tests.support import process
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("is_compacted", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_another_history_that_has_passed_the_revision(tmp_path: Path, is_compacted: bool) -> None:

@@ -23,6 +23,8 @@ from tests.support.ports import free_port
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("_", range(5))
 def test_closing_ends_the_calls_of_all_threads(member: Member, _: int) -> None:
@@ -218,7 +220,6 @@ service.itself = service
 """
 
 
-@pytest.mark.long
 def test_the_interpreter_can_end_with_objects_that_use_a_client(member: Member) -> None:
     """It finalizes them when the client's thread has stopped."""
     ended = subprocess.run([sys.executable, "-c", AT_EXIT, member.endpoint], timeout=20, check=False)
@@ -311,7 +312,6 @@ def timer() -> Iterator[None]:
     signal.signal(signal.SIGALRM, before)
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("timer")
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # some hit callbacks
 def test_an_interrupted_reader_misses_no_event(client: Client, member: Member) -> None:

@@ -21,6 +21,8 @@ from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 with (Path(__file__).parents[2] / "tests" / "facts" / "config_keys.csv").open() as facts:
     TYPES = {row["key"]: row["type"] for row in csv.DictReader(facts)}
 
@@ -137,7 +139,6 @@ def test_the_discovery_section_is_used(program, kvorum, tmp_path):
 
 
 @pytest.mark.parametrize("program", [process.etcd37, process.kvorum])
-@pytest.mark.long
 def test_discovery_with_tls_and_a_token(program, tmp_path):
     authority = Authority(tmp_path / "ca")
     pair = authority.issue("registry")

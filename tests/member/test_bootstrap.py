@@ -12,10 +12,11 @@ from tests.support import process
 from tests.support.client import Client
 from tests.support.process import Member, MemberError
 
+pytestmark = pytest.mark.long
+
 BIRTH = ("bootstrap_before_wal", "wal_create_before_rename", "wal_create_after_rename", "wal_before_write")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("step", [*BIRTH, "wal_after_partial_write", "wal_before_fsync", "wal_after_fsync"])
 @pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.slow)])
 def test_killed_during_bootstrap(tmp_path: Path, step: str, seed: int) -> None:

@@ -19,6 +19,8 @@ from tests.support.process import Member
 from tests.support.turns import watched_turns, with_large_values
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 Answer = tuple[int, Any]
 
 
@@ -105,7 +107,6 @@ CONVERSATION: Final[list[tuple[str, object]]] = [
 ]
 
 
-@pytest.mark.long
 def test_a_conversation_has_the_same_answers_as_with_etcd(members: list[Member]) -> None:
     for path, body in CONVERSATION:
         expected, found = (ask(member.endpoint, path, body) for member in members)
@@ -269,7 +270,6 @@ def test_calls_are_counted_once(tmp_path: Path) -> None:
 
 
 @with_large_values
-@pytest.mark.long
 def test_an_event_for_many_watches_does_not_block_the_member(tmp_path: Path) -> None:
     with (
         running_inside(tmp_path / "member") as inside,
@@ -287,7 +287,6 @@ def test_an_event_for_many_watches_does_not_block_the_member(tmp_path: Path) -> 
         turns.check()
 
 
-@pytest.mark.long
 def test_a_message_larger_than_the_window_follows_a_smaller_one(tmp_path: Path) -> None:
     with (
         running_inside(tmp_path / "member") as inside,
@@ -302,7 +301,6 @@ def test_a_message_larger_than_the_window_follows_a_smaller_one(tmp_path: Path) 
             received += len(json.loads(watch.readline())["result"]["events"])
 
 
-@pytest.mark.long
 @with_large_values
 def test_long_values_do_not_block_the_member(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
@@ -333,7 +331,6 @@ def test_a_large_wrong_key_does_not_block_the_member(tmp_path: Path) -> None:
         assert turns.longest < turns.allowed
 
 
-@pytest.mark.long
 def test_many_streams_of_small_objects_do_not_block_the_member(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside, ExitStack() as stack:
         host, _, port = inside.endpoint.partition(":")
@@ -348,7 +345,6 @@ def test_many_streams_of_small_objects_do_not_block_the_member(tmp_path: Path) -
         assert turns.longest < turns.allowed
 
 
-@pytest.mark.long
 def test_large_requests_that_end_together_do_not_block_the_member(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside, ExitStack() as stack:
         host, _, port = inside.endpoint.partition(":")
@@ -384,7 +380,6 @@ def test_a_stream_is_refused_before_its_end(tmp_path: Path) -> None:
         wait_until(lambda: not inside.call(lambda: len(inside.member._ports.http.connections)), "the end")
 
 
-@pytest.mark.long
 def test_unread_answers_have_a_common_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The connections that hold most are closed. The answer for a single key is always in memory."""
     keys, flags = {"key": b64(b"k")}, ["--max-request-bytes=11000000"]
@@ -404,7 +399,6 @@ def test_unread_answers_have_a_common_limit(tmp_path: Path, monkeypatch: pytest.
         wait_until(lambda: not inside.call(lambda: unsent.used), "the end of the watch")
 
 
-@pytest.mark.long
 def test_large_answers_and_lost_clients(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         for first in range(0, 20_000, 100):

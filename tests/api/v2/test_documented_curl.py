@@ -18,6 +18,8 @@ import pytest
 from tests.support import peers, process
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 WAIT_SECONDS = 20.0
 
 

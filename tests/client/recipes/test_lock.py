@@ -14,9 +14,10 @@ from tests.client.asynchronous import expire, wait_keys, with_clients
 from tests.support.process import Member, clean_environment, distro_binary
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @with_clients(3)
-@pytest.mark.long
 async def test_clients_get_a_lock_one_by_one_in_the_order_of_their_requests(*clients: AsyncClient) -> None:
     owners: list[int] = []
     tokens: list[int] = []
@@ -112,7 +113,6 @@ async def test_a_lost_lock_cannot_write_and_its_owner_gets_an_error(
 
 
 @with_clients(2)
-@pytest.mark.long
 async def test_a_client_whose_lease_expires_while_it_waits_joins_again(
     one: AsyncClient, other: AsyncClient
 ) -> None:
@@ -236,7 +236,6 @@ with Client(sys.argv[1]) as client:
 """
 
 
-@pytest.mark.long
 def test_a_paused_process_loses_the_lock_and_cannot_write(member: Member, client: Client) -> None:
     process = subprocess.Popen(
         [sys.executable, "-c", PAUSED, member.endpoint],

@@ -26,6 +26,8 @@ from tests.support.cluster import Cluster
 from tests.support.ports import free_port
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 STATUS: Final = "/etcdserverpb.Maintenance/Status"
 PUT: Final = "/etcdserverpb.KV/Put"
 LOCK: Final = "/v3lockpb.Lock/Lock"
@@ -272,7 +274,6 @@ def test_a_silent_member_is_noticed_without_calls_if_asked_for() -> None:
     asyncio.run(run())
 
 
-@pytest.mark.long
 def test_the_client_still_pauses_after_a_long_outage() -> None:
     """The pause doubles with each failure, and no float can hold 2 to the power of 1,024."""
 

@@ -26,6 +26,8 @@ from tests.cluster.discovery.web import Reply, Web, proxying, serving
 from tests.cluster.peer.test_hostile import STREAM, peer_that
 from tests.support.certificates import Authority
 
+pytestmark = pytest.mark.long
+
 SELF = 0xFF01
 MINE = "a=http://a:1"
 THEIRS = "b=http://b:1"

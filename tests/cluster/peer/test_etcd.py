@@ -39,6 +39,8 @@ from tests.cluster.peer.tap import Tap, chunks
 from tests.support.ports import free_port
 from tests.support.process import Member, Program, etcd, etcd34
 
+pytestmark = pytest.mark.long
+
 PATIENT: Final = (
     "--election-timeout=10000",
     "--heartbeat-interval=100",

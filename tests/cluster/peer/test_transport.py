@@ -28,6 +28,8 @@ from kvorum.raft.types import (
 from tests.cluster.peer.fake_member import FakeMember
 from tests.support.ports import free_port
 
+pytestmark = pytest.mark.long
+
 A: Final = 0xA
 B: Final = 0xB
 Run = Callable[[Coroutine[Any, Any, None]], None]
@@ -254,7 +256,6 @@ def test_the_queue_for_a_stalled_peer_is_bounded(run: Run, monkeypatch: pytest.M
     run(talk())
 
 
-@pytest.mark.long
 def test_queued_messages_are_sent_when_the_peer_reads_again(run: Run) -> None:
     async def talk() -> None:
         async with FakeMember(A) as a:
@@ -367,7 +368,6 @@ def test_another_clusters_member_is_refused(run: Run) -> None:
     run(talk())
 
 
-@pytest.mark.long
 def test_the_number_of_remotes_is_bounded(run: Run) -> None:
     async def talk() -> None:
         async with FakeMember(A) as a:

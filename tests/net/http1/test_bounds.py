@@ -27,6 +27,8 @@ from tests.net.http1.serving import HOST, Serving, read_all, serving
 from tests.support.lanes import one_step_a_turn
 from tests.support.peers import needs_interpreted_modules
 
+pytestmark = pytest.mark.long
+
 PAGE = b"p" * 100_000
 CLIENTS = 10
 
@@ -383,7 +385,6 @@ def test_streamed_bodies_behind_a_long_poll_are_bounded(handlers: Handlers) -> N
 
 
 @pytest.mark.parametrize("path", [b"/body", b"/unread"])
-@pytest.mark.long
 def test_a_body_in_tiny_chunks_needs_no_more_memory(handlers: Handlers, path: bytes) -> None:
     """The limits count its bytes. An object for each chunk would need 28 times as much."""
     head = b"POST %b HTTP/1.1\r\nTransfer-Encoding: chunked\r\n%b\r\n" % (path, HOST)

@@ -30,6 +30,8 @@ from tests.cluster.peer.test_transport import Run, run
 from tests.support.lanes import one_step_a_turn
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 __all__ = ["run"]
 
 
@@ -99,7 +101,6 @@ def test_requests_of_every_kind(run: Run) -> None:
     run(talk())
 
 
-@pytest.mark.long
 def test_a_transfer_may_take_any_time_but_must_not_stall(run: Run) -> None:
     piece = bytes(limits.HTTP1_PROGRESS_BYTES)
 

@@ -11,6 +11,8 @@ from kvorum.state.apply import txn
 from kvorum.state.apply.decode import txn_of
 from kvorum.storage.mvcc.store import Store
 
+pytestmark = pytest.mark.long
+
 MEGABYTE = b"m" * 1_000_000
 
 

@@ -28,6 +28,8 @@ from tests.support.turns import watched_turns
 from tests.support.waiting import wait_until
 from tests.system.e2e.turns import Party
 
+pytestmark = pytest.mark.long
+
 FORGED: Final = {
     "user": "forged",
     "password": bcrypt.hashpw(b"known", bcrypt.gensalt(4, b"2a")).decode(),
@@ -45,7 +47,6 @@ def inside(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inside]:
         yield running
 
 
-@pytest.mark.long
 def test_a_role_has_a_largest_size(tmp_path: Path) -> None:
     """Each change of a role parses and stores all of it."""
     with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
@@ -60,7 +61,6 @@ def test_a_role_has_a_largest_size(tmp_path: Path) -> None:
         auth.auth("RoleGrantPermission", name="large", perm=permissions[4])
 
 
-@pytest.mark.long
 def test_a_user_who_reads_a_very_large_role_does_not_block_the_loop(tmp_path: Path) -> None:
     permissions = [Permission(permType=Permission.READ, key=b"%d" % number) for number in range(50_000)]
     with running_inside(tmp_path / "member", ("--bcrypt-cost=4",)) as inside:
@@ -305,7 +305,6 @@ def test_calls_with_invented_tokens_keep_no_others_out(v3: Inside, monkeypatch: 
     client.close()
 
 
-@pytest.mark.long
 def test_waiting_logins_keep_no_long_passwords(tmp_path: Path) -> None:
     slow = ["--bcrypt-cost=13"]  # so that passwords arrive faster than the member checks them
     with running_inside(tmp_path, slow) as inside, Client(inside.endpoint, 4 * WAIT_SECONDS) as client:
@@ -369,7 +368,6 @@ def test_old_and_invented_routes_do_not_exist(v3: Inside, path: str) -> None:
         assert http_call(method, f"http://{v3.endpoint}{path}", b"{}", {})[0] in (307, 404, 405)
 
 
-@pytest.mark.long
 def test_renewals_of_a_large_lease_do_not_block_the_loop(tmp_path: Path) -> None:
     """At each renewal, the member checks whether the user may write all keys of the lease."""
     request = pb.LeaseKeepAliveRequest(ID=7)

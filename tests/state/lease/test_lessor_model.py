@@ -17,6 +17,8 @@ from kvorum.state.lease.types import LeaseExpiringError, NotPrimaryError
 from tests.support.examples import examples
 from tests.support.tables import MemoryTable
 
+pytestmark = pytest.mark.long
+
 IDS = st.integers(1, 8)
 KEYS = st.sampled_from([b"a", b"b", b"c", b"d", b"e"])
 MINIMUM = 3

@@ -45,6 +45,8 @@ from kvorum.storage.snapshot.schema import (
 from tests.support.client import Client, op_put, refused_with
 from tests.support.process import Member, distro_binary, etcd
 
+pytestmark = pytest.mark.long
+
 MAP_BYTES = 1 << 30
 JOINT = ConfState((1, 2, 1 << 63), (4,), (1, 5), (5,), True)
 
@@ -302,7 +304,6 @@ uvloop.run(main())
     assert "ChildProcessError" in done.stderr, "the cancelled process has ended"
 
 
-@pytest.mark.long
 def test_a_process_beside_the_writer_exports_one_commit(tmp_path: Path) -> None:
     with opened(tmp_path / "first") as store:
         fill(store, 6)
@@ -371,7 +372,6 @@ def use(client: Client, seed: int) -> None:
             client.compact(client.status().header.revision - 10, physical=True)
 
 
-@pytest.mark.long
 def test_etcds_database_is_imported(
     etcd: Member, connect: Callable[[Member], Client], tmp_path: Path
 ) -> None:
@@ -440,7 +440,6 @@ def test_etcd_restores_an_export(connect: Callable[[Member], Client], tmp_path: 
         assert store.hash_kv()[:3] == (after.hash, after.compact_revision, after.header.revision)
 
 
-@pytest.mark.long
 def test_etcd_changes_the_leaves_that_hold_values_of_half_a_page(
     connect: Callable[[Member], Client], tmp_path: Path
 ) -> None:

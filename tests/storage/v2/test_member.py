@@ -19,6 +19,8 @@ from kvorum.storage.v2.request import V2Request
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.process import Member, kvorum
 
+pytestmark = pytest.mark.long
+
 SECOND = 1_000_000_000
 
 

@@ -22,6 +22,8 @@ def test_the_demo_explains_its_flag():
     assert "--members" in output_of("kvorum", "demo", "--help")
 
 
-def test_the_pytest_plugin_provides_a_client(etcd_client):
-    etcd_client.put("colour", "green")
-    assert etcd_client.get("colour").text == "green"
+def test_the_pytest_plugin_empties_its_member_for_each_test(kvorum_shared_member):
+    for _ in range(2):
+        with kvorum_shared_member.fresh({}).client() as client:
+            assert client.get("colour") is None
+            client.put("colour", "green")

@@ -26,6 +26,8 @@ from tests.system.e2e.conftest import Both
 from tests.system.e2e.test_lock import end, etcdctl, party, said, same
 from tests.system.e2e.turns import Answer, Party, key_of
 
+pytestmark = pytest.mark.long
+
 NOT_LEADER = ("UNKNOWN", "election: not leader")
 MISSING = ("UNKNOWN", '"leader" field must be provided')
 
@@ -52,7 +54,6 @@ class Observer:
         wait_until(lambda: self.values()[-1:] == [value])
 
 
-@pytest.mark.long
 def test_calls_that_do_not_wait(both: Both) -> None:
     def script(p: Party) -> list[object]:
         p.grant(0x101, 0x102, 0x103)
@@ -312,7 +313,6 @@ def test_etcdctl_elect_with_invalid_arguments(both: Both, words: Sequence[str]) 
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-@pytest.mark.long
 def test_etcdctl_elect(both: Both, number: signal.Signals) -> None:
     """One client leads, one waits and a third observes. After a signal to the first, the second leads."""
     told = []
@@ -352,7 +352,6 @@ NAMED: Final = LeaderKey(name=MILLION, key=b"k/1", rev=1, lease=1)
         ("long_requests", CampaignRequest(name=b"k", value=bytes(300_000), lease=1)),
     ],
 )
-@pytest.mark.long
 def test_waiting_calls_have_a_bound_for_long_requests(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -372,7 +371,6 @@ def test_waiting_calls_have_a_bound_for_long_requests(
             call.cancel()
 
 
-@pytest.mark.long
 def test_refused_campaigns_have_a_bound_for_long_values(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

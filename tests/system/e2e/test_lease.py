@@ -18,6 +18,8 @@ from tests.support.clients.streams import KeepAliveCall, WatchCall, metric
 from tests.support.inside import running_inside
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 MINIMUM_TTL: Final = 2
 """With the default heartbeat and election timeout."""
 
@@ -122,7 +124,6 @@ def test_no_space_for_a_lease(start_member: StartMember) -> None:
 # --- renewing and expiring --------------------------------------------------------------------------------
 
 
-@pytest.mark.long
 def test_a_renewed_lease_survives_and_an_expired_one_deletes_its_keys(client: Client) -> None:
     kept, left = client.grant(MINIMUM_TTL).ID, client.grant(MINIMUM_TTL).ID
     client.put(b"expiry/kept", b"", lease=kept)
@@ -140,7 +141,6 @@ def test_a_renewed_lease_survives_and_an_expired_one_deletes_its_keys(client: Cl
         client.revoke(kept)
 
 
-@pytest.mark.long
 def test_many_keepalives_are_answered_in_order(client: Client) -> None:
     ids = [client.grant(1000 + n).ID for n in range(20)]
     with KeepAliveCall(client) as stream:
@@ -205,7 +205,6 @@ def test_a_restart_keeps_the_ttl_of_checkpoints(tmp_path: Path) -> None:
 # --- many -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long
 def test_thousands_of_expiring_leases_do_not_block_puts(start_member: StartMember) -> None:
     """Leases are revoked at most a thousand per second, so puts continue meanwhile."""
     count = 4000

@@ -16,6 +16,8 @@ from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member, clean_environment, distro_binary, kvorum
 from tests.system.e2e.conftest import Both
 
+pytestmark = pytest.mark.long
+
 LINE_SECONDS: Final = 30.0
 
 
@@ -90,7 +92,6 @@ def history(both: Both) -> Both:
     return both
 
 
-@pytest.mark.long
 def test_watch_from_a_revision(history: Both) -> None:
     assert from_both(history, ["--rev=2", "foo"], 8) == [
         "PUT",

@@ -66,7 +66,9 @@ EXAMPLES: Final = {
     "lease keep-alive": ("kvorumctl lease keep-alive 694d77aa9e38260f",),
     "snapshot save": ("kvorumctl snapshot save backup.db",),
     "snapshot status": ("kvorumctl snapshot status backup.db -w table",),
-    "snapshot restore": ("kvorumctl snapshot restore backup.db --data-dir restored.etcd",),
+    "snapshot restore": (
+        "kvorumctl snapshot restore backup.db --data-dir new --bump-revision 1000000000 --mark-compacted",
+    ),
     "downgrade validate": ("kvorumctl downgrade validate 3.6",),
     "downgrade enable": ("kvorumctl downgrade enable 3.6",),
     "user add": ("kvorumctl user add alice",),

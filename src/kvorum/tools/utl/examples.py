@@ -13,10 +13,14 @@ EXAMPLES: Final = {
     "convert": ("kvorumutl convert --data-dir default.etcd --out converted.etcd",),
     "backup": ("kvorumutl backup --data-dir default.etcd --backup-dir copy.etcd",),
     "snapshot status": ("kvorumutl snapshot status backup.db -w table",),
-    "snapshot restore": ("kvorumutl snapshot restore backup.db --data-dir restored.etcd",),
+    "snapshot restore": (
+        "kvorumutl snapshot restore backup.db --data-dir new --bump-revision 1000000000 --mark-compacted",
+    ),
     "archive list": ("kvorumutl archive list s3://backups/kvorum",),
     "archive verify": ("kvorumutl archive verify s3://backups/kvorum --restore",),
     "archive prune": ("kvorumutl archive prune s3://backups/kvorum --retention 168h",),
-    "archive restore": ("kvorumutl archive restore s3://backups/kvorum --to-revision 1200",),
+    "archive restore": (
+        "kvorumutl archive restore /mnt/backup --to-revision 12 --bump-revision 1000000000 --mark-compacted",
+    ),
     "completion": ("kvorumutl completion bash > kvorumutl.bash",),
 }
