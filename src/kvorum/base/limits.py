@@ -208,14 +208,6 @@ BACKEND_BATCH_INTERVAL_SECONDS: Final = 0.1
 """``--backend-batch-interval``: how long a change waits for its commit (etcd ``backend.go``)."""
 BACKEND_BATCH_LIMIT: Final = 10_000
 """``--backend-batch-limit``: operations in one commit (etcd ``backend.go``)."""
-SMALL_COMMIT_BYTES: Final = 1024 * 1024
-"""A member postpones commits with fewer changes, because each rewrites about ten pages besides its data."""
-MAX_POSTPONED_INTERVALS: Final = 50
-"""It does so for this many batch intervals, and for at most as many of the default length."""
-QUIET_COMMIT_SECONDS: Final = 0.5
-"""It commits when the writes have paused for so long, so that the database of an idle member is complete."""
-MAX_REPLAY_SECONDS: Final = 0.25
-"""Entries that took so long to apply are not postponed, because a start after a crash applies them again."""
 MAX_COMMIT_BYTES: Final = 8 * 1024 * 1024
 """After this many changed bytes a commit follows at once. The event loop waits while LMDB writes them."""
 COMMIT_PART_BYTES: Final = 4 * 1024 * 1024

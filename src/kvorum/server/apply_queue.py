@@ -114,7 +114,7 @@ class ApplyQueue:
         store, applier, proposals = self._store, self._applier, self._proposals
         position.term = self._raft.term
         before, time, times = position.applied_index, self._timers.time, self._times
-        started = now = time()
+        now = time()
         end = self._lanes.consensus.end() if len(waiting) > 1 else inf
         gap = min(self._gap_until - now, limits.HASH_POLL_SECONDS)  # in parts, for the health checks
         if store.backend.is_held:
@@ -163,7 +163,6 @@ class ApplyQueue:
                 self._begin_term()
             now = time()
         self._watch_hub.end_gathering()
-        store.backend.replay_seconds += now - started
         self._after_apply(position.applied_index)
 
     def _begin_term(self) -> None:
@@ -277,7 +276,6 @@ class ApplyQueue:
             self._times.applied += 1
             self._note_result(time() - self._long_since, entry, result)
             self._proposals.applied(requests.decode(entry.data)[0], entry.data, result)
-            self._store.backend.replay_seconds += time() - self._long_since
             self._after_apply(entry.index)
             self._apply_waiting()
             self._reads.run(self._position.applied_index)

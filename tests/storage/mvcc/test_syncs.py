@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from kvorum.base.limits import MAX_COMMIT_BYTES, MAX_REPLAY_SECONDS, SMALL_COMMIT_BYTES
+from kvorum.base.limits import MAX_COMMIT_BYTES
 from kvorum.sim.platform.database_disk import DatabaseDisk
 from kvorum.storage.mvcc.check import check_database
 from kvorum.storage.mvcc.errors import BackendError
@@ -143,61 +143,6 @@ def test_commits_wait_for_the_last_sync_and_then_entries_do(tmp_path):
     assert (store.backend.is_held, durable) == (True, [])
     sync(store)
     assert (store.backend.is_held, durable) == (False, [True])
-    store.close()
-
-
-@pytest.mark.parametrize(("interval", "longest"), [(0.1, 5), (0.002, 0.1), (1, 5), (60, 60)])
-def test_a_small_commit_is_postponed(tmp_path, interval, longest):
-    store = open_deferred(tmp_path / "db", batch_interval_seconds=interval)
-    store.table(b"lease").put(b"1", b"1")
-    with store.write() as txn:
-        txn.put(b"k", b"v")
-    assert not store.commit_if_due(longest * 0.7)
-    store.table(b"lease").put(b"2", b"2")
-    assert store.commit_if_due(longest)
-    store.close()
-
-
-def test_a_pause_of_the_writes_ends_the_postponement(tmp_path):
-    store = open_deferred(tmp_path / "db")
-    for now in (1, 2, 3):
-        store.table(b"lease").put(b"1", b"1")
-        assert not store.commit_if_due(now)
-    assert not store.commit_if_due(3.3)
-    assert store.commit_if_due(3.5)
-    store.close()
-
-
-@pytest.mark.parametrize(
-    "change",
-    [
-        lambda store: store.backend.note_changes(1, SMALL_COMMIT_BYTES),
-        lambda store: store.backend.note_changes(10_000, 1),
-        lambda store: setattr(store.backend, "replay_seconds", MAX_REPLAY_SECONDS),
-        lambda store: store.table(b"members").put(b"1", b"1"),
-        lambda store: store.table(b"authUsers").delete(b"alice"),
-    ],
-    ids=["large", "many", "slow to replay", "a member", "a user"],
-)
-def test_other_commits_are_not_postponed(tmp_path, change):
-    store = open_deferred(tmp_path / "db")
-    store.consistent_index += 1
-    change(store)
-    assert store.commit_if_due(0.1)
-    sync(store)
-    store.consistent_index += 1
-    assert not store.commit_if_due(0.2), "the next one is small again"
-    store.close()
-
-
-def test_the_quota_and_the_size_count_a_postponed_commit(tmp_path):
-    store = open_deferred(tmp_path / "db")
-    assert store.backend.has_room_for(1, 100_000)
-    with store.write() as txn:
-        txn.put(b"k", bytes(200_000))
-    assert not store.commit_if_due(0.1)
-    assert not store.backend.has_room_for(1, 100_000)
-    assert store.backend.size >= store.backend.size_in_use > 200_000
     store.close()
 
 

@@ -8,7 +8,7 @@ In a tool, a commit is durable when it returns. In a member it becomes durable l
 
 When to commit (``due_in``): after ``batch_interval_seconds``, or after ``batch_limit`` operations, as in
 etcd, but not before the last commit is durable. A commit blocks the event loop while it writes to the
-kernel's cache, so it always follows after MAX_COMMIT_BYTES. A member postpones small commits (``postpone``).
+kernel's cache, so it always follows after MAX_COMMIT_BYTES.
 
 The map: LMDB reserves address space for the database and cannot grow it inside a transaction. A transaction
 that finds the map full can only be aborted, and all its changes are lost. So the map grows between two
@@ -49,10 +49,6 @@ from kvorum.base.limits import (
     INITIAL_MAP_BYTES,
     MAP_HEADROOM_BYTES,
     MAX_COMMIT_BYTES,
-    MAX_POSTPONED_INTERVALS,
-    MAX_REPLAY_SECONDS,
-    QUIET_COMMIT_SECONDS,
-    SMALL_COMMIT_BYTES,
 )
 from kvorum.base.tables import V2_TABLE_PREFIX
 from kvorum.runtime import failpoint
@@ -137,13 +133,12 @@ class Table:
     All methods raise DamagedDatabaseError if they meet a damaged record (``records.py``).
     """
 
-    __slots__ = ("_backend", "_is_urgent", "_records", "name")
+    __slots__ = ("_backend", "_records", "name")
 
     def __init__(self, backend: Backend, records: TableRecords) -> None:
         self._backend = backend
         self._records = records
         self.name: Final = records.name
-        self._is_urgent: Final = self.name != _LEASE_TABLE and not self.name.startswith(V2_TABLE_PREFIX)
 
     def rebind(self, records: TableRecords) -> None:
         """Use the table of another database, after ``Backend.swap_contents``."""
@@ -169,7 +164,6 @@ class Table:
             self._records.put(backend.txn, key, value)
         except lmdb.Error as error:
             raise backend.fail("write", error) from error
-        backend.is_urgent |= self._is_urgent
         backend.note_changes(1, len(key) + len(value) + (0 if is_adjacent else CHANGE_OVERHEAD_BYTES))
 
     def delete(self, key: bytes) -> bool:
@@ -181,7 +175,6 @@ class Table:
             deleted = self._records.delete(backend.txn, key)
         except lmdb.Error as error:
             raise backend.fail("delete", error) from error
-        backend.is_urgent |= self._is_urgent
         backend.note_changes(1, CHANGE_OVERHEAD_BYTES)
         return deleted
 
@@ -265,7 +258,6 @@ class Backend:
     __slots__ = (
         "_batch_interval",
         "_batch_limit",
-        "_changed_at",
         "_clock",
         "_env",
         "_failure",
@@ -276,9 +268,7 @@ class Backend:
         "_map_bytes",
         "_member_sync",
         "_page_bytes",
-        "_postponed_at",
         "_record",
-        "_seen_pending",
         "_synced",
         "before_commit",
         "changed",
@@ -286,7 +276,6 @@ class Backend:
         "commits",
         "file",
         "holds",
-        "is_urgent",
         "key_value_bytes",
         "keys",
         "must_grow",
@@ -294,7 +283,6 @@ class Backend:
         "path",
         "pending",
         "pending_bytes",
-        "replay_seconds",
         "restarted_readers",
         "size",
         "snapshots",
@@ -303,10 +291,6 @@ class Backend:
     )
 
     txn: lmdb.Transaction[bytes]
-    is_urgent: bool
-    """Whether members, users, alarms or the like have changed, whose commit is never postponed."""
-    replay_seconds: float
-    """How long the pending entries took to apply. ``ApplyQueue`` adds to it."""
 
     def __init__(
         self,
@@ -348,7 +332,7 @@ class Backend:
         self.holds = 0
         """The number of jobs for which log entries wait."""
         self.must_grow = False
-        self._last_commit_at = self._postponed_at = clock()
+        self._last_commit_at = clock()
         self._member_sync: Final = member_sync
         self._record: SyncRecord | None = None
         self.syncs: Final = Syncs(clock, partial(self.fail, "commit"), self._report_commit)
@@ -402,8 +386,6 @@ class Backend:
         if failpoint.enabled:
             failpoint.hit("afterStartDBTxn")
         self.pending = self.pending_bytes = 0
-        self.is_urgent, self.replay_seconds = False, 0.0
-        self._seen_pending, self._changed_at = -1, 0.0
 
     def _grow_map(self) -> None:
         """Double the map until it is large enough, between two write transactions."""
@@ -580,22 +562,7 @@ class Backend:
             return self._batch_interval  # another commit would be durable no sooner
         if self.pending >= self._batch_limit or self.must_grow:
             return 0.0
-        return max(self._last_commit_at, self._postponed_at) + self._batch_interval - now
-
-    def postpone(self, now: float) -> bool:
-        """Put off a due commit by an interval, if it is small and quick to replay. Returns whether it did."""
-        longest = MAX_POSTPONED_INTERVALS * min(self._batch_interval, BACKEND_BATCH_INTERVAL_SECONDS)
-        is_small = self.pending_bytes < SMALL_COMMIT_BYTES and self.pending < self._batch_limit
-        is_recent = now < self._last_commit_at + longest and self.replay_seconds < MAX_REPLAY_SECONDS
-        if self.is_urgent or self.must_grow or not (self.syncs.is_deferred and is_small and is_recent):
-            return False
-        if self.pending != self._seen_pending:
-            self._seen_pending, self._changed_at = self.pending, now
-        elif now >= self._changed_at + QUIET_COMMIT_SECONDS:
-            return False
-        self._postponed_at = now
-        self.size, self._in_use = max(self.size, self.size_in_use), 0  # the quota and Status do not wait
-        return True
+        return self._last_commit_at + self._batch_interval - now
 
     def close(self) -> None:
         """Commit, unless the backend has failed, and close the file.

@@ -384,9 +384,7 @@ class Store:
         Call it after each apply pass and, while ``dirty``, from a timer (``backend.due_in`` returns the
         delay). ``now`` is the clock's time. Returns whether it committed.
         """
-        backend = self.backend
-        is_due = (self.dirty or backend.must_grow) and not self.paused and backend.due_in(now) <= 0
-        if is_due and not backend.postpone(now):
+        if (self.dirty or self.backend.must_grow) and not self.paused and self.backend.due_in(now) <= 0:
             self.commit()
             return True
         return False
