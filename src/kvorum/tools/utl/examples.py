@@ -22,5 +22,13 @@ EXAMPLES: Final = {
     "archive restore": (
         "kvorumutl archive restore /mnt/backup --to-revision 12 --bump-revision 1000000000 --mark-compacted",
     ),
+    "cert create": ("kvorumutl cert create host1,10.0.0.1 host2,10.0.0.2 host3,10.0.0.3 --certs-dir ca",),
+    "cert create-client": ("kvorumutl cert create-client root app --certs-dir ca",),
+    "cert list": ("kvorumutl cert list --certs-dir ca", "kvorumutl cert list /etc/kvorum/tls -w json"),
+    "cert renew": (
+        "kvorumutl cert renew --certs-dir ca",
+        "kvorumutl cert renew /etc/kvorum/tls/server.crt --certs-dir ca --days 90",
+        "kvorumutl cert renew --certs-dir ca --ca",
+    ),
     "completion": ("kvorumutl completion bash > kvorumutl.bash",),
 }

@@ -28,6 +28,7 @@ from kvorum.tools.cli.text_table import render
 from kvorum.tools.cli.tool import Command, Group, Tool, program_name
 from kvorum.tools.utl import archive, prune
 from kvorum.tools.utl.backup import BackupError, MakeDatabase, Restore, read_backup
+from kvorum.tools.utl.cert.commands import CERT_COMMANDS
 from kvorum.tools.utl.convert import convert_directory, convert_to_etcd
 from kvorum.tools.utl.datadir import DataDir, DataDirError
 from kvorum.tools.utl.directory_backup import back_up_directory
@@ -530,6 +531,7 @@ TOOL: Final = Tool(
     help="Work on the files of a stopped member, and on backups.",
     groups={
         "archive": Group("Inspect, restore and prune the archive of --archive-url."),
+        "cert": Group("Create, list and renew TLS certificates."),
         "dump": Group("Print the content of the files."),
         "snapshot": Group("Inspect and restore backups."),
     },
@@ -562,6 +564,7 @@ TOOL: Final = Tool(
            prune.prune_options),
         _C("archive restore", "URL", "Restore a data directory or a backup to a point in time.",
            _archive_restore, _archive_restore_options),
+        *CERT_COMMANDS,
         _C("version", "", "Print the version.", _version),
         _C("completion", "bash|zsh|fish|powershell", "Print a shell completion script.", _completion),
     ),

@@ -1,0 +1,82 @@
+"""The commands of ``kvorumutl cert`` and their flags."""
+
+from collections.abc import Mapping, Sequence
+from datetime import timedelta
+from pathlib import Path
+from typing import Any, Final
+
+from kvorum.config.flags import BOOL, STRING, UINT, Flag
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CtlError
+from kvorum.tools.cli.tool import Command
+
+_CENTURY_DAYS: Final = 36525
+_DIRECTORY: Final = Flag("certs-dir", STRING, ".", "the directory with the CAs and their certificates")
+
+
+def _create_options() -> list[Flag]:
+    return [_DIRECTORY, Flag("days", UINT, "365", "the lifetime of the certificates, except the CAs")]
+
+
+def _renew_options() -> list[Flag]:
+    return [
+        _DIRECTORY,
+        Flag("days", UINT, "", "the lifetime of the certificates, except the CAs  [the previous lifetime]"),
+        Flag("ca", BOOL, "false", "also extend the CAs, which keep their names and keys"),
+    ]
+
+
+def _lifetime(params: Mapping[str, Any]) -> timedelta:
+    if params["days"] not in range(1, _CENTURY_DAYS + 1):
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"--days must be between 1 and {_CENTURY_DAYS}")
+    return timedelta(days=params["days"])
+
+
+def _check(words: Sequence[str], params: Mapping[str, Any], *formats: str) -> None:
+    """Refuse an unsupported format, and an empty path, which would mean the current directory."""
+    if params["write_out"] not in ("simple", *formats):
+        raise CtlError(EXIT_BAD_FEATURE, f"{params['write_out']} not supported as output format")
+    if "" in (*words, params["certs_dir"]):
+        raise CtlError(EXIT_BAD_ARGUMENTS, "a name or path is empty")
+
+
+def _create(words: Sequence[str], params: Mapping[str, Any]) -> None:
+    from kvorum.tools.utl.cert.create import create_members
+
+    _check(words, params)
+    create_members(Path(params["certs_dir"]), words, _lifetime(params))
+
+
+def _create_client(words: Sequence[str], params: Mapping[str, Any]) -> None:
+    from kvorum.tools.utl.cert.create import create_clients
+
+    _check(words, params)
+    create_clients(Path(params["certs_dir"]), words, _lifetime(params))
+
+
+def _list(words: Sequence[str], params: Mapping[str, Any]) -> None:
+    from kvorum.tools.utl.cert.listing import print_list
+
+    _check(words, params, "json", "table")
+    print_list([Path(word) for word in words or [params["certs_dir"]]], params["write_out"])
+
+
+def _renew(words: Sequence[str], params: Mapping[str, Any]) -> None:
+    from kvorum.tools.utl.cert.renew import renew
+
+    _check(words, params)
+    paths = [Path(word) for word in words or [params["certs_dir"]]]
+    lifetime = None if params["days"] == "" else _lifetime(params)
+    renew(Path(params["certs_dir"]), paths, lifetime, extends_cas=params["ca"])
+
+
+CERT_COMMANDS: Final = (
+    Command("cert create", "HOST[,ADDRESS...]...",
+            "Create a folder of certificates for each member, and both CAs on first use.", _create,
+            _create_options),
+    Command("cert create-client", "USER...", "Issue a client certificate for each user.", _create_client,
+            _create_options),
+    Command("cert list", "[PATH...]", "Print when each certificate expires, the earliest first.", _list,
+            lambda: [_DIRECTORY]),
+    Command("cert renew", "[PATH...]", "Renew certificates with the same names and keys.", _renew,
+            _renew_options),
+)  # fmt: skip

@@ -1,0 +1,125 @@
+"""Creates the CAs and the certificates of members and clients. It never overwrites a file."""
+
+import os
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import timedelta
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+from kvorum.net.tls.chain_link import ChainLink
+from kvorum.net.tls.pem import Block
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
+from kvorum.tools.utl.cert.files import create_file, find, read_certificates, read_chain, read_keys
+from kvorum.tools.utl.cert.listing import check_ca_expiry
+from kvorum.tools.utl.cert.signing import Authority, PrivateKey, new_authority
+
+_CA_OF: Final = {"server": "ca", "peer": "peer-ca"}
+_HOST_NAME: Final = re.compile(r"(?![\d.]+$)(\*\.)?[\w-]{1,63}(\.[\w-]{1,63})*", re.ASCII)
+_COMMON_NAME_BYTES: Final = 64  # RFC 5280, ub-common-name
+
+
+def create_members(directory: Path, members: Sequence[str], lifetime: timedelta) -> None:
+    """Create a folder for each member, which is given as its names and addresses with commas between them."""
+    names = [member.partition(",")[0] for member in members]
+    _check_names(names, "give each member's names and addresses, such as host1,10.0.0.1")
+    hosts = [[_host(host) for host in member.split(",")] for member in members]
+    _check_absent([directory / name for name in names])
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    files: dict[Path, bytes] = {}
+    # A copy in a member's folder also counts, because the existing members would not trust a new CA.
+    has_cas = any(path.stem in _CA_OF.values() for path in find(directory, (".crt", ".key")))
+    for port, ca_name in _CA_OF.items():
+        if has_cas:
+            authority = _read_authority(directory, ca_name)
+            trusted = read_chain(directory / f"{ca_name}.crt")
+        else:
+            authority = new_authority(f"kvorum-{ca_name}")
+            trusted = [authority.certificate]
+            files |= _pair(directory / ca_name, authority.certificate, authority.key)
+        for name, addresses in zip(names, hosts, strict=True):
+            certificate, key = authority.issue(name, addresses, lifetime)
+            check_ca_expiry(authority.certificate, certificate)
+            files |= _pair(directory / name / port, certificate, key)
+            files[directory / name / f"{ca_name}.crt"] = _pem(*trusted)
+    _write(files)
+
+
+def create_clients(directory: Path, users: Sequence[str], lifetime: timedelta) -> None:
+    """Create ``USER.crt`` and ``USER.key`` for each user, signed by the CA for clients."""
+    _check_names(users, "give the name of a user, such as root")
+    authority = _read_authority(directory, "ca")
+    files: dict[Path, bytes] = {}
+    for user in users:
+        certificate, key = authority.issue(user, [], lifetime)
+        check_ca_expiry(authority.certificate, certificate)
+        files |= _pair(directory / user, certificate, key)
+    _write(files)
+
+
+def _check_names(names: Sequence[str], usage: str) -> None:
+    if not names:
+        raise CtlError(EXIT_BAD_ARGUMENTS, usage)
+    for name in names:
+        if names.count(name) > 1:
+            raise CtlError(EXIT_BAD_ARGUMENTS, f"{name} is given twice")
+        if not re.fullmatch(r"[^./][^/]*", name) or not name.isprintable() or name in _CA_OF.values():
+            raise CtlError(EXIT_BAD_ARGUMENTS, f"{name!r} cannot be used as a file name; {usage}")
+        if len(name.encode()) > _COMMON_NAME_BYTES:
+            raise CtlError(EXIT_BAD_ARGUMENTS, f"the common name {name} exceeds {_COMMON_NAME_BYTES} bytes")
+
+
+def _host(host: str) -> x509.GeneralName:
+    with suppress(ValueError):
+        return x509.IPAddress(ip_address(host))
+    if not _HOST_NAME.fullmatch(host):
+        problem = f"{host!r} is not a host name or an IP address; write a member as host1,10.0.0.1"
+        raise CtlError(EXIT_BAD_ARGUMENTS, problem)
+    return x509.DNSName(host)
+
+
+def _check_absent(paths: Sequence[Path]) -> None:
+    for path in paths:
+        if os.path.lexists(path):
+            remedy = "use kvorumutl cert renew, or move it elsewhere to get a new key or other names"
+            raise CtlError(EXIT_ERROR, f"{path} already exists; {remedy}")
+
+
+def _read_authority(directory: Path, name: str) -> Authority:
+    path, key_path = directory / f"{name}.crt", directory / f"{name}.key"
+    for needed in (path, key_path):
+        if not needed.is_file():
+            problem = f"{needed} is missing; --certs-dir must contain the certificate and the key of the CA"
+            raise CtlError(EXIT_ERROR, problem)
+    for key in read_keys(key_path):
+        for certificate in read_certificates([path])[path]:
+            if certificate.key == key.public_key() and not certificate.signer_refusal(0, is_trusted=True):
+                return Authority(certificate, key)
+    raise CtlError(EXIT_ERROR, f"{key_path} is encrypted, or is not the key of a CA in {path}")
+
+
+def _pem(*certificates: ChainLink) -> bytes:
+    return b"".join(Block("CERTIFICATE", certificate.der).text for certificate in certificates)
+
+
+def _pair(stem: Path, certificate: ChainLink, key: PrivateKey) -> dict[Path, bytes]:
+    return {
+        Path(f"{stem}.crt"): _pem(certificate),
+        Path(f"{stem}.key"): key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
+    }
+
+
+def _write(files: dict[Path, bytes]) -> None:
+    """Write the files by folder. The CAs come first, so that no certificate exists without its CA."""
+    _check_absent(list(files))
+    for folder in dict.fromkeys(path.parent for path in files):
+        folder.mkdir(mode=0o700, exist_ok=True)
+        paths = [path for path in files if path.parent == folder]
+        for path in paths:
+            create_file(path, files[path], 0o600 if path.suffix == ".key" else 0o644)
+        print("created", *paths)
