@@ -13,6 +13,7 @@ BEGIN, END = "<!-- problems: made by scripts/problems_doc.py -->\n", "<!-- end o
 
 DETAILS = {
     "archive-snapshot": ", or the last one is two intervals old",
+    "certificate-expiry": " ([thresholds](../operating/monitoring.md#certificate-expiry))",
     "clock-drift": " by over 2.5 s, so point-in-time recovery can be inexact",
     "compaction-hash-check": ", twice in succession",
     "corruption-check": ", twice in succession",

@@ -132,8 +132,31 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not completed a scrub for two intervals."
 
+      - alert: KvorumCertificateExpiresSoon
+        # The member chooses the time in proportion to the certificate's lifetime.
+        expr: kvorum_problem{job=~"kvorum.*", kind="certificate-expiry"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate or CA of {{ $labels.instance }} is due for renewal; its log names the file."
+
+      - alert: KvorumCertificateExpiryImminent
+        expr: kvorum_problem{job=~"kvorum.*", kind="certificate-expiry-imminent"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "A certificate or CA of {{ $labels.instance }} has expired or is about to; its log names the file."
+
+      - alert: KvorumClientCertificateExpiresSoon
+        expr: kvorum_problem{job=~"kvorum.*", kind="client-certificate-expiry"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A client of {{ $labels.instance }} has a certificate that is due for renewal; the log names the client."
+
       - alert: KvorumProblem
-        expr: kvorum_problem{job=~"kvorum.*", kind!~"damage|members-differ|scrub-overdue|join|repair|repair-limit|history|directory"} == 1
+        expr: |
+          kvorum_problem{job=~"kvorum.*", kind!~"damage|members-differ|scrub-overdue|join|repair|repair-limit|history|directory",
+            kind!~"certificate-expiry|certificate-expiry-imminent|client-certificate-expiry"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -270,7 +270,8 @@ def test_open_ports(tmp_path, doctor):
 
 def test_the_commands_of_both_consoles_reach_their_cluster_with_tls(tmp_path):
     authority = Authority(tmp_path / "a b", ends=90 * DAY)
-    server, own = authority.issue("server", ends=DAY), authority.issue("own", ends=90 * DAY)
+    server = authority.issue("server", begins=-364 * DAY, ends=DAY)
+    own = authority.issue("own", ends=90 * DAY)
     flags = [f"--cert-file={server.cert}", f"--key-file={server.key}", f"--trusted-ca-file={authority.path}"]
     member = Member(process.kvorum(), tmp_path / "m", client_scheme="https")
     plain = f"http://127.0.0.1:{free_port()}"

@@ -45,6 +45,7 @@ class Authority:
         name: str = "authority",
         parent: "Authority | None" = None,
         ends: datetime.timedelta = 30 * DAY,
+        begins: datetime.timedelta = -DAY,
     ) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self.directory: Final = directory
@@ -52,7 +53,7 @@ class Authority:
         self._name: Final[x509.Name] = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         signer = parent or self
         self.certificate: Final = (
-            _builder(self._name, signer._name, self._key.public_key(), -DAY, ends)
+            _builder(self._name, signer._name, self._key.public_key(), begins, ends)
             .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
             .sign(signer._key, hashes.SHA256())
         )

@@ -88,6 +88,14 @@ ACCEPT_PAUSE_SECONDS: Final = 0.25
 """Pause after an accept that failed for lack of descriptors or memory (Go: 5 ms growing to 1 s)."""
 FIRST_BYTES_SECONDS: Final = 10.0
 """Longest wait for those first bytes (etcd: no bound, its cmux waits forever)."""
+CERTIFICATE_WARNING_DAYS: Final = 21
+"""Tools renew a certificate of 90 days when 30 are left. With fewer days, the renewal has failed."""
+CERTIFICATE_ACTION_DAYS: Final = 7
+"""A certificate that ends so soon needs action."""
+CERTIFICATE_WARNING_SHARE: Final = 1 / 4
+"""The warning needs at most this share of the lifetime to be left, too. Tools renew when a third is left."""
+CERTIFICATE_ACTION_SHARE: Final = 1 / 12
+"""The same for action, so that a short-lived certificate gets the warning first."""
 TLS_HANDSHAKE_SECONDS: Final = 10.0
 """Longest TLS handshake, from the accepted connection to the verified certificate (etcd
 ``tlsHandshakeTimeout``, since the fix for GHSA-6vch-q96h-7gc3). A member that dials waits as long."""
@@ -371,6 +379,20 @@ AUTO_DEFRAG_QUOTA_SHARE: Final = 0.1
 """The least gain as a share of the quota, where that is less than ``AUTO_DEFRAG_BYTES``."""
 AUTO_DEFRAG_REST_SECONDS: Final = 3600.0
 """Time between two defragmentations. A file that regrows after each compaction is not copied each time."""
+NEAR_QUOTA_START_SHARE: Final = 0.75
+"""The use of the quota at which ``--auto-compaction-near-quota`` compacts: before the alerts at 80%."""
+NEAR_QUOTA_TARGET_SHARE: Final = 0.6
+"""The use of the quota after such a compaction, if the live data allows."""
+NEAR_QUOTA_KEPT_SHARE: Final = 0.25
+"""The share of the space beside the live data in which history stays, for watchers that lag."""
+NEAR_QUOTA_GAIN_SHARE: Final = 0.05
+"""The least share of the quota that is worth a compaction."""
+NEAR_QUOTA_BACK_OFF_SHARE: Final = 0.9
+"""Live data that ends these compactions: so little history would fit that watchers had to list repeatedly."""
+QUOTA_WAIT_SECONDS: Final = 7.0
+"""How long a write waits for such a compaction: as long as the default timeout of a request."""
+MAX_QUOTA_WAITING_BYTES: Final = 64 * 1024 * 1024
+"""The memory of the writes that wait for it. Further ones are refused as too many requests."""
 NOSPACE_FREE_SHARE: Final = 0.2
 """Share of the quota that must be free to end the NOSPACE alarm, so that the next writes do not raise it."""
 NOSPACE_RETURN_SECONDS: Final = 60.0

@@ -109,10 +109,6 @@ LEASE_BYTES: Final = 40
 """About what a lease takes in etcd, which does not report that."""
 LOST_AUDIT_SECONDS: Final = 24 * 3600
 """How long lost audit lines stay a warning, so that a daily check sees them."""
-CERTIFICATE_WARNING_DAYS: Final = 21
-"""Tools renew a certificate of 90 days when 30 are left. With fewer days, the renewal has failed."""
-CERTIFICATE_ACTION_DAYS: Final = 7
-"""A certificate that ends so soon needs action."""
 ARCHIVE_WARNING_LAGS: Final = 3
 """The multiple of ``--archive-max-lag`` that is a warning. One failed upload stays below it."""
 ARCHIVE_ACTION_LAGS: Final = 12

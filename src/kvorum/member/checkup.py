@@ -1,7 +1,7 @@
 """The service ``kvorumpb.Checkup``: the facts about this member that ``kvorumctl doctor`` judges."""
 
+import time
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.api.audit.file import AuditFile
@@ -10,14 +10,11 @@ from kvorum.api.v3.service import Methods
 from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.base.urls import Url, is_loopback
 from kvorum.config.settings import Config
-from kvorum.member.security import Security
 from kvorum.member.self_repair.report import RepairReporter, encodable, problem_messages
 from kvorum.net.grpc.server import StreamCall
-from kvorum.net.tls.contexts import ServerContext
-from kvorum.net.tls.expiry import CertificateExpiry, expiries_in
+from kvorum.net.tls.expiry_monitor import ExpiryMonitor
 from kvorum.net.tls.info import TlsInfo
 from kvorum.proto import checkup_pb2 as pb
-from kvorum.runtime.system.changing_files import FileSource
 from kvorum.server.node import Node
 from kvorum.server.observe.slow_syncs import SlowSyncs
 from kvorum.storage.v2.store import V2Store
@@ -45,7 +42,7 @@ class CheckupService:
         config: Config,
         node: Node,
         gate: Gate,
-        security: Security,
+        expiry: ExpiryMonitor,
         *,
         repair: RepairReporter,
         writer: WalWriter,
@@ -58,7 +55,7 @@ class CheckupService:
         self._config: Final = config
         self._node: Final = node
         self._gate: Final = gate
-        self._ports: Final = {"client port": security.clients, "peer port": security.peers}
+        self._expiry: Final = expiry
         self._repair: Final = repair
         self._writer: Final = writer
         self._syncs: Final = syncs
@@ -67,9 +64,6 @@ class CheckupService:
         self._active_since: Final = active_since
         self._ignores_v3_auth: Final = ignores_v3_auth
         self._started: Final = node.timers.time()
-        outgoing = config.peer_tls.client_cert_file
-        load = partial(expiries_in, "connections to peers", outgoing)
-        self._outgoing: Final = FileSource((outgoing,), load, lambda error: None)
 
     def register(self, methods: Methods) -> None:
         """Register the handler."""
@@ -77,14 +71,18 @@ class CheckupService:
 
     async def _vitals(self, call: StreamCall) -> None:
         await call.read()  # the request has no fields
-        certificates = await self._certificates()
+        await self._expiry.reload()
         response, config, users = self._numbers(), self._config, self._gate.users
         if not users.enabled or users.refuses_admin(self._gate.user_of(call)) is None:
             response.is_root = True
             response.v2_ignores_auth = self._ignores_v3_auth()
-            for one in certificates:
+            for expiry in self._expiry.certificates(time.time()):
                 response.certificates.add(
-                    use=one.use, file=encodable(one.file), subject=one.subject, end_seconds=one.end_seconds
+                    use=expiry.used_by(expiry.use).use,
+                    file=encodable(expiry.file),
+                    subject=expiry.subject,
+                    end_seconds=expiry.end_seconds,
+                    begin_seconds=expiry.begin_seconds,
                 )
             response.open_peer_urls.extend(_open(config.listen_peer_urls, config.peer_tls))
             if not users.enabled:
@@ -133,14 +131,6 @@ class CheckupService:
             if records > 0 and (response.is_root or kind == _LEASES):
                 size = sum(backend.table(name).size_bytes for name in (*counted, *more) if name in existing)
                 response.other_data.add(kind=kind, records=records, size_bytes=size)
-
-    async def _certificates(self) -> list[CertificateExpiry]:
-        """Return those that the ports use. After half of a renewal, they differ from those in the files."""
-        found = list(await self._outgoing.fresh())
-        for port, tls in self._ports.items():
-            if tls is not None and isinstance(context := await tls.context.fresh(), ServerContext):
-                found += [one._replace(use=port + one.use) for one in context.ends]
-        return found
 
 
 def _count_below(v2: V2Store, path: str) -> int:

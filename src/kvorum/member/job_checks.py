@@ -29,7 +29,7 @@ from kvorum.telemetry.logging import Logger, hex_id
 
 _PERIOD_SECONDS: Final = 1.0
 _RETRY_PERIODS: Final = 5
-"""How often the TLS files and a failed log output are tried, also if no connection or line needs them."""
+"""How often a failed log output is tried, also if no line needs it. ``ExpiryMonitor`` reloads TLS files."""
 _DISK_SECONDS: Final = 5.0
 _SPOOL_SECONDS: Final = 0.1
 """How often a spool that is in use looks at the disk, which writes can fill within a second."""
@@ -87,7 +87,7 @@ class JobChecks:
         for period in count(1):
             await asyncio.sleep(_PERIOD_SECONDS)
             if period % _RETRY_PERIODS == 0:
-                await self._retry()
+                self._retry_outputs()
             for kind, causes in self._causes().items():
                 if causes:
                     self._node.problems.update(kind, "; ".join(dict.fromkeys(filter(None, causes))))
@@ -113,11 +113,7 @@ class JobChecks:
             except OSError as error:
                 self._spool_failure = f"cannot shrink the temporary file: {error.strerror}"
 
-    async def _retry(self) -> None:
-        for context in self._contexts:
-            await context.fresh()
-        for revoked in self._revoked:
-            await revoked.fresh()
+    def _retry_outputs(self) -> None:
         if any(one.failure for one in self._outputs):
             self._log.warn("lost lines of the log", lost_total=sum(one.dropped for one in self._outputs))
 

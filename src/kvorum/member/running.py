@@ -51,6 +51,7 @@ from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.tls.identity import common_name
 from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision, Periodic
+from kvorum.server.near_quota.compactor import QuotaCompactor
 from kvorum.server.observe.raft_trace import RaftTracer
 from kvorum.server.observe.recent import RecentPast
 from kvorum.server.observe.revision_clock import RevisionClock
@@ -231,7 +232,7 @@ class RunningMember:
             self.config,
             node,
             gate,
-            self._starting.security,
+            self._opening.expiry,
             repair=self._opening.report,
             writer=self._writer,
             syncs=self._syncs,
@@ -316,7 +317,7 @@ class RunningMember:
             raise self._failed.result()
 
     def _add_auto_compaction(self) -> None:
-        """Add automatic compaction if ``--auto-compaction-retention`` asks for it."""
+        """Add the kinds of automatic compaction that the flags ask for."""
         node, loop, retention = self.node, asyncio.get_running_loop(), self.config.compaction_retention()
         if retention:
             is_periodic = self.config.auto_compaction_mode != "revision"
@@ -335,6 +336,9 @@ class RunningMember:
                 node.problems,
             )
             self._services.add("automatic compaction", start=compaction.start, stop=compaction.stop)
+        if self.config.auto_compaction_near_quota and self.config.quota_bytes:
+            compactor = QuotaCompactor(node, self._revision_clock.history_seconds, self.log)
+            self._services.add("compaction near the quota", start=compactor.start, stop=compactor.stop)
 
     def _serve(self) -> LongLivedStreams:
         """Register every service, and return the streams that a stop must end."""
@@ -400,11 +404,13 @@ class RunningMember:
             metrics.bind("grpc_server_handling_seconds", lambda: durations)
         audit = self._starting.audit
         metrics.bind("kvorum_audit_lost_lines_total", lambda: 0 if audit is None else audit.lost_total)
+        metrics.bind("kvorum_history_seconds", self._revision_clock.history_seconds)
         self._transport.connections.metrics.bind(metrics)
         self._transport.callbacks.source.bind(metrics)
         self._transport.callbacks.sink.bind(metrics)
         self._cluster_services.maintenance.bind(metrics)
         self._opening.report.bind(metrics)
+        self._opening.expiry.bind(metrics)
         if self._archiver is not None:
             self._archiver.bind(metrics)
         return metrics

@@ -175,13 +175,15 @@ class CurrentProblem(_message.Message):
     def __init__(self, kind: _Optional[str] = ..., summary: _Optional[str] = ..., cause: _Optional[str] = ..., advice: _Optional[str] = ..., is_urgent: _Optional[bool] = ..., age_seconds: _Optional[float] = ...) -> None: ...
 
 class CertificateInUse(_message.Message):
-    __slots__ = ("use", "file", "subject", "end_seconds")
+    __slots__ = ("use", "file", "subject", "end_seconds", "begin_seconds")
     USE_FIELD_NUMBER: _ClassVar[int]
     FILE_FIELD_NUMBER: _ClassVar[int]
     SUBJECT_FIELD_NUMBER: _ClassVar[int]
     END_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    BEGIN_SECONDS_FIELD_NUMBER: _ClassVar[int]
     use: str
     file: str
     subject: str
     end_seconds: int
-    def __init__(self, use: _Optional[str] = ..., file: _Optional[str] = ..., subject: _Optional[str] = ..., end_seconds: _Optional[int] = ...) -> None: ...
+    begin_seconds: int
+    def __init__(self, use: _Optional[str] = ..., file: _Optional[str] = ..., subject: _Optional[str] = ..., end_seconds: _Optional[int] = ..., begin_seconds: _Optional[int] = ...) -> None: ...

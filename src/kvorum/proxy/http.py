@@ -21,6 +21,7 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, json_response
 from kvorum.net.listener import Listener
 from kvorum.net.sockets import ListenError
+from kvorum.net.tls.expiry_monitor import ExpiryMonitor
 from kvorum.net.tls.info import TlsError
 from kvorum.proxy.cluster import ClusterFile, fetch_members, find_peers
 from kvorum.proxy.director import Director
@@ -28,7 +29,7 @@ from kvorum.proxy.forward import Forwarder
 from kvorum.proxy.limits import PROXY_EMPTY_REFRESH_SECONDS, PROXY_GRACE_SECONDS, PROXY_LONG_REFRESH_SECONDS
 from kvorum.proxy.metrics import HttpProxyMetrics
 from kvorum.proxy.process import serve
-from kvorum.proxy.security import member_tls, serving_tls
+from kvorum.proxy.security import member_tls, monitor_expiry, serving_tls
 from kvorum.runtime.system.health_socket import answer_health_checks
 from kvorum.runtime.system.systemd import notify_ready
 from kvorum.telemetry.logging import Logger
@@ -79,6 +80,7 @@ class HttpProxy:
         self._peers: list[str] = []
         self._clients: list[str] = []
         self._found = False
+        self._expiry: ExpiryMonitor
         self._client: HttpClient
         self._peer_client: HttpClient
         self._listener: Listener
@@ -118,6 +120,8 @@ class HttpProxy:
         )
         for url in self._listener.bind(config.listen_client_urls):
             log.info("v2 proxy started listening on client requests", host=str(url))
+        outgoing = {"connections to members": to_clients, "connections to peers": to_peers}
+        self._expiry = monitor_expiry(tls, outgoing, self._metrics.registry, log)
         self._listener.start()
         self._refreshing = asyncio.get_running_loop().create_task(self._refresh_forever())
         notify_ready()
@@ -125,6 +129,7 @@ class HttpProxy:
 
     async def stop(self) -> None:
         """Let running requests finish for a moment, then close."""
+        self._expiry.stop()
         if self._refreshing is not None:
             self._refreshing.cancel()
         await self._listener.shutdown(PROXY_GRACE_SECONDS)

@@ -3,15 +3,19 @@
 Source of behaviour: etcd ``server/etcdmain/etcd.go`` (startProxy), ``grpc_proxy.go``.
 """
 
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from kvorum.config.settings import Config
 from kvorum.net.tls.dial import ClientTls
+from kvorum.net.tls.expiry_monitor import CLIENT_PORT, ExpiryMonitor
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.tls.info import TlsInfo
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.metrics import Metrics
+from kvorum.telemetry.problems import Problems
 
 _PRIVATE: Final = 0o700
 
@@ -41,6 +45,18 @@ def serving_tls(config: Config, directory: Path, log: Logger) -> ServerTls | Non
         hosts = [url.host for url in (*config.listen_client_urls, *config.advertise_client_urls)]
         info = own_certificate(info, directory / "clientCerts", hosts, config.self_signed_cert_validity, log)
     return ServerTls.load(info, log)
+
+
+def monitor_expiry(
+    tls: ServerTls | None, outgoing: Mapping[str, ClientTls], metrics: Metrics, log: Logger
+) -> ExpiryMonitor:
+    """Start reporting the expiry of a proxy's certificates, with the metrics and log lines of a member."""
+    problems = Problems(log)
+    monitor = ExpiryMonitor({CLIENT_PORT: (tls,)}, outgoing, lambda: problems)
+    metrics.bind("kvorum_problem", problems.gauges)
+    monitor.bind(metrics)
+    monitor.start()
+    return monitor
 
 
 def own_certificate(info: TlsInfo, directory: Path, hosts: list[str], years: int, log: Logger) -> TlsInfo:

@@ -20,6 +20,12 @@ _UNCOMPARED: Final = Kind(
     "The corruption check cannot compare all members",
     "Check that all members run and keep up. Until then, damaged data stays unnoticed.",
 )
+_RENEW: Final = (
+    "Renew it, for example with kvorumutl cert renew, and replace its files, which are reloaded without a"
+    " restart. If it is a CA that is no longer needed, remove it from the file."
+)
+OWN_CERTIFICATE_KINDS: Final = ("certificate-expiry", "certificate-expiry-imminent")
+EXPIRY_KINDS: Final = (*OWN_CERTIFICATE_KINDS, "client-certificate-expiry", "revocation-list-expiry")
 IF_OTHER_FILES_ARE_WANTED: Final = (
     "If you want the files that are now in their place, restart one member at a time, and only while the"
     " others have a quorum: without one, a restart loses the newer writes."
@@ -85,6 +91,13 @@ KINDS: Final = {
     "auto-compaction": Kind(
         "Automatic compaction fails",
         f"{_RETRIES} Until it succeeds, the history grows toward the quota.",
+    ),
+    "certificate-expiry": Kind("A certificate in use expires soon", _RENEW),
+    "certificate-expiry-imminent": _urgent("A certificate in use has expired or is about to expire", _RENEW),
+    "client-certificate-expiry": Kind(
+        "The certificate of a connected client expires soon or has expired",
+        "Renew it, or the client will be unable to reconnect. If it is already renewed, make the client"
+        " reconnect, because a certificate is presented only when a connection opens.",
     ),
     "clock-drift": Kind(
         "The clocks of the members differ",
@@ -161,6 +174,15 @@ KINDS: Final = {
         " time, or stop all, start the one that stopped last once with force_new_cluster=True, and start the"
         " others when it is ready.",
     ),
+    "quota-compaction": Kind(
+        "The member cannot compact although its quota is near",
+        f"{_RETRIES} Until it succeeds, the history grows toward the quota.",
+    ),
+    "quota-live-data": _urgent(
+        "Live data is filling the quota, and compaction cannot free it",
+        "Delete keys, which kvorumctl du helps to find, or raise --quota-backend-bytes on each member."
+        " Otherwise the cluster will refuse writes.",
+    ),
     "rate-limits": _urgent(
         "The file of --rate-limits is invalid",
         "Correct the file. The old limits stay in force, but the member would not start again.",
@@ -183,6 +205,10 @@ KINDS: Final = {
     "revocation-list": _urgent(
         "The certificate revocation list cannot be loaded",
         "Correct the file. Until then, the port refuses connections.",
+    ),
+    "revocation-list-expiry": Kind(
+        "The certificate revocation list is due for its next update",
+        "Replace the file with a current list. The old list stays in force, but lacks later revocations.",
     ),
     "scrub": Kind(
         "The last scrub was incomplete",

@@ -54,7 +54,9 @@ class Shop:
         member.restart(failpoints="wal_before_fsync=sleep(0.6)")
 
     def serve_ending_certificate(self, member):
-        pair = Authority(self.cluster.directory).issue("m2.shop", ends=timedelta(days=1))
+        pair = Authority(self.cluster.directory).issue(
+            "m2.shop", begins=timedelta(days=-364), ends=timedelta(days=1)
+        )
         urls = f"--listen-client-urls={member.url},https://127.0.0.1:{free_port()}"
         member.flags = (*member.flags, urls, f"--cert-file={pair.cert}", f"--key-file={pair.key}")
         member.restart()

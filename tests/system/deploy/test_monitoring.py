@@ -49,6 +49,9 @@ SERIES = {
     'kvorum_problem kind="repair-limit"': ("0+0", "1+0"),
     'kvorum_problem kind="history"': ("0+0", "1+0"),
     'kvorum_problem kind="directory"': ("0+0", "1+0"),
+    'kvorum_problem kind="certificate-expiry"': ("0+0", "1+0"),
+    'kvorum_problem kind="certificate-expiry-imminent"': ("0+0", "1+0"),
+    'kvorum_problem kind="client-certificate-expiry"': ("0+0", "1+0"),
     "kvorum_recent_repairs": ("1+0", "2+0"),
     "kvorum_audit_lost_lines_total": ("3+0", "0+1"),
     "process_cpu_seconds_total": ("0+30", "0+59"),
@@ -111,6 +114,8 @@ STORIES = [
     (DAMAGED, LEADING, ["RepairStuck"]),
     ({"kvorum_problem history": "1x15"}, LEADING, ["TwoHistories"]),
     ({"kvorum_problem directory": "1x15"}, LEADING, ["DirectoryReplaced"]),
+    ({"kvorum_problem certificate-expiry": "1x15"}, LEADING, ["CertificateExpiresSoon"]),
+    ({"kvorum_problem revocation-list-expiry": "1x15"}, LEADING, ["Problem"]),
     ({"kvorum_problem peers-file": "1x15"}, LEADING, ["Problem"]),
     ({"kvorum_problem remove-member": "1x15"}, LEADING, ["Problem"]),
 ]

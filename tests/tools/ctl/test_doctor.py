@@ -82,8 +82,10 @@ def test_a_slow_disk_elections_a_dead_member_and_no_quorum(tmp_path, doctor):
 
 @pytest.mark.parametrize("release", [process.kvorum, process.etcd])
 def test_certificates_that_end_tomorrow(release, tmp_path, doctor):
-    authority = Authority(tmp_path, ends=3 * DAY)
-    server, peer, own = (authority.issue(name, ends=DAY) for name in ("server", "peer", "own"))
+    authority = Authority(tmp_path, begins=-362 * DAY, ends=3 * DAY)
+    server, peer, own = (
+        authority.issue(name, begins=-364 * DAY, ends=DAY) for name in ("server", "peer", "own")
+    )
     flags = [f"--cert-file={server.cert}", f"--key-file={server.key}", f"--trusted-ca-file={authority.path}"]
     flags += [f"--peer-cert-file={peer.cert}", f"--peer-key-file={peer.key}"]
     with Member(release(), tmp_path / "m", flags=flags, client_scheme="https", peer_scheme="https") as member:
@@ -99,7 +101,7 @@ def test_certificates_that_end_tomorrow(release, tmp_path, doctor):
 
 
 def test_only_root_learns_files_and_names(tmp_path, kvorumctl, doctor):
-    peer = Authority(tmp_path).issue("peer", ends=DAY)
+    peer = Authority(tmp_path).issue("peer", begins=-364 * DAY, ends=DAY)
     flags = [*CHEAP_PASSWORDS, f"--peer-cert-file={peer.cert}", f"--peer-key-file={peer.key}"]
     with Member(process.kvorum(), tmp_path / "m", flags=flags, peer_scheme="https") as member:
         at = f"--endpoints={member.endpoint}"

@@ -5,7 +5,6 @@ All texts of a report are printable, although names, URLs and errors come from o
 
 import shlex
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime, timedelta
 from typing import Any, Final, NamedTuple, final
 
 from kvorum.base.limits import RECENT_ELECTION_SECONDS, SLOW_SYNC_SECONDS
@@ -26,8 +25,11 @@ from kvorum.diagnosis.doctor.self_repair import repair_findings
 from kvorum.diagnosis.other_data import OtherData
 from kvorum.diagnosis.shell import Shell
 from kvorum.net.tls.expiry import CertificateExpiry
+from kvorum.telemetry.problem_kinds import OWN_CERTIFICATE_KINDS
 
 _DAY_SECONDS: Final = 24 * 3600
+_JUDGED_HERE: Final = (DAMAGE, *OWN_CERTIFICATE_KINDS)
+"""The problems for which ``doctor`` has more detailed findings of its own."""
 
 
 @final
@@ -153,7 +155,9 @@ class _Cluster:
         for one in members:
             yield from self._disk(one)
             yield from self._lag(one)
-            yield from (trouble_of(one, problem) for problem in one.problems if problem.kind != DAMAGE)
+            yield from (
+                trouble_of(one, problem) for problem in one.problems if problem.kind not in _JUDGED_HERE
+            )
             yield from _lost_audit_lines(one)
             yield from _certificates(one.certificates, name_of(one), self._facts.now)
         yield from self._elections()
@@ -326,10 +330,10 @@ def _certificates(certificates: Sequence[CertificateExpiry], member: str, now: f
     """Yield one finding for each certificate near its end, also if it has several uses."""
     uses: dict[CertificateExpiry, list[str]] = {}
     for one in certificates:
-        uses.setdefault(one._replace(use=""), []).append(one.use)
+        uses.setdefault(one._replace(use="", kind=""), []).append(one.use)
     for one, used_for in uses.items():
         days = (one.end_seconds - now) / _DAY_SECONDS
-        if days > limits.CERTIFICATE_WARNING_DAYS:
+        if not one.is_due(now):
             continue
         left = (
             f"{days:.0f} days"
@@ -339,16 +343,15 @@ def _certificates(certificates: Sequence[CertificateExpiry], member: str, now: f
             else "under 2 hours"
         )
         whose = f"{member}'s " if member else "the "
-        end = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=max(one.end_seconds, 0))
         named = " in ".join(filter(None, (one.subject, one.file))) or "It"
         when = f"expires in {left}" if days > 0 else "has expired"
         advice = "Issue a new one, and replace its file."
         yield Trouble(
-            "action" if days <= limits.CERTIFICATE_ACTION_DAYS else "warning",
+            "action" if one.is_urgent(now) else "warning",
             "certificate",
             member,
             f"The certificate of {whose}{' and '.join(used_for)} {when}",
-            f"{named} is valid until {end:%Y-%m-%d %H:%M:%S} UTC.",
+            f"{named} is valid until {one.end_text}.",
             advice + (" To check the new one:" if one.file else ""),
             [shlex.join(["openssl", "x509", "-noout", "-subject", "-enddate", "-in", one.file])]
             if one.file

@@ -282,7 +282,8 @@ def _add_kvorums(facts: MemberFacts, status: Status, vitals: VitalsResponse) -> 
     facts.archive_max_lag_seconds = vitals.archive_max_lag_seconds
     facts.encrypts_archive = vitals.encrypts_archive
     facts.certificates = [
-        CertificateExpiry(one.use, one.file, one.subject, one.end_seconds) for one in vitals.certificates
+        CertificateExpiry(used.use, used.file, used.subject, used.end_seconds, "", used.begin_seconds)
+        for used in vitals.certificates
     ]
     facts.open_client_urls, facts.open_peer_urls = list(vitals.open_client_urls), list(vitals.open_peer_urls)
     if not vitals.last_field:

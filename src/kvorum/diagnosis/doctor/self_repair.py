@@ -11,6 +11,7 @@ from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import Trouble, printable, reported_by
 from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting, has_flags
 from kvorum.proto.checkup_pb2 import RepairStatus, WaitingMember
+from kvorum.telemetry.problem_kinds import EXPIRY_KINDS
 
 _NO_CAUSE: Final = "it cannot authenticate users now, so only its log has the cause"
 
@@ -58,10 +59,12 @@ def _waiting(sighting: Sighting, told_cause: str) -> Iterator[Trouble]:
     """Yield what a member says that serves no clients, or that cannot check the caller's login."""
     status, name = sighting.status, printable(sighting.status.name)
     for problem in status.problems:
-        found = reported_by(name, problem, told_cause.removesuffix(f". {problem.advice}") or _NO_CAUSE)
+        cause = "" if problem.kind in EXPIRY_KINDS else told_cause.removesuffix(f". {problem.advice}")
+        found = reported_by(name, problem, cause or _NO_CAUSE)
         is_usual = problem.kind == "join" and problem.age_seconds < limits.USUAL_JOIN_SECONDS
         yield found._replace(level="warning") if is_usual else found
-    if not status.problems and status.state in (BLANK, RETIRED):
+    has_obstacle = any(problem.kind not in EXPIRY_KINDS for problem in status.problems)
+    if not has_obstacle and status.state in (BLANK, RETIRED):
         reason = "has no data" if status.state == BLANK else "cannot continue with its files"
         evidence = f"It responds at {sighting.endpoint}, and {reason}."
         advice = "It does that by itself, and reports any obstacle. Run doctor again in a minute."

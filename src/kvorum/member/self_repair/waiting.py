@@ -20,8 +20,10 @@ from kvorum.net.http1.types import (
     error_response,
     json_response,
 )
+from kvorum.net.tls.expiry_monitor import ExpiryMonitor
 from kvorum.runtime.system.systemd import notify_status
 from kvorum.telemetry.metrics import Metrics, bind_process
+from kvorum.telemetry.problem_kinds import EXPIRY_KINDS
 
 _CHECK_SECONDS: Final = 0.5
 _QUIET_CHECKS: Final = 4
@@ -36,7 +38,7 @@ _OK: Final = HttpResponse(200, b"ok\n", (TEXT_PLAIN, NO_SNIFF))
 class Waiting:
     """Answers at the ports from its creation until ``end``."""
 
-    def __init__(self, ports: Ports, report: RepairReporter) -> None:
+    def __init__(self, ports: Ports, report: RepairReporter, expiry: ExpiryMonitor) -> None:
         self._ports: Final = ports
         self._report: Final = report
         self._metrics: Final = Metrics()
@@ -45,6 +47,7 @@ class Waiting:
         report.problems.causes_at_once = _CAUSES_AT_ONCE
         bind_process(self._metrics)
         report.bind(self._metrics)
+        expiry.bind(self._metrics)
         self._metrics.bind("etcd_server_has_leader", lambda: 0)
         self._metrics.bind("kvorum_problem", report.problems.gauges)
         for server in ports.for_clients:
@@ -76,7 +79,8 @@ class Waiting:
         """Return what the member waits for, in words that any caller may see."""
         node = self._report.node
         usual = "The member waits for a quorum" if node and not node.position.leader else "The member starts"
-        return "; ".join(one.summary for one in self._report.problems.current()) or usual
+        problems = self._report.problems.current()
+        return "; ".join(problem.summary for problem in problems if problem.kind not in EXPIRY_KINDS) or usual
 
     def _answer(self, request: HttpRequest) -> HttpResponse:
         """Answer a request that has no route yet. Once there is a node, it answers the probes itself."""

@@ -17,6 +17,7 @@ from kvorum.member.start.files import make_private
 from kvorum.member.start.joining import find_cluster
 from kvorum.member.starting import StartingMember
 from kvorum.net.http1.client import HttpClient
+from kvorum.net.tls.expiry_monitor import CLIENT_PORT, ExpiryMonitor
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.telemetry.logging import Logger
@@ -48,6 +49,12 @@ class Opening:
         )
         self.repair: Final = SelfRepair(config, host, log)
         self.report: Final = RepairReporter(config, self.repair)
+        security = starting.security
+        self.expiry: Final = ExpiryMonitor(
+            {CLIENT_PORT: (security.clients, security.scrapers), "peer port": (security.peers,)},
+            {"connections to peers": tls},
+            lambda: self.report.problems,
+        )
         self._waiting: Waiting | None = None
         self.had_data = False
         self.bootstrap: Bootstrap
@@ -55,8 +62,9 @@ class Opening:
     async def open(self) -> MemberParts:
         """Return the opened files. With self-repair, that may have to wait for other members."""
         config, ports, tls = self._config, self.starting.ports, self.starting.security.to_peers
+        self.expiry.start()
         if config.manages_membership:
-            self._waiting = Waiting(ports, self.report)
+            self._waiting = Waiting(ports, self.report, self.expiry)
         if self.repair.decides_start:
             # A disk that cannot be written must end the start before the cluster changes its members for it.
             make_private(config.data_dir, Logger(()), synced=not config.unsafe_no_fsync)
@@ -103,5 +111,6 @@ class Opening:
     def close(self) -> None:
         """End all questions to other members."""
         self.end_waiting()
+        self.expiry.stop()
         self.repair.stop()
         self._client.close()

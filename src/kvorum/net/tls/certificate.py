@@ -6,6 +6,7 @@ from typing import Final, final
 
 from kvorum.base.golang import quote
 from kvorum.net.tls import hosts
+from kvorum.net.tls.expiry import CertificateExpiry, expiry_of_parsed
 from kvorum.net.tls.lazy_x509 import load_certificate, x509
 
 CACHED_CERTIFICATES: Final = 64
@@ -23,6 +24,7 @@ class Certificate:
     dns_names: tuple[str, ...]
     addresses: tuple[str, ...]
     """As ``ipaddress`` formats them."""
+    expiry: CertificateExpiry | None = None
 
     @staticmethod
     @lru_cache(CACHED_CERTIFICATES)
@@ -46,7 +48,8 @@ class Certificate:
             addresses = tuple(str(one) for one in found.get_values_for_type(x509.IPAddress))
         except x509.ExtensionNotFound:
             pass
-        return Certificate(certificate.serial_number, common_name, dns_names, addresses)
+        expiry = expiry_of_parsed(certificate)
+        return Certificate(certificate.serial_number, common_name, dns_names, addresses, expiry)
 
     def is_for(self, host: str) -> bool:
         """Return whether the certificate names a host: a DNS name, or an IP address (in brackets or not)."""

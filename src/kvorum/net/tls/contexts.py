@@ -12,10 +12,10 @@ Source: etcd ``client/pkg/transport/listener.go``, ``client/pkg/tlsutil``; Go ``
 """
 
 import ssl
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Any, Final, cast, final
 
 from kvorum.net.tls.certificate import go_strings
-from kvorum.net.tls.expiry import CertificateExpiry, expiries_in
+from kvorum.net.tls.expiry import CertificateExpiry, expiries_of_chain
 from kvorum.net.tls.files import load_pair, machine_authorities, read_certificates
 from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.net.tls.names import check_cipher_suites, check_versions, set_cipher_suites, set_versions
@@ -33,7 +33,6 @@ class ServerContext(ssl.SSLContext):
 
     names_users = False
     ends: list[CertificateExpiry]
-    """Those of its chain and its authorities. Their uses lack the name of the port."""
 
 
 def server_context(info: TlsInfo) -> ServerContext:
@@ -45,7 +44,7 @@ def server_context(info: TlsInfo) -> ServerContext:
     context = ServerContext(ssl.PROTOCOL_TLS_SERVER)
     context.names_users = info.client_cert_auth
     _prepare(context, info)
-    load_pair(context, info.cert_file, info.key_file)
+    chain = load_pair(context, info.cert_file, info.key_file)
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE
     context.num_tickets = 0
     context.set_alpn_protocols(list(ALPN))
@@ -54,12 +53,17 @@ def server_context(info: TlsInfo) -> ServerContext:
 
         context.options |= ssl.OP_NO_TICKET
         verify_clients(context, _authorities(context, info, ssl.Purpose.CLIENT_AUTH), info)
-    context.ends = expiries_in("", info.cert_file, info.trusted_ca_file)
+    context.ends = expiries_of_chain(chain, info.cert_file, info.trusted_ca_file)
     return context
 
 
-def client_context(info: TlsInfo, protocol: str = "http/1.1") -> ssl.SSLContext:
-    """Return the context for outgoing connections, with HTTP/1.1 or ``h2``. Raises TlsError."""
+def client_context(
+    info: TlsInfo, protocol: str = "http/1.1", *, is_monitored: bool = False
+) -> ssl.SSLContext:
+    """Return the context for outgoing connections, with HTTP/1.1 or ``h2``. Raises TlsError.
+
+    Only a context that ``is_monitored`` has `loaded_expiries`, for which the files are parsed once more.
+    """
     from kvorum.net.tls.verification import ClientContext  # loads cryptography
 
     context = (ssl.SSLContext if info.self_signed else ClientContext)(ssl.PROTOCOL_TLS_CLIENT)
@@ -67,14 +71,20 @@ def client_context(info: TlsInfo, protocol: str = "http/1.1") -> ssl.SSLContext:
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE  # a ClientContext verifies by itself
     context.options |= ssl.OP_NO_RENEGOTIATION  # as in Go; the event loop would read the certificates
-    if not info.empty:
-        load_pair(context, *info.client_files)
+    chain = [] if info.empty else load_pair(context, *info.client_files)
     if isinstance(context, ClientContext):
         context.authorities, context.info = _authorities(context, info, ssl.Purpose.SERVER_AUTH), info
     elif info.trusted_ca_file:
         _authorities(context, info, ssl.Purpose.SERVER_AUTH)
     context.set_alpn_protocols([protocol])
+    if is_monitored:
+        cast("Any", context).ends = expiries_of_chain(chain, info.client_files[0], info.trusted_ca_file)
     return context
+
+
+def loaded_expiries(context: ssl.SSLContext) -> list[CertificateExpiry]:
+    """Return the expiries of a context's chain and authorities, without a ``use``."""
+    return getattr(context, "ends", [])
 
 
 def check_pairs(info: TlsInfo) -> None:

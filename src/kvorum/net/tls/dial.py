@@ -43,7 +43,7 @@ class ClientTls:
                      error=error)  # fmt: skip
 
         files = (cert_file, key_file, info.trusted_ca_file)
-        tls = ClientTls(lambda: FileSource(files, lambda: client_context(info), failed))
+        tls = ClientTls(lambda: FileSource(files, lambda: client_context(info, is_monitored=True), failed))
         if not info.empty:
             check_pairs(info)
         if any(files):
@@ -54,6 +54,11 @@ class ClientTls:
     def of(context: ssl.SSLContext) -> "ClientTls":
         """Return a ClientTls for a fixed context, without files."""
         return ClientTls(lambda: FileSource((), lambda: context, lambda error: None))
+
+    @property
+    def is_loaded(self) -> bool:
+        """Whether a context exists. Without files, it is made only for the first connection."""
+        return self._source is not None
 
     def source(self) -> FileSource[ssl.SSLContext]:
         """Return the source of contexts. Raises TlsError if files cannot be used."""

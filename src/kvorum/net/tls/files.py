@@ -81,8 +81,8 @@ def machine_authorities(purpose: ssl.Purpose) -> list[bytes]:
     return found
 
 
-def load_pair(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
-    """Load a certificate and its key into a context. They may be in one file. Raises TlsError."""
+def load_pair(context: ssl.SSLContext, cert_file: str, key_file: str) -> list[bytes]:
+    """Load a chain and its key, which may be in one file, and return the chain as DER. Raises TlsError."""
     data = {path: read_file(path) for path in dict.fromkeys((cert_file, key_file))}
     cert_blocks, key_blocks = blocks_of(data[cert_file]), blocks_of(data[key_file])
     certificates = _certificates(cert_file, cert_blocks)
@@ -107,6 +107,7 @@ def load_pair(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
         raise TlsError(f"{key_file}: {cause}") from None
     except OSError as error:  # removed since it was read, or there is no place for a copy
         raise TlsError(f"{cert_file}, {key_file}: {error.strerror}") from None
+    return [block.der for block in certificates]
 
 
 def _clean(path: str, data: bytes, blocks: list[Block]) -> AbstractContextManager[str]:

@@ -35,6 +35,7 @@ from kvorum.net.tls.certificate_policy import (
 )
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.client_hello import NotTlsError, is_whole, parse
+from kvorum.net.tls.connected_clients import ConnectedClients
 from kvorum.net.tls.contexts import ServerContext, check_pairs, server_context
 from kvorum.net.tls.go_error_texts import explain
 from kvorum.net.tls.identity import CERTIFICATE_NAME, EXTRA_INFO
@@ -67,6 +68,7 @@ class ServerTls:
         self.info: Final = info
         self.context: Final = context
         self.revoked: Final = FileSource((info.crl_file,), self._load_revoked, lambda error: None)
+        self.connected: Final = ConnectedClients()
         self.check_addresses: Final = check_addresses
         """Whether a client's certificate must be valid for the client's address (on the peer port)."""
         self.advice: Callable[[bytes], bytes] = lambda _: b""
@@ -487,4 +489,5 @@ class PendingHandshake(asyncio.Protocol):
         known[CERTIFICATE_NAME] = self._certificates[0].common_name if self._certificates else None
         if isinstance(ssl_context, ServerContext) and ssl_context.names_users and self._certificates:
             known[EXTRA_INFO] = self._certificates[0].common_name
-        TlsTransport(transport, channel, known, lanes().input).begin(self._queue.make_protocol())
+        on_lost = self._queue.tls.connected.add(self._certificates, self._address.rsplit(":", 1)[0])
+        TlsTransport(transport, channel, known, lanes().input, on_lost).begin(self._queue.make_protocol())

@@ -7,7 +7,7 @@ very many records takes turns with other connections. A protocol that pauses rea
 
 import asyncio
 import ssl
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final, cast, final
 
 from kvorum.net.paced_reading import PacedReading
@@ -24,7 +24,8 @@ class TlsTransport(asyncio.Protocol):
     """
 
     __slots__ = (
-        "_channel", "_closing", "_failure", "_lost", "_protocol", "_reading", "_session_info", "_transport",
+        "_channel", "_closing", "_failure", "_lost", "_on_lost", "_protocol", "_reading", "_session_info",
+        "_transport",
     )  # fmt: skip
 
     def __init__(
@@ -33,11 +34,13 @@ class TlsTransport(asyncio.Protocol):
         channel: Channel,
         session_info: Mapping[str, object],
         lane: Lane,
+        on_lost: Callable[[], None] | None = None,
     ) -> None:
         """``session_info`` is added to the results of `get_extra_info`."""
         self._transport: Final = transport
         self._channel: Final = channel
         self._session_info: Final = session_info
+        self._on_lost: Final = on_lost
         self._reading: Final = PacedReading(transport, lane, self._deliver_records)
         self._protocol: asyncio.Protocol | None = None
         self._closing = False
@@ -69,6 +72,8 @@ class TlsTransport(asyncio.Protocol):
         """Tell the application protocol once that the connection is lost."""
         if not self._lost:
             self._lost = self._closing = True
+            if self._on_lost is not None:
+                self._on_lost()
             self._reading.release()
             self._channel.leave_cache()
             protocol, self._protocol = self._protocol, None

@@ -58,6 +58,13 @@ class MemberTls:
         """Return the TLS configuration for the members' HTTP endpoints. Raises TlsError."""
         return ClientTls.load(self._info, self._log)
 
+    def monitored(self) -> dict[str, ClientTls]:
+        """Return the TLS configuration of the gRPC connections by its use, for the warnings about expiry."""
+        tls = ClientTls(self._open)
+        if any(self._files):
+            tls.source()
+        return {"connections to members": tls}
+
     def _open(self) -> FileSource[ssl.SSLContext]:
         def failed(error: Exception) -> None:
             self._log.warn("failed to read the proxy's client certificate", error=error)
@@ -69,7 +76,7 @@ class MemberTls:
     def _load(self) -> ssl.SSLContext:
         if self._info.cert_file:
             _refuse_common_name(self._info.cert_file)
-        return client_context(self._info, "h2")
+        return client_context(self._info, "h2", is_monitored=True)
 
 
 def connection_options(values: Mapping[str, Value], tls: MemberTls) -> ConnectionOptions:

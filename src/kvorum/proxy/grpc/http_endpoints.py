@@ -49,17 +49,17 @@ class HttpEndpoints:
         self._upstream: Final = upstream
         self._itself: Final = itself
         self._client: Final = client
-        self._metrics: Final = Metrics()
-        bind_process(self._metrics)
-        bind_calls(self._metrics, observer)
-        proxy_metrics.bind(self._metrics)
+        self.metrics: Final = Metrics()
+        bind_process(self.metrics)
+        bind_calls(self.metrics, observer)
+        proxy_metrics.bind(self.metrics)
 
     def install(self, http: HttpServer) -> None:
         """Register the routes."""
         http.route("*", "/health", self._health)
         http.route("*", "/proxy/health", self._proxy_health)
         http.route("*", "/metrics", self._member_metrics)
-        http.route("*", "/proxy/metrics", lambda _: HttpResponse(200, self._metrics.render(), _PAGE))
+        http.route("*", "/proxy/metrics", lambda _: HttpResponse(200, self.metrics.render(), _PAGE))
 
     async def _health(self, request: HttpRequest) -> HttpResponse:
         async def read(message: bytes) -> bytes:

@@ -22,6 +22,7 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.net.listener import Listener
 from kvorum.net.metering import Meter
 from kvorum.net.sockets import ListenError
+from kvorum.net.tls.expiry_monitor import ExpiryMonitor
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.proto import rpc_pb2 as pb
@@ -41,7 +42,7 @@ from kvorum.proxy.grpc.upstream import Upstream
 from kvorum.proxy.grpc.watching import WatchProxy
 from kvorum.proxy.limits import PROXY_GRACE_SECONDS, PROXY_REQUEST_BYTES, PROXY_SYNC_SECONDS
 from kvorum.proxy.metrics import GrpcProxyMetrics
-from kvorum.proxy.security import own_certificate
+from kvorum.proxy.security import monitor_expiry, own_certificate
 from kvorum.runtime.system.health_socket import answer_health_checks
 from kvorum.runtime.system.systemd import notify_ready
 from kvorum.telemetry.logging import Logger
@@ -107,6 +108,7 @@ class GrpcProxy:
         self._itself: MemberPool | None = None
         self._upstream: Upstream
         self._watch: WatchProxy
+        self._expiry: ExpiryMonitor
         self._client: HttpClient
 
     async def start(self) -> None:
@@ -141,6 +143,7 @@ class GrpcProxy:
         endpoints.install(http)
         if values["metrics-addr"]:
             self._serve_metrics(endpoints, tls)
+        self._expiry = monitor_expiry(tls, member_tls.monitored(), endpoints.metrics, log)
         running = [leader.run(), keep_alive.run(), *([members.register()] if prefix else [])]
         if leases is not None:
             running.append(leases.run())
@@ -154,6 +157,7 @@ class GrpcProxy:
 
     async def stop(self) -> None:
         """Let running calls finish for a moment, then close."""
+        self._expiry.stop()
         await asyncio.gather(*(one.shutdown(PROXY_GRACE_SECONDS) for one in self._listeners))
         for task in self._tasks:
             task.cancel()

@@ -581,7 +581,22 @@ _METRICS: Final = (
         "When the last complete scrub ended, or 0 before the first.",
         since="",
     ),
+    Metric(
+        "kvorum_certificate_expiry_timestamp_seconds",
+        GAUGE,
+        "When each loaded certificate, CA and revocation list expires.",
+        ("kind", "position", "use"),
+        since="",
+    ),
+    Metric(
+        "kvorum_client_certificate_expiry_timestamp_seconds",
+        GAUGE,
+        "The earliest expiry among the certificates of connected clients; absent without any.",
+        since="",
+    ),
     Metric("kvorum_problem", GAUGE, "1 while a job of the member fails; see doctor.", ("kind",), since=""),
+    Metric("kvorum_history_revisions", GAUGE, "Revisions since the last compaction.", since=""),
+    Metric("kvorum_history_seconds", GAUGE, "Age of the oldest uncompacted change (0 if unknown).", since=""),
     Metric("kvorum_quota_used_bytes", GAUGE, "Bytes of data that count towards the quota.", since=""),
     Metric(
         "kvorum_rate_limited_requests_total",
