@@ -26,7 +26,8 @@ autoRepair: true
 removeAfterSeconds: 120
 
 # More flags of the members, without the dashes. For example: {auto-defrag: true}
-# The chart adds auto-compaction-retention: 1h unless you set it. 0 keeps all revisions.
+# The chart adds auto-compaction-retention: 1h and auto-compaction-near-quota: true unless you set them.
+# A retention of 0 turns off both, and keeps all revisions.
 flags: {}
 
 # Each section needs either a Secret with tls.crt, tls.key and ca.crt, or an issuer of cert-manager.

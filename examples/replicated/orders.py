@@ -39,7 +39,13 @@ async def report(etcd: AsyncClient) -> None:
 
 async def main(name: str) -> None:
     peers = os.environ["PEERS"]
-    member = Member(name=name, peers=peers, data_dir=f"{name}.etcd", auto_compaction_retention="1h")
+    member = Member(
+        name=name,
+        peers=peers,
+        data_dir=f"{name}.etcd",
+        auto_compaction_retention="1h",
+        auto_compaction_near_quota=True,
+    )
     async with member, member.async_client() as etcd, asyncio.TaskGroup() as tasks:
         tasks.create_task(take_orders(etcd, name))
         tasks.create_task(etcd.election("reporter", ttl=5).run_as_leader(lambda: report(etcd), name))

@@ -50,6 +50,10 @@ archive-recipient: {{ join "," . }}
 {{- if and (not $given) (eq (dig "auto-compaction-mode" "periodic" $flags | toString) "periodic") -}}
 auto-compaction-retention: 1h
 {{- end -}}
+{{- $keepsAll := and $given (not (regexMatch "[1-9]" (values $given | toJson))) -}}
+{{- if not (or $keepsAll (hasKey $flags "auto-compaction-near-quota")) }}
+auto-compaction-near-quota: true
+{{- end -}}
 {{- end -}}
 
 {{/*

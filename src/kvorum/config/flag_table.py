@@ -263,6 +263,9 @@ def _features() -> list[Flag]:
 
 def _automation(group: str) -> list[Flag]:
     return [
+        Flag("auto-compaction-near-quota", BOOL, "false",
+             "Compact the oldest history when the data nears the quota, even within the retention (Kvorum "
+             "only).", group),
         Flag("auto-defrag", BOOL, "false",
              "Defragment when half of the file is free, and disarm this member's NOSPACE alarm (Kvorum "
              "only).", group),

@@ -165,6 +165,7 @@ class Config:
     compaction_batch_limit: int
     compaction_sleep_interval: Duration
     auto_compaction_mode: str
+    auto_compaction_near_quota: bool
     auto_compaction_retention: str
     """The flag's value; see `compaction_retention`."""
     archive_url: str

@@ -33,7 +33,9 @@ if TYPE_CHECKING:
 class LoopMember(Served):
     """An etcd member in the event loop of the program, for programs that must not start another process.
 
-        async with LoopMember(data_dir="orders.etcd", auto_compaction_retention="1h") as etcd:
+        async with LoopMember(
+            data_dir="orders.etcd", auto_compaction_retention="1h", auto_compaction_near_quota=True
+        ) as etcd:
             async with etcd.async_client() as client:
                 await client.put("greeting", "hello")
 

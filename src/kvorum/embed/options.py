@@ -66,7 +66,8 @@ class Options:
 
     def after_start(self, ports: MemberPorts, log: logging.Logger) -> None:
         """Warn of what may surprise the program, and keep the member's ports for its next run."""
-        if self.kept_dir is not None and not any(map(self.flags.get, _RETENTION_FLAGS)):
+        compacts = self.flags.get("auto-compaction-near-quota") == "true"
+        if self.kept_dir is not None and not compacts and not any(map(self.flags.get, _RETENTION_FLAGS)):
             log.warning(
                 "the member never compacts its history, which will fill its quota; pass"
                 ' auto_compaction_retention="1h", or 0 if the program compacts by itself'

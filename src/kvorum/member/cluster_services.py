@@ -317,6 +317,7 @@ class ClusterServices:
 def _maintenance_options(config: Config) -> MaintenanceOptions:
     return MaintenanceOptions(
         auto_defrag=config.auto_defrag,
+        compacts_near_quota=config.auto_compaction_near_quota,
         promotes_learners=config.auto_promote_learners,
         stays_learner=config.stays_learner,
         leader_priority=config.leader_priority,

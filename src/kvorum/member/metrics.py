@@ -127,6 +127,7 @@ def bind_metrics(
     for name in ("etcd_mvcc_db_total_size_in_bytes", "etcd_debugging_mvcc_db_total_size_in_bytes"):
         bind(name, lambda: store.backend.size)
     bind("etcd_mvcc_db_total_size_in_use_in_bytes", lambda: store.backend.size_in_use)
+    bind("kvorum_history_revisions", lambda: store.revision - max(store.compact_revision, 1))
     bind("kvorum_quota_used_bytes", lambda: store.backend.quota_used_bytes)
     bind("etcd_mvcc_db_open_read_transactions", lambda: len(store.backend.snapshots))
     bind("etcd_mvcc_put_total", lambda: store.puts)

@@ -33,6 +33,8 @@ MAX_PROPOSALS_PER_ROUND: Final = 10_000
 """Proposals passed to Raft at once. A follower forwards them in one message (etcd: one)."""
 
 Done = Callable[[Result], None]
+ProposeWrite = Callable[[int, bytes, Done, object, bytes], None]
+"""A step on the way of a client's write to ``Proposer.propose``, with the same arguments."""
 ProposeAsLeader = Callable[[Sequence[tuple[int, bytes, Done]]], None]
 """The type of ``Proposer.propose_as_leader``."""
 

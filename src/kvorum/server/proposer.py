@@ -10,7 +10,7 @@ from kvorum.raft.core import ProposalDropped
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime.memory import Pool
 from kvorum.server.position import MemberPosition
-from kvorum.server.propose import Done, Proposals
+from kvorum.server.propose import Done, Proposals, ProposeWrite
 from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import NOSPACE, Alarms
 from kvorum.state.apply.applier import Result
@@ -85,6 +85,10 @@ class Quota:
     alarms: Alarms
     proposer: Proposer
     log: Logger
+    delay: Callable[[int, ProposeWrite | None], ProposeWrite | None] | None = None
+    """``WaitingWrites.delay``, while a compaction can be expected to make room."""
+    was_exceeded: bool = False
+    """Whether this member knows that its NOSPACE alarm is due to its size, and not to an operator."""
 
     @property
     def size_bytes(self) -> int:
@@ -105,14 +109,22 @@ class Quota:
         """Return whether the database may grow by ``cost_bytes``.
 
         If not, the NOSPACE alarm is proposed before the client gets its error, as in etcd. Transactions
-        without a put cost nothing, and always pass.
+        without a put cost nothing, and always pass. While there is a ``delay``, other requests pass too:
+        puts must then go through it, whereas leases and locks are small enough to proceed.
         """
         limit = self.limit_bytes
         if not limit or not cost_bytes or self.store.backend.has_room_for(cost_bytes, limit):
             return True
+        if self.delay is not None and not self.alarms.is_raised(NOSPACE):
+            return True
+        self.raise_alarm()
+        return False
+
+    def raise_alarm(self) -> None:
+        """Propose this member's NOSPACE alarm, unless the cluster has one."""
         if not self.alarms.is_raised(NOSPACE):
+            self.was_exceeded = True
             member_id, action = self.proposer.position.member_id, AlarmRequest.AlarmAction.ACTIVATE
             alarm = AlarmRequest(action=action, memberID=member_id, alarm=AlarmType.NOSPACE)
             self.proposer.propose(request_numbers.ALARM, alarm.SerializeToString(), ignore_result)
-            self.log.warn("alarm raised", alarm="NOSPACE", quota_size_bytes=limit)
-        return False
+            self.log.warn("alarm raised", alarm="NOSPACE", quota_size_bytes=self.limit_bytes)

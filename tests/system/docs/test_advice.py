@@ -46,6 +46,7 @@ def test_each_embedded_member_that_keeps_its_data_compacts():
     calls = re.findall(r"Member\([^)]*data_dir=[^)]*\)", "\n".join(examples()))
     assert len(calls) >= 3
     assert not [call for call in calls if "auto_compaction_retention" not in call]
+    assert not [call for call in calls if "auto_compaction_near_quota=True" not in call]
 
 
 def test_the_python_guide_leaves_older_forms_to_the_reference():

@@ -1,7 +1,7 @@
 """What the v3 services share: parsing requests, proposing them, and answering."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Final, Protocol, TypeVar, final
 
@@ -19,14 +19,15 @@ from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proto.rpc_pb2 import TxnRequest
 from kvorum.server.header import Header
 from kvorum.server.position import MemberPosition
-from kvorum.server.propose import Done
+from kvorum.server.propose import Done, ProposeWrite
 from kvorum.server.proposer import Proposer, Quota
 from kvorum.server.reads.linearizable import LinearizableReads, Read
 from kvorum.server.reads.reader import Reader
 from kvorum.state.apply.applier import Result
 
 M = TypeVar("M", bound=Message)
-Propose = Callable[[int, bytes, Done, object, bytes], None]
+
+Propose = ProposeWrite
 
 
 class Methods(Protocol):

@@ -34,6 +34,7 @@ class MaintenanceOptions:
     manages_membership: bool
     remove_after_seconds: float
     """0 for never."""
+    compacts_near_quota: bool = False
 
 
 @final
@@ -55,6 +56,7 @@ class AutomaticMaintenance:
         peers = PeerNotes(client, node.options.election_seconds)
         self.defragment: Final = Defragment(node, peers, log)
         self.disarm: Final = DisarmNoSpace(node, peers, log)
+        self.disarm.ends_manual_alarms = options.auto_defrag
         self.learners: Final = PromoteLearners(node, peers, log, raft)
         self.leadership: Final = TakeLeadership(node, peers, log, raft, options.leader_priority)
         self.removal: Final = RemoveUnreachable(
@@ -62,7 +64,7 @@ class AutomaticMaintenance:
         )
         self._is_enabled: Final[dict[MaintenanceTask, bool]] = {
             self.defragment: options.auto_defrag,
-            self.disarm: options.auto_defrag,
+            self.disarm: options.auto_defrag or options.compacts_near_quota,
             self.learners: options.promotes_learners,
             self.leadership: options.leader_priority > 0,
             self.removal: options.manages_membership,

@@ -82,13 +82,17 @@ class DisarmNoSpace(MaintenanceTask):
     """Disarms this member's NOSPACE alarm. Only a member itself knows its size and its quota."""
 
     action = "disarm_nospace"
+    ends_manual_alarms = True
+    """False if only ``--auto-compaction-near-quota`` has enabled this task."""
     _disarmed_at = -math.inf
     _factor = 1
     """Grows while the alarm returns at once: one request may be larger than the rest of the quota."""
 
     async def _check(self) -> None:
         node = self._node
-        is_raised = self._has_alarm(self._id, NOSPACE)
+        is_raised = self._has_alarm(self._id, NOSPACE) and (
+            self.ends_manual_alarms or node.quota.was_exceeded
+        )
         if is_raised and self._disarmed_at > -math.inf:
             is_back = node.timers.time() - self._disarmed_at < limits.NOSPACE_RETURN_SECONDS
             self._factor = min(2 * self._factor, limits.NOSPACE_MAX_WAIT_FACTOR) if is_back else 1

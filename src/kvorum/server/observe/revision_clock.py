@@ -83,6 +83,11 @@ class RevisionClock:
             return min(self._current_ms, now.earliest_ms), now.latest_ms
         return self._times.span_of(revision)
 
+    def history_seconds(self) -> float:
+        """Return the least age of the first change after the last compaction, or 0 if it is unknown."""
+        _, latest_ms = self.span_of(max(self._node.store.compact_revision, 1) + 1)
+        return max(0, self.wall.read().earliest_ms - latest_ms) / 1000 if latest_ms else 0.0
+
     def revision_at(self, time_ms: int) -> tuple[int, int]:
         """Return what ``RevisionTimes.find`` does. The present and the future have the current revision."""
         now_ms, found = self.wall.read().latest_ms, self._times.find(time_ms)

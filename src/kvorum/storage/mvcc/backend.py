@@ -86,7 +86,7 @@ _BATCH_BYTES: Final = 1024 * 1024
 """Target size of a batch of records: copying it takes less than a millisecond."""
 _UNMEASURED_RECORDS: Final = 8
 """Number of records read before their size is checked; each may have MAX_REQUEST_BYTES."""
-_BBOLT_RECORD_BYTES: Final = 33
+BBOLT_RECORD_BYTES: Final = 33
 """What a KeyValue takes in etcd's file besides its own bytes: a leaf element of 16, and a revision of 17."""
 _PAGE_COUNTERS: Final = ("branch_pages", "leaf_pages", "overflow_pages")
 _LEASE_TABLE: Final = b"lease"
@@ -651,7 +651,7 @@ class Backend:
             table.db for name, table in self.file.tables.items() if not name.startswith(V2_TABLE_PREFIX)
         ]
         used = self._size_of(tables) - len(tables) * self._page_bytes
-        used -= self._excess_of(self.keys.db, _BBOLT_RECORD_BYTES, self.key_value_bytes)
+        used -= self._excess_of(self.keys.db, BBOLT_RECORD_BYTES, self.key_value_bytes)
         if (leases := self.file.tables.get(_LEASE_TABLE)) is not None:
             used -= self._excess_of(leases.db, _BBOLT_LEASE_BYTES, 0)
         return max(used, self._page_bytes)

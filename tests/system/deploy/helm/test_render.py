@@ -162,6 +162,20 @@ def test_members_compact_unless_the_flags_say_otherwise(flags, retentions):
     assert re.findall(r"compaction-retention=(\S+)", " ".join(container["args"])) == retentions
 
 
+@pytest.mark.parametrize(
+    ("flags", "expected"),
+    [
+        ({}, ["true"]),
+        ({"auto-compaction-retention": "10h"}, ["true"]),
+        ({"auto-compaction-retention": 0}, []),
+        ({"auto-compaction-near-quota": False}, ["false"]),
+    ],
+)
+def test_members_compact_near_the_quota_unless_they_must_keep_the_history(flags, expected):
+    (container,) = template(render({"flags": flags}))["spec"]["containers"]
+    assert re.findall(r"near-quota=(\S+)", " ".join(container["args"])) == expected
+
+
 def test_openshift_assigns_the_ids_that_the_values_do_not_set():
     values = EVERYTHING | {"podSecurityContext": {"fsGroup": 7}}
     text = helm("template", CHART, "--api-versions=security.openshift.io/v1", values=values)
