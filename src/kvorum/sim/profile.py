@@ -59,7 +59,7 @@ class Profile:
     leader_share: float = 0.4
     """The probability that a fault hits the leader instead of a random member."""
     batch_interval_ms: int = 100
-    """With 2, even a light load commits the database at each tick."""
+    """``--backend-batch-interval``. With 2, a crash more often meets a commit that is not yet synced."""
     snapshot_count: int = 60
     catchup_entries: int = 20
     compactions: bool = True

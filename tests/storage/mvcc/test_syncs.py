@@ -146,6 +146,17 @@ def test_commits_wait_for_the_last_sync_and_then_entries_do(tmp_path):
     store.close()
 
 
+@pytest.mark.parametrize("interval", [0.002, 0.1, 5])
+def test_even_a_small_change_is_committed_within_the_batch_interval(tmp_path, interval):
+    """Only the database can show that the log has lost its last block."""
+    store = open_deferred(tmp_path / "db", batch_interval_seconds=interval)
+    with store.write() as txn:
+        txn.put(b"k", b"v")
+    assert not store.commit_if_due(interval * 0.9)
+    assert store.commit_if_due(interval)
+    store.close()
+
+
 def test_the_map_grows_once_all_commits_are_synced(tmp_path):
     disk, path = DatabaseDisk(), tmp_path / "db"
     store = open_deferred(path, disk, map_bytes=1 << 20, headroom_bytes=1 << 17)

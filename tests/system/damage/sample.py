@@ -11,10 +11,12 @@ from pathlib import Path
 import grpc
 
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.storage.mvcc.backend import has_unsynced_commits
 from tests.support import process
 from tests.support.client import Client, op_put
 from tests.support.clients.v2_keys import v2_get, v2_set
 from tests.support.process import Member
+from tests.support.waiting import wait_until
 from tests.tools.utl.repair.conftest import copy, database_of, purge_log
 
 FLAGS = (
@@ -146,6 +148,7 @@ class Sample:
     stopped: Path
     killed: Path
     """The keys "last/" are only in its log."""
+    killed_after_commit: Path
     backup: Path
     earlier: list[bytes]
     """Versions of the database, whose pages a lost write may leave."""
@@ -217,7 +220,12 @@ def _finish(root: Path, backup: Path, earlier: list[bytes], history: range) -> S
             session.put(b"last/%d" % number, b"acknowledged")
         truth, errors = session.observe(history)
         assert not errors, errors
-        session.close()
         member.pause()
         killed = copy(root, root.with_name(f"{root.name}-killed"))
-    return Sample(root, killed, backup, earlier, history, truth)
+        member.resume()
+        session.commit()
+        session.close()
+        wait_until(lambda: not has_unsynced_commits(str(database_of(root))), "the sync of the database")
+        member.pause()
+        killed_after_commit = copy(root, root.with_name(f"{root.name}-committed"))
+    return Sample(root, killed, killed_after_commit, backup, earlier, history, truth)

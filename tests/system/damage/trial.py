@@ -45,22 +45,22 @@ class Trial:
         (self._sample,) = self._dice.choices(samples, (1, 3))
         self._truth = dict(self._sample.truth)
         self._acknowledged = set()
-        self._may_lose_last = False
         self._folder, self._root = folder, folder / "data"
         self.member = Member(process.kvorum(), self._root, flags=FLAGS)
 
     def run(self) -> None:
         mode, sample = self._dice.choice(("stopped", "killed", "running", "running")), self._sample
-        shutil.copytree(sample.killed if mode == "killed" else sample.stopped, self._root)
-        path = faults.choose_file(self._dice, self._root)
+        source = sample.killed if mode == "killed" else sample.stopped
+        path = self._root / faults.choose_file(self._dice, source).relative_to(source)
+        if mode == "killed" and path.suffix == ".wal":
+            source = sample.killed_after_commit  # in the other, a flag holds the database back for an hour
+        shutil.copytree(source, self._root)
         self.steps.append(f"{mode}, {sample.stopped.name} log, {path.suffix or path.name}")
         try:
             if mode == "running":
                 self._damage_while_running(path)
             else:
                 self.steps[0] += f" {faults.damage(self._dice, path, sample.earlier)}"
-            # After a crash, a lost end of the log can look like a torn write (docs/reference/files.md).
-            self._may_lose_last = mode == "killed" and path.suffix == ".wal"
             if self._start():
                 self.steps.append(f"start: {self._check_serves()}")
             else:
@@ -165,13 +165,12 @@ class Trial:
         if any(loss["kind"] == "authentication" and "v2" in loss["note"] for loss in losses):
             errors.pop("v2", None)
         assert not errors, errors
-        is_torn = self._may_lose_last and wrong.pop("keys last", None)
         assert losses or not wrong, f"wrong answers: {wrong}"
         for view, names in wrong.items():
             for name, is_absent in names.items():
                 is_listed = any(_announces(loss, view.split()[0], name, is_absent) for loss in losses)
                 assert is_listed, f"{name} of {view} is not among the losses {losses[:8]}"
-        return "listed losses" if losses else "lost end taken for a torn write" if is_torn else "right"
+        return "listed losses" if losses else "right"
 
     def _repair(self) -> None:
         damaged = self._root.rename(self._folder / "damaged")

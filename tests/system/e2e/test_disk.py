@@ -396,6 +396,7 @@ def test_a_torn_tail_is_repaired(copy: Copy, lost_bytes: int) -> None:
     member.start()
     repairs = [record for record in member.log_records() if record["msg"] == "repaired"]
     assert [record["path"] for record in repairs] == [str(segment)]
+    assert [record["level"] for record in member.log_records() if "cutting off" in record["msg"]] == ["warn"]
     assert Path(f"{segment}.broken").read_bytes().startswith(data[: end_of(data) - lost_bytes])
     with Client(member.endpoint) as client:
         held = {kv.key for kv in client.range(b"k", b"l").kvs}

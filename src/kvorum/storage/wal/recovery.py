@@ -20,7 +20,7 @@ from kvorum.storage.wal.expected import NOTHING_EXPECTED, Expected
 from kvorum.storage.wal.reader import LogReader
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.segments import Segment
-from kvorum.storage.wal.wal import Wal
+from kvorum.storage.wal.wal import Wal, warn_of_cut
 
 _LOGGER: Final = logging.getLogger(__name__)
 _COPY_BYTES: Final = 1 << 20
@@ -91,6 +91,7 @@ def repair(directory: str, torn: TornTailError, *, disk: Disk | None = None) -> 
     if last.path != torn.path:
         raise WalError(f"wal: {torn.path} is torn but not the last segment, which is {last.path}") from torn
     _LOGGER.info("repairing", extra={"path": last.path, "offset": torn.offset})
+    warn_of_cut(last.path, torn.offset)
     segment_files.lock_segments(disk, [last])
     try:
         broken = last.path + ".broken"

@@ -301,6 +301,7 @@ class Wal:
         may not have synced either; but from now on this member acts on these entries.
         """
         if is_dirty:
+            warn_of_cut(tail.path, self._offset)
             self._disk.truncate(tail.handle, self._offset)
         if is_dirty or size < self._segment_bytes:
             self._disk.preallocate(tail.handle, max(size, self._segment_bytes))
@@ -661,3 +662,11 @@ class Wal:
         if self._writable and self._failure is None:
             assert all(segment.handle >= 0 for segment in held)
         assert self._deferred_bytes == sum(map(len, self._deferred)) < MAX_DEFERRED_WAL_BYTES
+
+
+def warn_of_cut(path: str, offset: int) -> None:
+    """Warn that the end of the log is dropped, because a lost block can look like an interrupted write."""
+    _LOGGER.warning(
+        "cutting off the incomplete end of the log: a crash interrupted a write, or the disk lost data",
+        extra={"path": path, "offset": offset},
+    )
