@@ -122,7 +122,7 @@ def test_a_damaged_hash_is_named_and_hashes_expire_with_the_changes(archive):
 
 
 def test_a_drill_without_room_names_the_directory(archive, monkeypatch):
-    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=1000))
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=9000, used=8000, free=1000))
     (problem,) = archive.drill()["problems"]
     assert f"{tempfile.gettempdir()}, which TMPDIR chooses: not enough space" in problem
 

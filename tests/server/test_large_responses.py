@@ -60,7 +60,7 @@ def fill(client: Client, count: int = 20, size: int = 120_000) -> list[bytes]:
 
 def spooled(inside: Inside) -> int:
     spool = inside.node.reader.spool
-    return inside.call(lambda: spool.used_bytes + spool.reserved_bytes)
+    return inside.call(lambda: spool.used_bytes + spool.memory_bytes + spool.reserved_bytes)
 
 
 def begun(inside: Inside, method: str = RANGE, request: bytes = b"", **fields: str) -> tuple[RawClient, int]:
@@ -185,6 +185,48 @@ def test_without_space_a_call_is_refused_before_its_first_byte_and_its_effect(
     assert client.delete(b"k000", b"k001", prev_kv=True).prev_kvs[0].value == values[0]
     monkeypatch.undo()
     assert [kv.value for kv in client.range(b"k", b"l").kvs] == values[1:]
+
+
+@pytest.fixture
+def low_disk(monkeypatch):
+    monkeypatch.setattr(limits, "LOW_DISK_SHARE", 1)
+    monkeypatch.setattr(limits, "LOW_DISK_BYTES", 1 << 60)
+
+
+def waiting_for_room(inside: Inside) -> int:
+    return inside.call(lambda: len(inside.node.reader.long_reads._without_room))
+
+
+@pytest.mark.usefixtures("low_disk")
+def test_on_a_low_disk_responses_take_turns_in_memory(inside, client):
+    values = fill(client, 30)
+    first, unread = begun(inside)
+    with first, RawClient(int(inside.endpoint.rpartition(":")[2])) as raw, ThreadPoolExecutor() as pool:
+        stream = raw.request(STREAM, prefixed(EVERYTHING.SerializeToString()))
+        streamed = pool.submit(streamed_values_of, raw, stream)
+        reads = [pool.submit(client.range, b"k", b"l") for _ in range(3)]
+        wait_until(lambda: waiting_for_room(inside) == 4, "all calls wait")
+        assert not inside.call(lambda: inside.node.reader.spool.file_bytes)
+        assert [kv.value for kv in pb.RangeResponse.FromString(message_of(first, unread)).kvs] == values
+        assert streamed.result() == values
+        assert all([kv.value for kv in read.result().kvs] == values for read in reads)
+
+
+@pytest.mark.usefixtures("low_disk")
+def test_a_write_waits_for_room_until_its_deadline_and_then_has_no_effect(inside, client):
+    values = fill(client, 30)
+    delete = prefixed(pb.DeleteRangeRequest(key=b"k", range_end=b"l", prev_kv=True).SerializeToString())
+    with RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:
+        with begun(inside)[0]:
+            expiring = raw.request("/etcdserverpb.KV/DeleteRange", delete, {"grpc-timeout": "20S"})
+            patient = raw.request("/etcdserverpb.KV/DeleteRange", delete)
+            wait_until(lambda: waiting_for_room(inside) == 2, "both calls wait")
+            inside.skip(21)
+            assert int(raw.finish(expiring)["grpc-status"]) == errors.DEADLINE_EXCEEDED
+            assert waiting_for_room(inside) == 1
+        assert [
+            kv.value for kv in pb.DeleteRangeResponse.FromString(message_of(raw, patient)).prev_kvs
+        ] == values
 
 
 @pytest.mark.parametrize("size", [10_000, 120_000])

@@ -16,7 +16,7 @@ from kvorum.base.pieces import Piece, joined, memory_of
 from kvorum.base.steps import finish
 from kvorum.proto.rpc_pb2 import RangeRequest, RangeResponse
 from kvorum.runtime.memory import MemoryBudget
-from kvorum.server.reads.spool import Spool
+from kvorum.server.reads.spool import NoRoomYetError, Spool
 from kvorum.sim.parts import silent_log
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.decode import range_of
@@ -54,7 +54,7 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
 def spool(tmp_path: Path) -> Iterator[Spool]:
     spool = Spool(str(tmp_path), MemoryBudget(), lambda: 0, silent_log(), time.monotonic)
     yield spool
-    assert spool.used_bytes == spool.file_bytes == 0
+    assert spool.used_bytes == spool.file_bytes == spool.memory_bytes == 0
 
 
 def deferred(store: Store, spool: Spool, request: RangeRequest) -> list[Piece]:
@@ -114,13 +114,14 @@ def test_pieces_share_the_blocks_of_one_unnamed_file(tmp_path: Path, spool: Spoo
     assert not os.listdir(tmp_path)
 
 
-def test_a_failing_disk_refuses_a_read_but_not_an_applied_write(spool: Spool) -> None:
+def test_a_failing_disk_restarts_a_read_in_memory_and_keeps_an_applied_write(spool: Spool) -> None:
     data, before = os.urandom(300_000), resource.getrlimit(resource.RLIMIT_FSIZE)
     earlier = spool.for_read()(data, LATE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (400_000, before[1]))
     try:
-        with pytest.raises(errors.EtcdError, match="no temporary space"):
+        with pytest.raises(NoRoomYetError, match="no temporary space"):
             spool.for_read()(data, LATE)
+        assert joined([spool.for_read()(data, LATE)]) == data
         assert spool.keep_for_write(data, LATE) == data
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)

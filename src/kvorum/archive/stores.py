@@ -7,7 +7,6 @@ one request, so there are no multipart uploads, whose aborted parts would stay h
 import errno
 import os
 import re
-import shutil
 import tempfile
 import threading
 import time
@@ -25,6 +24,7 @@ from kvorum.archive.s3_causes import Cause, cause_of
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
 from kvorum.runtime.backoff import backoff
+from kvorum.runtime.system.disk_space import disk_space
 from kvorum.runtime.system.file_sync import sync_file, sync_path
 
 if TYPE_CHECKING:
@@ -115,8 +115,10 @@ class FolderStore:
         path = self.root / name
         with self._errors():
             self._make_folder(path.parent)
-            if shutil.disk_usage(path.parent).free < len(data) + limits.ARCHIVE_SPARE_BYTES:
-                spare = human_bytes(limits.ARCHIVE_SPARE_BYTES)
+            disk = disk_space(path.parent)
+            spare_bytes = min(limits.ARCHIVE_SPARE_BYTES, int(2 * limits.LOW_DISK_SHARE * disk.total))
+            if disk.free < len(data) + spare_bytes:
+                spare = human_bytes(spare_bytes)
                 raise ArchiveError(f"the disk of {self.url} is almost full: the archive leaves {spare} free")
             handle, unfinished = tempfile.mkstemp(prefix=f"{path.name}.", suffix=".tmp", dir=path.parent)
             try:

@@ -80,7 +80,7 @@ def test_members_defragment_in_turn_and_once_and_wait_for_room(
         tasks = [maintenance(member).defragment for member in cluster.members]
         leader = await leader_of(cluster)
         await fill(leader, 25)
-        full = shutil.disk_usage(tmp_path)._replace(free=0)
+        full = shutil.disk_usage(tmp_path)._replace(total=1 << 30, used=1 << 30, free=0)
         with monkeypatch.context() as patched:
             patched.setattr(shutil, "disk_usage", lambda _path: full)
             await empty(leader)

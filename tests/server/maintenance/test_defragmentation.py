@@ -117,12 +117,12 @@ def test_no_copy_may_fill_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     usage = shutil.disk_usage(tmp_path)
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         client.put(b"a", bytes(1_000_000))
-        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=1_500_000))
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(used=usage.total, free=1_500_000))
         with pytest.raises(grpc.RpcError, match="No space left on device"):
             defragment(client)
         with pytest.raises(grpc.RpcError, match="No space left on device"):
             save(client)
-        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=4_000_000))
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(used=usage.total, free=4_000_000))
         defragment(client)
         assert save(client) > 1_000_000
 
@@ -139,7 +139,7 @@ def test_two_copies_at_once_need_room_for_both(tmp_path: Path, monkeypatch: pyte
 
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         client.put(b"a", bytes(1_000_000))
-        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=2_600_000))
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(used=usage.total, free=2_600_000))
         monkeypatch.setattr(DatabaseCopy, "commit", slow_commit)
         with ThreadPoolExecutor() as pool:
             defragmenting = pool.submit(defragment, client)

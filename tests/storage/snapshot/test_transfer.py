@@ -151,7 +151,9 @@ def test_an_export_of_small_records_needs_more_room_than_the_database(
         _, content = await sent(member)
         usage = shutil.disk_usage(member.directory)
         # A small copy needs room for itself, and as much for other writes.
-        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=len(content) * 18 // 10))
+        monkeypatch.setattr(
+            shutil, "disk_usage", lambda _: usage._replace(used=usage.total, free=len(content) * 18 // 10)
+        )
         with pytest.raises(OSError, match="a copy needs"):
             await sent(member)
 
@@ -517,7 +519,7 @@ def test_a_failed_conversion_names_a_lack_of_space(
     async def test() -> None:
         message, content = await sent(leader)
         usage = shutil.disk_usage(follower.directory)
-        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=1000))
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(used=usage.total, free=1000))
         with pytest.raises(TransferError, match=r"the disk has only 1\.0 kB left"):
             await follower.sink.receive(message, pieces_of(content[:-5000]))
 

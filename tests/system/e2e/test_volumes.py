@@ -8,6 +8,7 @@ from pathlib import Path
 import grpc
 import pytest
 
+from kvorum.runtime.system.disk_space import disk_space, stored_bytes
 from tests.proxy.support import ask
 from tests.support import peers, process
 from tests.support.client import Client
@@ -55,6 +56,27 @@ def write_until_it_ends(member: Member, acknowledged: Acknowledged) -> None:
             key = b"large%d" % number
             acknowledged.revisions[key] = client.put(key, b"x" * 60_000).header.revision
     assert member.wait_exit() == 1
+
+
+@pytest.mark.parametrize("kind", [("ramfs",), ("tmpfs", "-o", "size=0")], ids=["ramfs", "tmpfs"])
+def test_a_file_system_that_reports_no_size_refuses_nothing(tmp_path, mount, kind):
+    disk = mount(tmp_path / "disk", "-t", *kind, "none")
+    assert not os.statvfs(disk).f_bavail
+    with Member(process.kvorum(), disk / "data") as member:
+        ctl = Etcdctl(member.endpoint)
+        ctl.run("defrag")
+        ctl.run("snapshot", "save", str(tmp_path / "backup"))
+
+
+@pytest.mark.parametrize("reserved_percent", [0, 30])
+def test_the_free_space_is_what_root_can_write(tmp_path, mount, reserved_percent):
+    image = tmp_path / "image"
+    run("truncate", "--size=64M", image)
+    run("mkfs.ext4", "-b", "4096", "-m", reserved_percent, image)
+    assert stored_bytes(image) < 32 * MEBIBYTE, "the image is sparse"
+    disk = mount(tmp_path / "disk", "-o", "loop", image)
+    free = disk_space(disk).free
+    assert fill(disk).stat().st_size == pytest.approx(free, abs=MEBIBYTE)
 
 
 def test_a_full_disk_is_named(tmp_path, mount):

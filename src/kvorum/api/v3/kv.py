@@ -14,6 +14,7 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_checks, kv_requests
 from kvorum.api.v3.kept_values import ValueKeepingPuts
 from kvorum.api.v3.range_stream import RangeStreams
+from kvorum.api.v3.reservation import Reservation
 from kvorum.api.v3.service import Methods, Propose, Reply, Responder, Writes, parse
 from kvorum.api.v3.stepped_response import SteppedResponse
 from kvorum.base import limits
@@ -25,10 +26,8 @@ from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.parsed_request import ParsedRequest
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
-from kvorum.server.propose import Done
 from kvorum.server.reads.reader import Reader
 from kvorum.server.reads.response_size import expected_bytes
-from kvorum.server.reads.spool import Spool
 from kvorum.server.timed_out import TimedOutProposals
 from kvorum.state import request_numbers
 from kvorum.state.apply import range as ranges
@@ -95,7 +94,9 @@ class KvService:
         kv_checks.check_put(request)
         if not self._writes.quota.has_room_for(request.cost_bytes):
             raise errors.ERR_NO_SPACE
-        through = partial(self._kept_values.propose, 1) if request.ignore_value else None
+        through: Propose | None = partial(self._kept_values.propose, 1) if request.ignore_value else None
+        if (delay := self._writes.quota.delay) is not None:
+            through = delay(request.cost_bytes, through)
         self._writes.propose_body(
             call, request_numbers.PUT, body, Reply(self._responder, call), request, through
         )
@@ -130,6 +131,8 @@ class KvService:
         through: Propose | None = partial(self._kept_values.propose, kept_values) if kept_values else None
         if request.returned >= MANY_KEYS:
             through = self._with_space(call, request, through)
+        if (delay := self._writes.quota.delay) is not None:
+            through = delay(request.cost_bytes, through)
         self._writes.propose_body(
             call, request_numbers.TXN, body, Reply(self._responder, call), parsed, through
         )
@@ -137,7 +140,7 @@ class KvService:
     def _with_space(
         self, call: UnaryCall, request: DeleteOp | TxnOp, through: Propose | None
     ) -> Propose | None:
-        """Return what proposes a write, so that it is refused if its response would find no space."""
+        """Return what proposes a write only when its response has room."""
         size = expected_bytes(self._reader.store, request)
         if size <= limits.KEPT_WRITE_RESPONSE_BYTES:
             return through
@@ -147,7 +150,7 @@ class KvService:
         except EtcdError as refused:  # the log decides, but such a user must not take the space of others
             errors.drop_frames(refused)
             return through
-        return _Reservation(self._reader.spool, size, through or self._writes.proposer.propose).propose
+        return Reservation(call, self._reader, size, through or self._writes.proposer.propose).propose
 
     def _read(self, call: UnaryCall, request: RangeOp | TxnOp, size: int) -> None:
         """Answer a read of ``size`` bytes, after a majority has confirmed it unless it is serializable."""
@@ -200,29 +203,6 @@ class KvService:
         else:
             answer = partial(self._responder.answer, call, result)
             self._background_jobs.when_compacted(partial(call.run_deferred, answer))
-
-
-@final
-class _Reservation:
-    """Space for the response to a write, from its proposal until its result."""
-
-    def __init__(self, spool: Spool, size: int, through: Propose) -> None:
-        self._spool: Final = spool
-        self._size = size
-        self._through: Final = through
-
-    def propose(self, number: int, body: bytes, done: Done, parsed: object, user: bytes) -> None:
-        self._spool.reserve(self._size)
-        try:
-            self._through(number, body, partial(self._ended, done), parsed, user)
-        except BaseException:
-            self._spool.unreserve(self._size)
-            raise
-
-    def _ended(self, done: Done, result: Result) -> None:
-        self._spool.unreserve(self._size)
-        self._size = 0  # this is called again if ``done`` raises
-        done(result)
 
 
 @final

@@ -8,6 +8,7 @@ from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.server.reads.long_reads import LongReads
+from kvorum.server.reads.spool import NoRoomYetError
 from kvorum.state.apply.range import StoreReplacedError
 
 Pieces = Sequence[Piece]
@@ -29,7 +30,7 @@ class SteppedResponse:
     the member hold one large answer for each connection, not one for each call.
     """
 
-    __slots__ = ("_begin", "_call", "_done", "_reads", "_reply", "_steps", "request_bytes")
+    __slots__ = ("_begin", "_call", "_done", "_lacks_room", "_reads", "_reply", "_steps", "request_bytes")
 
     def __init__(
         self,
@@ -45,7 +46,7 @@ class SteppedResponse:
         self._reply: Final = reply
         self._reads: Final = reads
         self._steps: Steps[tuple[int, Pieces]] | None = None
-        self._done = False
+        self._done = self._lacks_room = False
 
     @property
     def client(self) -> object:
@@ -53,14 +54,14 @@ class SteppedResponse:
         return self._call.connection
 
     def step(self) -> bool:
-        """Run one step. Returns True if the call is answered or cancelled, or waits for its client."""
+        """Run one step. Returns True if the call is answered or cancelled, or must wait."""
         if self._steps is None and self._call.is_congested:
             self._call.on_cancel = None
             self._call.when_writable(self.start, self.request_bytes)
             return True
-        self._done = True
+        self._done, self._lacks_room = True, False
         self._call.run_deferred(self._next)
-        if self._done:
+        if self._done and not self._lacks_room:
             self._call.on_cancel = None  # a cycle
             self.restart()
         return self._done
@@ -80,6 +81,9 @@ class SteppedResponse:
             next(self._steps)
         except StopIteration as end:
             self._reply(self._call, *end.value)
+        except NoRoomYetError as error:
+            self._lacks_room = True
+            self._reads.wait_for_room(self, error.may_retry)
         except StoreReplacedError:
             self.restart()
             self._done = False

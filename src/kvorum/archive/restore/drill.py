@@ -1,6 +1,5 @@
 """A drill: restores a timeline's end into a temporary directory, and compares it with a recorded hash."""
 
-import shutil
 import struct
 import tempfile
 import time
@@ -17,6 +16,7 @@ from kvorum.archive.restore.replay import BeginStep, Inspection, Restored
 from kvorum.archive.state_hash import StateHash, hash_state
 from kvorum.base.golang import human_bytes
 from kvorum.base.steps import finish
+from kvorum.runtime.system.disk_space import disk_space
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.bbolt_format import BboltError
@@ -91,7 +91,7 @@ def drill(timeline: ArchivedTimeline, step: BeginStep, warn: Callable[[str], Non
 
 def _check_room(folder: str, snapshot_bytes: int) -> None:
     """Raise OSError unless the downloaded snapshot and the database that is made of it fit."""
-    free = shutil.disk_usage(folder).free
+    free = disk_space(folder).free
     if free < 2 * snapshot_bytes:
         needed = human_bytes(2 * snapshot_bytes)
         raise OSError(

@@ -6,7 +6,6 @@ process rests less the more it has grown, and is ended before the file could fil
 
 import json
 import os
-import shutil
 import signal
 from contextlib import suppress
 from typing import Final, final
@@ -17,6 +16,7 @@ from kvorum.member.scrub.pace import Pace
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.runtime.helpers import process
 from kvorum.runtime.helpers.child import DATABASE_REPLACED
+from kvorum.runtime.system.disk_space import disk_space
 from kvorum.runtime.timers import pause
 from kvorum.server.node import Node
 from kvorum.server.snapshots.transfer import commit_applied
@@ -113,7 +113,7 @@ class FileCheck:
 
     async def _run_process(self, arguments: list[str]) -> process.ProcessResult:
         backend, began = self._node.store.backend, None
-        free_bytes = shutil.disk_usage(self._parts.snapshotter.directory).free
+        free_bytes = disk_space(self._parts.snapshotter.directory).free
         allowed = max(min(max(_GROWTH_BYTES, backend.size_in_use // 4), free_bytes // 2), 1)
         async with process.start(_PROGRAM, arguments, ()) as child:
             while (line := await child.stdout.readline())[:1].isdigit():

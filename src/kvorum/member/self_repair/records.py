@@ -32,6 +32,7 @@ from kvorum.member.self_repair.status import (
     encode_seen,
 )
 from kvorum.member.start.bootstrap import has_snapshots
+from kvorum.runtime.system.disk_space import disk_space
 from kvorum.storage import layout, own_directory, small_files
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import Disk
@@ -55,7 +56,7 @@ def generation_of(path: str) -> int:
 
 
 def _free_bytes(path: str) -> int:
-    return shutil.disk_usage(path).free
+    return disk_space(path).free
 
 
 @final

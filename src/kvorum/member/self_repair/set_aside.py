@@ -16,6 +16,7 @@ from kvorum.base.golang import human_bytes
 from kvorum.config.settings import Config
 from kvorum.member.self_repair.records import EmptyJoin, FileSystem, RepairRecords
 from kvorum.runtime import failpoint
+from kvorum.runtime.system.disk_space import stored_bytes
 from kvorum.storage import layout, small_files
 from kvorum.storage.own_directory import check_not_replaced
 from kvorum.storage.wal.segments import DirectoryLock
@@ -81,7 +82,7 @@ class SetAside:
         """
         config = self._config
         database = (
-            config.database_path.stat().st_size if with_database and config.database_path.exists() else 0
+            stored_bytes(config.database_path) if with_database and config.database_path.exists() else 0
         )
         needs = Counter({config.data_dir: database})
         needs[config.wal_dir or config.data_dir] += 2 * limits.WAL_SEGMENT_BYTES
@@ -138,7 +139,7 @@ class SetAside:
             return
         kept = limits.MAX_SET_ASIDE_COPIES
         newest = layout.database_file(self.folder / str(numbers[-1]) / layout.MEMBER / "snap")
-        if newest.is_file() and self._files.free_bytes(str(self.folder)) < 2 * newest.stat().st_size:
+        if newest.is_file() and self._files.free_bytes(str(self.folder)) < 2 * stored_bytes(newest):
             kept = 1
         self._delete(numbers[:-kept])
 

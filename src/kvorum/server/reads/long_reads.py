@@ -7,6 +7,9 @@ it starts again from the beginning. A client can only use one slot of a kind, so
 There are two kinds of slots. A read begins in a short one, and leaves it after SHORT_READ_STEPS steps for a
 long one. So a read of some thousand keys never waits until reads of a million keys have ended. Both kinds get
 half of the steps. While the pool of partial responses is full, only the largest read of each kind continues.
+
+A read whose response finds no room in the spool also waits without data. Such reads begin again one at a
+time, because several could each take a part of the room, and all fail again.
 """
 
 import asyncio
@@ -21,6 +24,7 @@ from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED, EtcdError
 from kvorum.runtime.memory import MemoryBudget, Pool, long_bytes
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.timers import Timers
+from kvorum.server.reads.spool import NoRoomYetError
 from kvorum.storage.mvcc.scan import StoreReplacedError
 
 SHORT_READ_STEPS: Final = 16
@@ -28,6 +32,8 @@ SHORT_READ_STEPS: Final = 16
 
 T = TypeVar("T")
 
+_ROOM_POLL_SECONDS: Final = 0.01
+"""How often one of the reads without room looks for it. No event announces free disk space."""
 _CLIENT_SHARES: Final = 4
 """A client may use one of this many shares of the room for long requests, because its reads can wait long."""
 
@@ -59,14 +65,15 @@ class _Awaited(Generic[T]):
 
     request_bytes: Final = 0  # the coroutine may count it
 
-    def __init__(self, client: object, begin: Callable[[], Steps[T]]) -> None:
+    def __init__(self, client: object, begin: Callable[[], Steps[T]], reads: "LongReads") -> None:
+        self._reads: Final = reads
         self.client: Final = client
         self.value: Final[asyncio.Future[T]] = asyncio.get_running_loop().create_future()
         self._begin: Final = begin
         self._steps: Steps[T] | None = None
 
     def step(self) -> bool:
-        """Run one step. Returns True when the result is set or the read is cancelled."""
+        """Run one step. Returns True when the result is set, or the read is cancelled or waits for room."""
         if not self.value.done():
             try:
                 if self._steps is None:
@@ -76,6 +83,9 @@ class _Awaited(Generic[T]):
                 self.value.set_result(end.value)
             except StoreReplacedError:
                 self.restart()
+            except NoRoomYetError as error:
+                self._reads.wait_for_room(self, error.may_retry)
+                return True
             except EtcdError as error:
                 error.__context__ = None  # its traceback refers to this read
                 self.value.set_exception(error.with_traceback(None))
@@ -177,6 +187,10 @@ class LongReads:
         )
         self._next: tuple[_Slots, _Slots] = self._short, self._long
         """The slots that get the next step, and those that get it if these are empty."""
+        self._timers: Final = timers
+        self._without_room: Final[dict[LongRead, Callable[[], bool]]] = {}
+        self._retried: LongRead | None = None
+        self._is_polling = False
         self._stopped = False
 
     def start(self, read: LongRead) -> None:
@@ -202,10 +216,36 @@ class LongReads:
 
     def cancel(self, read: LongRead) -> None:
         """Drop a read that waits for its turn. One that has a slot ends at its next step."""
-        if any(one.remove(read.client, read) for one in (self._new, self._short.waiting, self._long.waiting)):
+        queues = self._new, self._short.waiting, self._long.waiting
+        if self._without_room.pop(read, None) or any(queue.remove(read.client, read) for queue in queues):
             self._forget_read(read)
 
+    def wait_for_room(self, read: LongRead, may_retry: Callable[[], bool]) -> None:
+        """Begin a read again once ``may_retry()``. Call this from its step, which must then return True."""
+        read.restart()
+        self._requests.add(long_bytes(read.request_bytes), read.client)  # the end of the step subtracts it
+        self._without_room[read] = may_retry
+        if not self._is_polling:
+            self._is_polling = True
+            self._timers.call_later(_ROOM_POLL_SECONDS, self._retry_next)
+
+    def _retry_next(self) -> None:
+        self._is_polling = bool(self._without_room)
+        if not self._is_polling:
+            return
+        self._timers.call_later(_ROOM_POLL_SECONDS, self._retry_next)
+        if self._retried is None:
+            read = next(iter(self._without_room))
+            may_retry = self._without_room.pop(read)
+            if may_retry():
+                self._retried = read
+                self._begin(read)
+            else:
+                self._without_room[read] = may_retry  # behind the others, which may need less
+
     def _forget_read(self, read: LongRead) -> None:
+        if read is self._retried:
+            self._retried = None
         self._requests.add(-long_bytes(read.request_bytes), read.client)
         self._partial.release(read)
 
@@ -215,7 +255,7 @@ class LongReads:
         Raises:
             EtcdError: ERR_STOPPED; and any error that the steps raise.
         """
-        read = _Awaited(client, begin)
+        read = _Awaited(client, begin, self)
         self.start(read)
         try:
             return await read.value
@@ -228,8 +268,9 @@ class LongReads:
     def stop(self) -> None:
         """Fail all reads with "server stopped", because the store is about to be closed."""
         self._stopped = True
-        for read in (*self._new.clear(), *self._short.clear(), *self._long.clear()):
+        for read in (*self._new.clear(), *self._short.clear(), *self._long.clear(), *self._without_room):
             read.refuse(ERR_STOPPED())
+        self._without_room.clear()
 
     def _begin_next(self) -> bool:
         if self._new.queues:

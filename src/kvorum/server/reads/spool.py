@@ -7,11 +7,13 @@ read soon stays in the kernel's cache.
 All responses share one file, because a file for each could use up the descriptors that the log needs. The
 file consists of blocks, which are reused. It shrinks by moving its last blocks into free ones, because not
 every file system can punch holes.
+
+While the disk is nearly full or fails, blocks stay in memory instead, as far as the pool of responses has
+room. A call whose room is taken by other responses gives up its blocks and waits (``NoRoomYetError``).
 """
 
 import errno
 import os
-import shutil
 import tempfile
 import threading
 from collections.abc import Callable, Iterable
@@ -27,6 +29,7 @@ from kvorum.base.golang import human_bytes
 from kvorum.base.pieces import Keep, Piece
 from kvorum.errors import DATA_LOSS, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.runtime.memory import MemoryBudget
+from kvorum.runtime.system.disk_space import disk_space
 from kvorum.storage.own_directory import is_replaced
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
 from kvorum.telemetry.logging import Logger
@@ -42,7 +45,19 @@ _CLOSED_AT_ONCE_BYTES: Final = 8 * 1024 * 1024
 _SHRINK_STEP_BLOCKS: Final = 16
 _REPORTED_SECONDS: Final = 60.0
 """How long a refused or ended call counts as a problem."""
+_DISK_AVOIDED_SECONDS: Final = 60.0
+"""How long memory is preferred after a write to the file has failed."""
+_MEMORY_SHARE: Final = 0.75
+"""How far blocks in memory may fill the pool of responses. The rest is for watch events and small calls."""
 _DISK_IS_LOW: Final = "the member's disk is nearly full"
+
+
+class NoRoomYetError(EtcdError):
+    """A response will fit when others have been read. The call should begin again once ``may_retry()``."""
+
+    def __init__(self, message: str, may_retry: Callable[[], bool]) -> None:
+        super().__init__(RESOURCE_EXHAUSTED, message)
+        self.may_retry: Final = may_retry
 
 
 @final
@@ -51,6 +66,8 @@ class _Block:
     offset: int
     size: int
     checksum: int
+    data: bytes = b""
+    """The contents of a block that is in memory. Its offset and checksum are not used."""
 
 
 @final
@@ -61,6 +78,8 @@ class _Response:
     blocks: set[_Block] = field(default_factory=set)
     progress_at: float = 0.0
     failure: str = ""
+    uses_file: bool = False
+    uses_memory: bool = False
 
     def check(self) -> None:
         if self.failure:
@@ -95,22 +114,25 @@ class Spool:
         self._postponed: list[tuple[_Response, list[_Block]]] | None = None
         """While blocks move: what a garbage collection has freed meanwhile."""
         self._last_failure = "", 0.0
+        self._avoid_disk_until = 0.0
         self._lock: Final = threading.RLock()  # a garbage collection can free a piece on any thread
         self.file_bytes = 0
         self.used_bytes = 0
+        self.memory_bytes = 0
+        """The blocks that are in memory, which ``used_bytes`` does not include."""
         self.reserved_bytes = 0
         """The expected responses of writes that are not applied yet."""
 
     @property
     def failure(self) -> str:
-        """Why a call was recently refused or ended, or ""."""
+        """Why a call was recently delayed, refused or ended, or ""."""
         text, until = self._last_failure
         return text if self._clock() < until else ""
 
     def for_read(self, most_bytes: int | None = None) -> Keep:
         """Return what keeps the response of one read, of which ``most_bytes`` may stay in memory.
 
-        It raises RESOURCE_EXHAUSTED if the spool or the disk is full, or if the disk fails.
+        It raises NoRoomYetError, or RESOURCE_EXHAUSTED if the response would not fit even alone.
         """
         return partial(
             self._keep, _Response(), limits.KEPT_RESPONSE_BYTES if most_bytes is None else most_bytes
@@ -121,29 +143,41 @@ class Spool:
         response.progress_at = self._clock()
         if self._fits_memory(data, size, most_bytes):
             return data
+        whole = max(size, len(response.blocks) * _BLOCK_BYTES + len(data))
         try:
-            self._make_room(self.reserved_bytes + len(data))
+            if cause := self._make_room(len(data), size):
+                raise self._no_room(cause, size, whole)
             self._reads[response] = None
+            if self._has_memory(len(data), size) and self._should_avoid_disk(len(data)):
+                return self._store_in_memory(response, data)
             return self._store(response, data)
         except OSError as error:
-            cause = error.strerror
-        raise self._refusal(cause)
+            cause = str(error.strerror)
+        # A quota may be exhausted. The member needs that space back, so the read begins again in memory.
+        self._avoid_disk_until = self._clock() + _DISK_AVOIDED_SECONDS
+        may_retry = partial(self._make_memory, size, cause) if size <= self._memory_limit else None
+        raise self._refusal(cause, may_retry)
 
     def keep_for_write(self, data: bytes, size: int) -> Piece:
         """Keep a piece of the response to a log entry. It is too late to refuse, so this never fails."""
         if self._fits_memory(data, size, limits.KEPT_WRITE_RESPONSE_BYTES):
             return data
         try:
-            self._make_room(len(data), is_committed=True)
+            while cause := self._lack_of_room_for_write(len(data)):
+                if size <= self._memory_limit - self._memory_used:
+                    return data
+                if not self._end_a_read(limits.STALLED_RESPONSE_SECONDS, cause):
+                    raise OSError(errno.ENOSPC, cause)
             return self._store(_Response(), data)
         except OSError as error:
             self._log.warn("kept the large response of a write in memory", error=error.strerror)
             return data
 
     def reserve(self, size: int) -> None:
-        """Set space aside for the response to a write, before it is proposed. Raises EtcdError."""
+        """Set space aside for the response to a write, before it is proposed. Raises as ``for_read``."""
         try:
-            self._make_room(self.reserved_bytes + size)
+            if cause := self._make_room(size, size):
+                raise self._no_room(cause, size, size)
         except OSError as error:
             raise self._refusal(error.strerror) from None
         self.reserved_bytes += size
@@ -152,37 +186,98 @@ class Spool:
         """Undo ``reserve``."""
         self.reserved_bytes -= size
 
-    def _refusal(self, cause: str | None) -> EtcdError:
-        cause = f"{cause} (unread responses hold {human_bytes(self.used_bytes)})"
-        self._last_failure = f"refused a call: {cause}", self._clock() + _REPORTED_SECONDS
-        self._log.warn("refused a call with a large response", error=cause, path=self._directory)
-        return EtcdError(RESOURCE_EXHAUSTED, f"etcdserver: no temporary space for a large response: {cause}")
+    def _no_room(self, cause: str, size: int, file_bytes: int) -> EtcdError:
+        """Return the error for a response of at least ``size`` bytes, or ``file_bytes`` in whole blocks."""
+
+        def fits_alone() -> bool:
+            free, spare = self._disk_space()
+            fits_disk = free + self.used_bytes - file_bytes >= max(spare, file_bytes)
+            return file_bytes <= self._limit and (fits_disk or size <= self._memory_limit)
+
+        def may_retry() -> bool:
+            with suppress(OSError):  # the next attempt reports it
+                more = size if size <= self._memory_limit else file_bytes
+                return not fits_alone() or not self._make_room(more, size)
+            return True
+
+        return self._refusal(cause, may_retry if fits_alone() else None)
+
+    def _refusal(self, cause: str | None, may_retry: Callable[[], bool] | None = None) -> EtcdError:
+        cause = f"{cause} (unread responses hold {human_bytes(self.used_bytes + self.memory_bytes)})"
+        outcome = "delayed a call" if may_retry else "refused a call"
+        self._last_failure = f"{outcome}: {cause}", self._clock() + _REPORTED_SECONDS
+        self._log.warn(f"{outcome} with a large response", error=cause, path=self._directory)
+        message = f"etcdserver: no temporary space for a large response: {cause}"
+        return NoRoomYetError(message, may_retry) if may_retry else EtcdError(RESOURCE_EXHAUSTED, message)
 
     def _fits_memory(self, data: bytes, size: int, most_bytes: int) -> bool:
         """Stay well below the limits at which a connection is closed, or its reads are refused."""
         if size <= _ALWAYS_KEPT_BYTES or len(data) <= _SHORT_PIECE_BYTES:
             return True
         responses = self._memory.responses
-        used = responses.used + max(self._memory.partial_responses.used, size)
+        used = self._memory_used + max(self._memory.partial_responses.used, size)
         return size <= most_bytes and used <= min(responses.limit // 4, limits.MAX_UNSENT_BYTES // 2)
 
-    def _make_room(self, size: int, *, is_committed: bool = False) -> None:
-        """End stalled reads until ``size`` more bytes fit. Raises OSError if that is not enough."""
-        while cause := self._lack_of_room(size, is_committed):
-            if not self._end_a_read(limits.STALLED_RESPONSE_SECONDS, cause):
-                raise OSError(errno.ENOSPC, cause)
+    @property
+    def _limit(self) -> int:
+        return max(limits.SPOOL_BYTES, limits.SPOOL_DATABASES * self._database_bytes())
 
-    def _lack_of_room(self, size: int, is_committed: bool) -> str:
-        """Return why ``size`` more bytes do not fit. A committed write may have outgrown its estimate."""
-        needed = self.used_bytes + size
-        limit = max(limits.SPOOL_BYTES, limits.SPOOL_DATABASES * self._database_bytes())
-        if needed > (2 * limit if is_committed else limit):
-            return f"unread responses would exceed {human_bytes(limit)}"
-        if needed > self.file_bytes:
-            free, spare = self._disk_space()
-            if free - size < max(spare, 0 if is_committed else needed):
-                return _DISK_IS_LOW
-        return ""
+    @property
+    def _memory_limit(self) -> float:
+        return _MEMORY_SHARE * self._memory.responses.limit
+
+    @property
+    def _memory_used(self) -> int:
+        return self._memory.responses.used + self.memory_bytes
+
+    def _has_memory(self, more: int, size: int) -> bool:
+        """Return whether ``more`` bytes fit into memory, of a response that then has ``size``."""
+        return max(size, self._memory_used + self.reserved_bytes + more) <= self._memory_limit
+
+    def _has_disk(self, more: int) -> bool:
+        more += self.reserved_bytes
+        needed = self.used_bytes + more
+        if needed <= self.file_bytes:
+            return True
+        free, spare = self._disk_space()
+        return free - more >= max(spare, needed)
+
+    def _should_avoid_disk(self, more: int) -> bool:
+        """Return whether the disk fails, or is so full that a response in the file might soon be dropped."""
+        if self._clock() < self._avoid_disk_until:
+            return True
+        free, spare = self._disk_space()
+        more += self.reserved_bytes
+        return free - more < max(2 * spare, self.used_bytes + more)
+
+    def _make_memory(self, size: int, cause: str) -> bool:
+        """End stalled reads until a response fits into memory. Returns whether it does."""
+        while not self._has_memory(size, size):
+            if not self._end_a_read(limits.STALLED_RESPONSE_SECONDS, cause, lambda read: read.uses_memory):
+                return False
+        return True
+
+    def _make_room(self, more: int, size: int) -> str:
+        """End stalled reads until ``more`` bytes fit. Returns why they still do not, or ""."""
+        while cause := self._lack_of_room(more, size):
+            if not self._end_a_read(limits.STALLED_RESPONSE_SECONDS, cause):
+                break
+        return cause
+
+    def _lack_of_room(self, more: int, size: int) -> str:
+        if self.used_bytes + self.memory_bytes + self.reserved_bytes + more > self._limit:
+            return f"unread responses would exceed {human_bytes(self._limit)}"
+        if self._has_memory(more, size) or self._has_disk(more):
+            return ""
+        return f"{_DISK_IS_LOW}, and --memory-budget-bytes leaves no room for the response"
+
+    def _lack_of_room_for_write(self, more: int) -> str:
+        """Return why the file has no room for a committed write, which may have outgrown its estimate."""
+        needed = self.used_bytes + more
+        if needed > 2 * self._limit:
+            return f"unread responses would exceed {human_bytes(self._limit)}"
+        free, spare = self._disk_space()
+        return _DISK_IS_LOW if needed > self.file_bytes and free - more < spare else ""
 
     def _folder(self) -> str:
         """Return the place for a new file. The keys of a deleted or replaced directory must stay readable."""
@@ -193,14 +288,16 @@ class Spool:
         """Return the free bytes, with those in the file, and how many the member needs. Raises OSError."""
         with self._lock:
             file = self._file
-            disk = shutil.disk_usage(self._folder() if file is None else file.fileno())
+            disk = disk_space(self._folder() if file is None else file.fileno())
         spare = min(limits.LOW_DISK_BYTES, limits.LOW_DISK_SHARE * disk.total)
         return disk.free + self.file_bytes - self.used_bytes, spare
 
-    def _end_a_read(self, idle_seconds: float, cause: str) -> bool:
+    def _end_a_read(
+        self, idle_seconds: float, cause: str, among: Callable[[_Response], bool] | None = None
+    ) -> bool:
         """Free the read that has been idle for longest, if for ``idle_seconds``. Returns whether it did."""
         now = self._clock()
-        read = min(self._reads.copy(), key=lambda one: one.progress_at, default=None)
+        read = min(filter(among, self._reads.copy()), key=lambda each: each.progress_at, default=None)
         if read is None or now - read.progress_at < idle_seconds:
             return False
         read.failure = (
@@ -215,7 +312,7 @@ class Spool:
         return True
 
     def return_space(self) -> bool:
-        """Shrink the file by one step, or end a read if the disk runs low. Returns whether to continue.
+        """Shrink the file by one step, or end a read if space runs low. Returns whether to continue.
 
         Raises:
             OSError: the disk fails. The responses are unchanged.
@@ -223,7 +320,10 @@ class Spool:
         if self._reads:
             free, spare = self._disk_space()
             if free < 2 * spare:
-                self._end_a_read(0 if free < spare else limits.STALLED_RESPONSE_SECONDS, _DISK_IS_LOW)
+                idle_seconds = 0 if free < spare else limits.STALLED_RESPONSE_SECONDS
+                self._end_a_read(idle_seconds, _DISK_IS_LOW, lambda read: read.uses_file)
+            if self._memory_used > self._memory.responses.limit:
+                self._end_a_read(0, "the memory for responses is full", lambda read: read.uses_memory)
         self._close_if_empty()
         with self._lock:
             postponed = self._postponed = []
@@ -251,8 +351,18 @@ class Spool:
         os.ftruncate(handle, self.file_bytes)
         return True
 
+    def _store_in_memory(self, response: _Response, data: bytes) -> Piece:
+        parts = [data[at : at + _BLOCK_BYTES] for at in range(0, len(data), _BLOCK_BYTES)]
+        blocks = [_Block(0, len(part), 0, part) for part in parts]
+        with self._lock:
+            self.memory_bytes += len(data)
+        response.uses_memory = True
+        response.blocks.update(blocks)
+        return _SpooledPiece(self, response, blocks[::-1], len(data))
+
     def _store(self, response: _Response, data: bytes) -> Piece:
         """Write data to free blocks. Raises OSError."""
+        response.uses_file = True
         view = memoryview(data)
         parts = [view[at : at + _BLOCK_BYTES] for at in range(0, len(data), _BLOCK_BYTES)]
         blocks = [_Block(self._allocate(), len(part), crc32c(part)) for part in parts]
@@ -279,6 +389,9 @@ class Spool:
         """Read a block and free it. Raises as ``DeferredPiece.read``."""
         response.check()
         response.progress_at = self._clock()
+        if data := block.data:
+            self.free(response, [block])
+            return data
         assert self._file is not None, "the file is open while a block is in use"
         try:
             data = os.pread(self._file.fileno(), block.size, block.offset)
@@ -305,6 +418,10 @@ class Spool:
 
     def _release(self, blocks: Iterable[_Block]) -> None:
         for block in blocks:
+            if block.data:
+                self.memory_bytes -= block.size
+                block.data = b""
+                continue
             del self._used[block.offset]
             self._free.append(block.offset)
             self.used_bytes -= _BLOCK_BYTES

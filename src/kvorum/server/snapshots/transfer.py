@@ -17,7 +17,6 @@ Source: etcd ``server/etcdserver/snapshot_merge.go``, ``api/snap/db.go``, ``serv
 
 import asyncio
 import os
-import shutil
 import sys
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
@@ -34,6 +33,7 @@ from kvorum.raft.types import Message, Snapshot, SnapshotMetadata
 from kvorum.runtime import failpoint
 from kvorum.runtime.helpers import process
 from kvorum.runtime.helpers.child import DATABASE_DAMAGED, DATABASE_REPLACED, STANDARD_INPUT
+from kvorum.runtime.system.disk_space import disk_space
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.server.checks.table_check import check_tables
 from kvorum.server.snapshots.local import LoadedState
@@ -680,7 +680,7 @@ def _remove(*paths: str) -> None:
 
 def _why_not_converted(source: str) -> str:
     """Return why received data could not be converted. LMDB reports a full disk as an I/O error."""
-    free = shutil.disk_usage(os.path.dirname(source)).free
+    free = disk_space(os.path.dirname(source)).free
     if free < (os.path.getsize(source) if os.path.exists(source) else limits.MAX_COMMIT_BYTES):
         return f"the disk has only {human_bytes(free)} left to convert the received snapshot"
     return "the received snapshot is invalid"

@@ -3,6 +3,8 @@
 All records are written to a new file, which is synced and then takes the place of the old one with a single
 rename. Before the rename, the old file is complete and the previous release can still use it. Both releases
 remove the new file at their next start, because its name marks it as temporary (``pending_install.py``).
+
+Free space is not estimated beforehand: the member does not serve yet, so a copy that fails does it no harm.
 """
 
 import os
@@ -19,7 +21,6 @@ from kvorum.storage.mvcc.file_format import FORMAT_VERSION
 from kvorum.storage.mvcc.lmdb.files import BulkWriter, CommittedReader
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
 from kvorum.storage.snapshot.plausibility import is_plausible
-from kvorum.storage.snapshot.room import room_for_copy
 from kvorum.telemetry.logging import Logger
 
 _PROGRESS_SECONDS: Final = 5.0
@@ -44,7 +45,7 @@ def migrate(path: str, log: Logger, clock: Callable[[], float]) -> None:
     try:
         recover_file(path)
         target.unlink(missing_ok=True)
-        with CommittedReader(path, INITIAL_MAP_BYTES, None) as old, room_for_copy(directory, old.size_in_use):
+        with CommittedReader(path, INITIAL_MAP_BYTES, None) as old:
             log.info("migrating the database", path=path, format=FORMAT_VERSION, records=old.count_records())
             _copy(old, path, str(target), log, clock)
         if failpoint.enabled:

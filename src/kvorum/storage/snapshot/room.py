@@ -5,13 +5,15 @@ A copy that fills the disk would end the member, because the next write to its l
 
 import errno
 import os
-import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Final
 
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import WAL_SEGMENT_BYTES
+from kvorum.runtime.system.disk_space import disk_space, stored_bytes
+from kvorum.storage.layout import database_file
 from kvorum.storage.own_directory import check_not_replaced
 
 _reserved: Final[list[int]] = []
@@ -30,8 +32,12 @@ def room_for_copy(directory: str, copy_bytes: int) -> Iterator[None]:
     """
     check_not_replaced(directory)
     spare = max(copy_bytes // 4, min(copy_bytes, WAL_SEGMENT_BYTES))
+    with suppress(FileNotFoundError):
+        database = database_file(Path(directory))
+        if (stored := stored_bytes(database)) < database.stat().st_size:
+            copy_bytes = min(copy_bytes, stored)  # a file system that compresses will compress the copy, too
     needed = sum(_reserved) + copy_bytes + spare
-    if shutil.disk_usage(directory).free < needed:
+    if disk_space(directory).free < needed:
         reason = os.strerror(errno.ENOSPC)
         raise OSError(errno.ENOSPC, f"{reason}: a copy needs {human_bytes(needed)}")
     _reserved.append(copy_bytes)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import errno
 import os
-import shutil
 from contextlib import suppress
 from typing import Final
 
@@ -16,6 +15,7 @@ import lmdb
 
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import MAX_BACKEND_TABLES
+from kvorum.runtime.system.disk_space import disk_space
 
 _SUPPORTED_RELEASES: Final = ((0, 9), (1, 0))
 _SMALL_MAP_BYTES: Final = 1024 * 1024
@@ -67,7 +67,7 @@ def cause_of(error: Exception, path: str) -> str:
     """
     if os.strerror(errno.EIO) in str(error):
         with suppress(OSError):
-            free = shutil.disk_usage(os.path.dirname(path) or ".").free
+            free = disk_space(os.path.dirname(path) or ".").free
             if free < _FULL_DISK_BYTES:
                 reason = os.strerror(errno.ENOSPC)
                 return f"{reason}: the disk of {path} has {human_bytes(free)} left ({error})"
