@@ -12,7 +12,7 @@ from kvorum.base.urls import Url, is_loopback
 from kvorum.config.settings import Config
 from kvorum.member.self_repair.report import RepairReporter, encodable, problem_messages
 from kvorum.net.grpc.server import StreamCall
-from kvorum.net.tls.expiry_monitor import ExpiryMonitor
+from kvorum.net.tls.expiry.monitor import ExpiryMonitor
 from kvorum.net.tls.info import TlsInfo
 from kvorum.proto import checkup_pb2 as pb
 from kvorum.server.node import Node

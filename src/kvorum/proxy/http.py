@@ -21,7 +21,7 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, json_response
 from kvorum.net.listener import Listener
 from kvorum.net.sockets import ListenError
-from kvorum.net.tls.expiry_monitor import ExpiryMonitor
+from kvorum.net.tls.expiry.monitor import ExpiryMonitor
 from kvorum.net.tls.info import TlsError
 from kvorum.proxy.cluster import ClusterFile, fetch_members, find_peers
 from kvorum.proxy.director import Director

@@ -10,7 +10,7 @@ from typing import Final
 
 from kvorum.config.settings import Config
 from kvorum.net.tls.dial import ClientTls
-from kvorum.net.tls.expiry_monitor import CLIENT_PORT, ExpiryMonitor
+from kvorum.net.tls.expiry.monitor import CLIENT_PORT, ExpiryMonitor
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.tls.info import TlsInfo
 from kvorum.telemetry.logging import Logger

@@ -13,9 +13,9 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from kvorum.net.tls import ClientTls, ServerTls, TlsInfo
 from kvorum.net.tls.certificate import Certificate
-from kvorum.net.tls.connected_clients import ConnectedClients
-from kvorum.net.tls.expiry import DAY_SECONDS, CertificateExpiry
-from kvorum.net.tls.expiry_monitor import CLIENT_PORT, ExpiryMonitor
+from kvorum.net.tls.expiry.connected_clients import ConnectedClients
+from kvorum.net.tls.expiry.dates import DAY_SECONDS, CertificateExpiry
+from kvorum.net.tls.expiry.monitor import CLIENT_PORT, ExpiryMonitor
 from kvorum.net.tls.selfsigned import self_signed
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problems import Problems
@@ -171,7 +171,7 @@ def test_a_proxy_warns(kvorum, tmp_path, is_grpc):
     flags += [f"--cert-file={pair.cert}", f"--key-file={pair.key}", f"--data-dir={tmp_path / 'proxy'}"]
     with subprocess.Popen([sys.executable, "-m", "kvorum", *flags]) as proxy:
         try:
-            wait_until(lambda: scrape(url, authority.context()), "the proxy's metrics")
+            wait_until(lambda: bool(scrape(url, authority.context())), "the proxy's metrics")
             values = scrape(url, authority.context())
         finally:
             proxy.terminate()

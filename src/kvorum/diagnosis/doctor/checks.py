@@ -24,7 +24,7 @@ from kvorum.diagnosis.doctor.quota import history_findings, large_other_data, le
 from kvorum.diagnosis.doctor.self_repair import repair_findings
 from kvorum.diagnosis.other_data import OtherData
 from kvorum.diagnosis.shell import Shell
-from kvorum.net.tls.expiry import CertificateExpiry
+from kvorum.net.tls.expiry.dates import CertificateExpiry
 from kvorum.telemetry.problem_kinds import OWN_CERTIFICATE_KINDS
 
 _DAY_SECONDS: Final = 24 * 3600

@@ -41,7 +41,7 @@ from kvorum.diagnosis.metric_lines import MetricLines
 from kvorum.diagnosis.other_data import OtherData
 from kvorum.diagnosis.repair_status import Sighting, sightings
 from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY
-from kvorum.net.tls.expiry import CertificateExpiry, expiries_in, expiry_of
+from kvorum.net.tls.expiry.dates import CertificateExpiry, expiries_in, expiry_of
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.checkup_pb2 import CurrentProblem, RepairStatus, VitalsResponse
 

@@ -20,7 +20,7 @@ from kvorum.net.http1.types import (
     error_response,
     json_response,
 )
-from kvorum.net.tls.expiry_monitor import ExpiryMonitor
+from kvorum.net.tls.expiry.monitor import ExpiryMonitor
 from kvorum.runtime.system.systemd import notify_status
 from kvorum.telemetry.metrics import Metrics, bind_process
 from kvorum.telemetry.problem_kinds import EXPIRY_KINDS

@@ -17,7 +17,7 @@ from kvorum.member.start.files import make_private
 from kvorum.member.start.joining import find_cluster
 from kvorum.member.starting import StartingMember
 from kvorum.net.http1.client import HttpClient
-from kvorum.net.tls.expiry_monitor import CLIENT_PORT, ExpiryMonitor
+from kvorum.net.tls.expiry.monitor import CLIENT_PORT, ExpiryMonitor
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.telemetry.logging import Logger

@@ -14,8 +14,7 @@
     dial.py                 the client side
     certificate.py, revocation.py, certificate_policy.py
                             which verified certificates are allowed
-    expiry.py, connected_clients.py, expiry_monitor.py
-                            when the certificates in use expire, and the warnings about that
+    expiry/                 when the certificates in use expire, and the warnings about that
     identity.py             the common name that a client has proved
     go_error_texts.py       errors in the words of etcd's log
     selfsigned.py           certificates for ``--auto-tls``

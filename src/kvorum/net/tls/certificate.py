@@ -6,7 +6,7 @@ from typing import Final, final
 
 from kvorum.base.golang import quote
 from kvorum.net.tls import hosts
-from kvorum.net.tls.expiry import CertificateExpiry, expiry_of_parsed
+from kvorum.net.tls.expiry.dates import CertificateExpiry, expiry_of_parsed
 from kvorum.net.tls.lazy_x509 import load_certificate, x509
 
 CACHED_CERTIFICATES: Final = 64

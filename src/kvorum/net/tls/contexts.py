@@ -15,7 +15,7 @@ import ssl
 from typing import TYPE_CHECKING, Any, Final, cast, final
 
 from kvorum.net.tls.certificate import go_strings
-from kvorum.net.tls.expiry import CertificateExpiry, expiries_of_chain
+from kvorum.net.tls.expiry.dates import CertificateExpiry, expiries_of_chain
 from kvorum.net.tls.files import load_pair, machine_authorities, read_certificates
 from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.net.tls.names import check_cipher_suites, check_versions, set_cipher_suites, set_versions

@@ -35,8 +35,8 @@ from kvorum.net.tls.certificate_policy import (
 )
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.client_hello import NotTlsError, is_whole, parse
-from kvorum.net.tls.connected_clients import ConnectedClients
 from kvorum.net.tls.contexts import ServerContext, check_pairs, server_context
+from kvorum.net.tls.expiry.connected_clients import ConnectedClients
 from kvorum.net.tls.go_error_texts import explain
 from kvorum.net.tls.identity import CERTIFICATE_NAME, EXTRA_INFO
 from kvorum.net.tls.info import TlsInfo

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Final, final
 
 from kvorum.net.tls.certificate import Certificate
-from kvorum.net.tls.expiry import CertificateExpiry
+from kvorum.net.tls.expiry.dates import CertificateExpiry
 from kvorum.net.tls.files import read_file
 from kvorum.net.tls.info import TlsError
 from kvorum.net.tls.lazy_x509 import x509

@@ -22,7 +22,7 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.net.listener import Listener
 from kvorum.net.metering import Meter
 from kvorum.net.sockets import ListenError
-from kvorum.net.tls.expiry_monitor import ExpiryMonitor
+from kvorum.net.tls.expiry.monitor import ExpiryMonitor
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.proto import rpc_pb2 as pb

@@ -10,10 +10,10 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, final
 
-from kvorum.net.tls.connected_clients import ConnectedClient
 from kvorum.net.tls.contexts import loaded_expiries
 from kvorum.net.tls.dial import ClientTls
-from kvorum.net.tls.expiry import CertificateExpiry
+from kvorum.net.tls.expiry.connected_clients import ConnectedClient
+from kvorum.net.tls.expiry.dates import CertificateExpiry
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.telemetry.metrics import Labels, Metrics
 from kvorum.telemetry.problems import Problems

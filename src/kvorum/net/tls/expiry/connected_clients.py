@@ -8,7 +8,7 @@ from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.net.tls.certificate import Certificate
-from kvorum.net.tls.expiry import DAY_SECONDS, CertificateExpiry
+from kvorum.net.tls.expiry.dates import DAY_SECONDS, CertificateExpiry
 
 _SETTLED_SECONDS: Final = 5.0
 """How long a client must stay for a warning. Otherwise single commands would raise and clear it at random."""
