@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.serialization import load_der_private_key
 
 from kvorum.net.tls.chain_link import ChainLink
 from kvorum.net.tls.pem import blocks_of
-from kvorum.runtime.system.file_sync import sync_path
+from kvorum.runtime.system.file_sync import sync_file, sync_path
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.utl.cert.signing import PrivateKey
 
@@ -84,7 +84,7 @@ def create_file(path: Path, data: bytes, mode: int) -> None:
     """Write a new file. Raises FileExistsError instead of overwriting, even if two commands run at once."""
     with _temporary_file(path, data) as (descriptor, name):
         os.fchmod(descriptor, mode)
-        os.fsync(descriptor)
+        sync_file(descriptor)
         os.link(name, path)
 
 
@@ -98,7 +98,7 @@ def replace_file(path: Path, data: bytes) -> None:
         for attribute in ("system.posix_acl_access", "security.selinux"):
             with suppress(OSError, AttributeError):  # most files lack them, and only Linux has the calls
                 os.setxattr(descriptor, attribute, os.getxattr(path, attribute))
-        os.fsync(descriptor)
+        sync_file(descriptor)
         os.replace(name, path)
 
 

@@ -47,7 +47,7 @@ def renew(directory: Path, paths: Sequence[Path], lifetime: timedelta | None, *,
                 authority = _issuer(old, authorities, directory)
                 leaves[old.der] = authority.renew(old, lifetime)
                 check_ca_expiry(authority.certificate, leaves[old.der])
-    except (ValueError, OverflowError, NotImplementedError) as error:
+    except (ValueError, OverflowError) as error:
         raise CtlError(EXIT_ERROR, f"cannot renew {path}: {error}; no file was changed") from None
     if not cas and not leaves:
         raise CtlError(EXIT_ERROR, "found nothing to renew; a CA needs --ca, and its key in --certs-dir")
