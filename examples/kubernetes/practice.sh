@@ -79,7 +79,7 @@ restore() {
     rm -r "$1/member" && mv restored/member "$1/member"
 }
 
-# start_apiserver: run kube-apiserver, and wait until it is ready.
+# start_apiserver [FLAG...]: run kube-apiserver, and wait until it is ready.
 start_apiserver() {
   if [ ! -e admin.conf ]; then
     local token
@@ -96,7 +96,7 @@ start_apiserver() {
     --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --secure-port=6443 --endpoint-reconciler-type=none \
     --cert-dir=pki --token-auth-file=pki/tokens.csv --authorization-mode=RBAC \
     --service-account-issuer=practice --service-account-key-file=pki/sa.key \
-    --service-account-signing-key-file=pki/sa.key >>apiserver.log 2>&1 &
+    --service-account-signing-key-file=pki/sa.key "$@" >>apiserver.log 2>&1 &
   pids[apiserver]=$!
   retry kubectl get --raw /readyz
 }

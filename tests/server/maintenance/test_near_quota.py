@@ -64,17 +64,18 @@ def test_three_members_take_twenty_quotas_and_the_archive_keeps_them(tmp_path, k
         early_hash = clients[0].hash_kv(early).hash
         clients[0].delete(b"early")
 
-        def write(client):
-            for size in sizes:
-                client.put(b"busy", bytes(size))
-                client.txn(success=[op_put(b"busy", bytes(size))])
+        def write(client, size):
+            client.put(b"busy", bytes(size))
+            client.txn(success=[op_put(b"busy", bytes(size))])
 
         assert 6 * sum(sizes) > 20 * QUOTA
         with ThreadPoolExecutor(3) as pool, WatchCall(clients[0]) as watch:
             watch.create(b"busy")
-            writers = pool.map(write, clients)
-            revisions = [event.kv.mod_revision for event in watch.events(6 * len(sizes))]
-            list(writers)
+            revisions = []
+            for size in sizes:  # in rounds, so that the watcher stays current on a busy machine
+                writers = pool.map(write, clients, [size] * 3)
+                revisions += [event.kv.mod_revision for event in watch.events(6)]
+                list(writers)
         assert revisions == list(range(early + 2, early + 2 + 6 * len(sizes)))
         assert not any(client.status().errors for client in clients)
         with refused_with(errors.ERR_COMPACTED):
@@ -131,6 +132,14 @@ def test_a_write_that_is_larger_than_the_margin_waits_for_room(start_member, con
     for _ in range(20):
         client.put(b"busy", PERCENT * 40)
         client.grant(60)
+    assert not client.status().errors
+
+
+@pytest.mark.long
+def test_writers_that_outrun_the_compaction_are_not_refused(start_member, connect):
+    client = connect(start_member(process.kvorum(), flags=FLAGS))
+    with ThreadPoolExecutor(32) as pool:
+        list(pool.map(client.put, [b"busy"] * 400, [PERCENT * 5] * 400))
     assert not client.status().errors
 
 
