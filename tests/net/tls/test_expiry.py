@@ -2,7 +2,6 @@
 
 import re
 import subprocess
-import sys
 import time
 from contextlib import closing, suppress
 from http.client import HTTPSConnection
@@ -157,7 +156,7 @@ def test_a_member_that_waits_for_its_cluster_warns(tmp_path):
 @pytest.mark.parametrize("is_grpc", [True, False])
 def test_a_proxy_warns(kvorum, tmp_path, is_grpc):
     authority, address = Authority(tmp_path), f"127.0.0.1:{free_port()}"
-    pair = authority.issue("proxy", common_name="", **LAST_DAY)
+    pair = authority.issue("proxy", **LAST_DAY)
     outgoing = authority.issue("outgoing", common_name="")
     if is_grpc:
         url, use = f"https://{address}/proxy/metrics", "connections_to_members"
@@ -169,7 +168,7 @@ def test_a_proxy_warns(kvorum, tmp_path, is_grpc):
         flags += [f"--listen-client-urls=https://{address}"]
         flags += [f"--peer-cert-file={outgoing.cert}", f"--peer-key-file={outgoing.key}"]
     flags += [f"--cert-file={pair.cert}", f"--key-file={pair.key}", f"--data-dir={tmp_path / 'proxy'}"]
-    with subprocess.Popen([sys.executable, "-m", "kvorum", *flags]) as proxy:
+    with subprocess.Popen([*process.kvorum().command, *flags]) as proxy:
         try:
             wait_until(lambda: bool(scrape(url, authority.context())), "the proxy's metrics")
             values = scrape(url, authority.context())
