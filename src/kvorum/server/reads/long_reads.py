@@ -9,7 +9,7 @@ long one. So a read of some thousand keys never waits until reads of a million k
 half of the steps. While the pool of partial responses is full, only the largest read of each kind continues.
 
 A read whose response finds no room in the spool also waits without data. Such reads begin again one at a
-time, because several could each take a part of the room, and all fail again.
+time, because several could each take a part of the free space, and all fail again.
 """
 
 import asyncio
