@@ -72,13 +72,15 @@ async def wait_until_back(directory: OwnDirectory, stopped: Opening) -> None:
     async with AsyncExitStack() as stack:
         ports = Ports(starting.config, starting.log, starting.ports.grpc.memory)
         stack.push_async_callback(ports.close)
+        stopped.expiry.start()
+        stack.callback(stopped.expiry.stop)
         try:
             ports.bind(starting.security)
         except ListenError as error:
             starting.log.warn("cannot answer probes while the member waits", error=error)
         else:
             stack.enter_context(ports.refusing_peers())
-            stack.callback(Waiting(ports, report).end)
+            stack.callback(Waiting(ports, report, stopped.expiry).end)
             ports.serve_metrics()
         starting.log.warn("the member has stopped serving, and waits until its own directory is back")
         while (replacement := directory.replacement()) is not None:
