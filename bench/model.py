@@ -35,6 +35,7 @@ class Sizes:
     - ``slow_puts`` are sent at 20 a second, and ``puts_before_crash`` as fast as possible. The latter is no
       multiple of the snapshot count, so that the kills meet different phases.
     - ``connections`` are opened at once.
+    - ``pods`` is the number of values of 6 kB that are defragmented.
     """
 
     seconds: float = 2.0
@@ -55,6 +56,7 @@ class Sizes:
     slow_puts: int = 400
     puts_before_crash: int = 36_000
     connections: int = 3_000
+    pods: int = 40_000
 
 
 FULL: Final = Sizes()
@@ -74,6 +76,7 @@ QUICK: Final = Sizes(
     slow_puts=40,
     puts_before_crash=3_000,
     connections=200,
+    pods=2_000,
 )
 
 

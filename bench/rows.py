@@ -8,6 +8,7 @@ from bench.model import BOUND, COST, RATE, Bench, Part, Row, Sample, one_of
 from bench.parts import (
     checked,
     cluster,
+    defragmentation,
     footprint,
     go_load,
     large,
@@ -241,6 +242,7 @@ PARTS: Final = (
     Part("failover", "Three members", _FAILOVER, _THREE, reads_log=True),
     Part("standing", "Watches and leases", STANDING),
     Part("clients", "Clients", CLIENTS),
+    Part("defragmentation", "Large requests", defragmentation.ROWS, prepare=defragmentation.load),
     Part("waits", "Large requests", waits.WAITS, flags=waits.FLAGS, prepare=waits.load, has_one_port=True),
 )
 ROWS: Final = {row.name: row for part in PARTS for row in part.rows}

@@ -154,19 +154,3 @@ def test_a_snapshot_replaces_the_contents_meanwhile(store: Store, tmp_path: Path
     with pytest.raises(ReplacedError):
         work.take()
     work.close()
-
-
-def test_the_copy_is_synced_while_it_is_written(
-    store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A single sync of a large file at the end makes the member's own syncs wait, and they block its loop."""
-    flags: dict[str, int] = {}
-    open_file = os.open
-
-    def opened(path: str, how: int, mode: int = 0o777) -> int:
-        flags.setdefault(path, how)  # the copy is read again afterwards
-        return open_file(path, how, mode)
-
-    monkeypatch.setattr(os, "open", opened)
-    copy_file(store, tmp_path / "new")
-    assert flags[str(tmp_path / "new")] & os.O_DSYNC

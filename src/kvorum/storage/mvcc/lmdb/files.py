@@ -21,7 +21,7 @@ import lmdb
 
 from kvorum.base.limits import INITIAL_MAP_BYTES, MAP_HEADROOM_BYTES, MAX_COMMIT_BYTES
 from kvorum.base.steps import finish
-from kvorum.runtime.system.file_sync import sync_file, sync_path
+from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage.mvcc.backend import (
     FINISHED_COMPACT,
     KEY_TABLE,
@@ -33,6 +33,7 @@ from kvorum.storage.mvcc.backend import (
     recover_file,
 )
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError, NewerFormatError
+from kvorum.storage.mvcc.lmdb.copying import copy_tables
 from kvorum.storage.mvcc.lmdb.crash import proven_damage
 from kvorum.storage.mvcc.lmdb.library import cause_of, open_file
 from kvorum.storage.mvcc.lmdb.pages import PageFile
@@ -200,20 +201,21 @@ class CommittedReader:
         return max(1, main_of(last) if last else 0, *compacted)
 
     def copy_to(self, path: str) -> None:
-        """Copy the database durably to a new file without free pages.
+        """Copy the database durably to a new file, leaving out its free pages.
 
-        The copy has the state that is committed now, or a later one. It keeps the original checksums, and
-        is verified.
+        The copy has the state that this reader sees. It keeps the original checksums, and is verified.
 
         Raises:
             OSError: the disk failed or is full.
             DamagedDatabaseError: the database is damaged.
         """
         try:
-            self._copy_pages(path)
-            with CommittedReader(path, INITIAL_MAP_BYTES, None) as copy:
+            map_bytes = self._env.info()["map_size"] + MAP_HEADROOM_BYTES
+            copy_tables(self._txn, self._tables.values(), path, map_bytes)
+            only = None if self._expected is None else [META_TABLE]  # a member checks the pages that it opens
+            with CommittedReader(path, INITIAL_MAP_BYTES, None, only) as copy:
                 copy.verify()
-        except (lmdb.Error, DamagedDatabaseError) as error:
+        except (lmdb.Error, DamagedDatabaseError, OverflowError, MemoryError) as error:
             self._check_beside_writer()  # LMDB has many errors for a damaged page
             if isinstance(self._file.explain(error), DamagedDatabaseError):
                 self.verify()  # only the original can tell which of the two files is damaged
@@ -225,17 +227,6 @@ class CommittedReader:
             with suppress(OSError), closing(PageFile(self._file.path)) as file:
                 if file.inode == self._expected.data:
                     finish(check_in_steps(file))
-
-    def _copy_pages(self, path: str) -> None:
-        # Each write of a mebibyte is synced at once. With a single sync at the end, the member's own syncs
-        # would wait until the kernel has written the whole copy.
-        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC | os.O_DSYNC
-        file = os.open(path, flags, 0o600)
-        try:
-            self._env.copyfd(file, compact=True)
-            sync_file(file)
-        finally:
-            os.close(file)
 
     def close(self) -> None:
         """Close the file; its writer can then reuse the pages."""
