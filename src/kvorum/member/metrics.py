@@ -127,7 +127,6 @@ def bind_metrics(
     for name in ("etcd_mvcc_db_total_size_in_bytes", "etcd_debugging_mvcc_db_total_size_in_bytes"):
         bind(name, lambda: store.backend.size)
     bind("etcd_mvcc_db_total_size_in_use_in_bytes", lambda: store.backend.size_in_use)
-    bind("kvorum_history_revisions", lambda: store.revision - max(store.compact_revision, 1))
     bind("kvorum_quota_used_bytes", lambda: store.backend.quota_used_bytes)
     bind("etcd_mvcc_db_open_read_transactions", lambda: len(store.backend.snapshots))
     bind("etcd_mvcc_put_total", lambda: store.puts)
@@ -244,6 +243,9 @@ def _bind_background_jobs(metrics: Metrics, node: Node) -> None:
     metrics.bind("etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds", times.index_ms)
     metrics.bind("etcd_mvcc_hash_duration_seconds", jobs.hashes.backend_seconds)
     metrics.bind("etcd_mvcc_hash_rev_duration_seconds", jobs.hashes.revision_seconds)
+    metrics.bind(
+        "kvorum_history_revisions", lambda: node.store.revision - max(node.store.compact_revision, 1)
+    )
 
 
 def _bind_durations(metrics: Metrics, node: Node) -> None:
