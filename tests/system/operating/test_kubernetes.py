@@ -27,7 +27,7 @@ $ for name in cp1 cp2 cp3 client; do issue first $name; done
 $ export ETCD_AUTO_COMPACTION_NEAR_QUOTA=true ETCD_QUOTA_BACKEND_BYTES=5000000
 $ export ETCD_ARCHIVE_URL=file://$PWD/archive ETCD_ARCHIVE_MAX_LAG=250ms
 $ for m in cp1 cp2 cp3; do start kvorum $m; done; ready cp1 cp2 cp3
-$ start_apiserver --etcd-compaction-interval=2s; retry kubectl create configmap busy
+$ start_apiserver --etcd-compaction-interval=15s; retry kubectl create configmap busy
 $ maps=https://127.0.0.1:6443/api/v1/namespaces/default/configmaps; token=$(cut -d, -f1 pki/tokens.csv)
 $ api=(curl -fsSN --cacert pki/apiserver.crt -H "Authorization: Bearer $token")
 $ "${api[@]}" "$maps?watch=1" >events 2>watch.log & pids[watch]=$!; retry grep -q ADDED events
@@ -39,8 +39,7 @@ $ retry grep -q '0000200"' events; grep -c MODIFIED events
 200
 $ etcdctl alarm list; grep -q 'because the quota is near' cp?.log && echo compacted
 compacted
-$ etcdctl get compact_rev_key --keys-only | grep .
-compact_rev_key
+$ has_compacted() { etcdctl get compact_rev_key --print-value-only | grep "^[1-9]"; }; retry has_compacted
 $ etcdctl get any --rev=$middle 2>&1 | tail -1
 ...required revision has been compacted
 $ grep -cE 'space exceeded|watch chan error|Terminating all watchers.*compacted' apiserver.log || true
