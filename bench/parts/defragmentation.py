@@ -5,9 +5,12 @@ import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Final
 
+import grpc
+
 from bench.load import messages
 from bench.load.h2load import LoadError
 from bench.model import COST, Bench, Row, Sample, one_of
+from bench.servers import ETCD
 from kvorum.proto import rpc_pb2 as pb
 
 _VALUE_BYTES: Final = 6_000
@@ -34,7 +37,11 @@ def _defragment(bench: Bench) -> dict[str, Sample]:
         running = thread.submit(defragment)
         while not longest or wait([running], _PUT_PAUSE_SECONDS).not_done:
             began = time.perf_counter()
-            bench.client.put(messages.key(0), messages.VALUE)
+            try:
+                bench.client.put(messages.key(0), messages.VALUE)
+            except grpc.RpcError:
+                if bench.server.name != ETCD:  # etcd blocks writes meanwhile, so they can time out
+                    raise
             longest = max(longest, time.perf_counter() - began)
     if bench.client.range(b"\0", b"\0", count_only=True).count != bench.sizes.pods:
         raise LoadError("the defragmentation has changed the number of keys")
