@@ -2,6 +2,7 @@
 
 import os
 import stat
+import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -95,9 +96,10 @@ def replace_file(path: Path, data: bytes) -> None:
     with _temporary_file(path, data) as (descriptor, name):
         os.fchown(descriptor, before.st_uid, before.st_gid)
         os.fchmod(descriptor, stat.S_IMODE(before.st_mode))
-        for attribute in ("system.posix_acl_access", "security.selinux"):
-            with suppress(OSError, AttributeError):  # most files lack them, and only Linux has the calls
-                os.setxattr(descriptor, attribute, os.getxattr(path, attribute))
+        if sys.platform == "linux":
+            for attribute in ("system.posix_acl_access", "security.selinux"):
+                with suppress(OSError):  # most files lack them
+                    os.setxattr(descriptor, attribute, os.getxattr(path, attribute))
         sync_file(descriptor)
         os.replace(name, path)
 
