@@ -181,7 +181,7 @@ KINDS: Final = {
     "quota-live-data": _urgent(
         "Live data is filling the quota, and compaction cannot free it",
         "Delete keys, which kvorumctl du helps to find, or raise --quota-backend-bytes on each member."
-        " Otherwise the cluster will refuse writes.",
+        " Otherwise the cluster will refuse writes, until the live data is below 80% of the quota.",
     ),
     "rate-limits": _urgent(
         "The file of --rate-limits is invalid",

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from kvorum import errors
+from kvorum.client import Client, PermissionDeniedError
 from kvorum.server.near_quota.compactor import bytes_to_free
 from tests.archive.support import archiving, restored_hash, wait_archived
 from tests.support import process
@@ -46,6 +47,7 @@ def overwrite_until_refused(client):
         pytest.param(90, 10, 0, False, 5, id="much live data"),
         pytest.param(100, 10, 1, False, 0, id="backs off"),
         pytest.param(81, 5, 0, True, 2, id="enough to end the alarm"),
+        pytest.param(99, 16, 0, True, 0, id="nothing if the alarm would stay"),
         pytest.param(50, 50, 60, False, 20, id="a large write"),
         pytest.param(70, 20, 60, False, 0, id="a write that can never fit"),
     ],
@@ -154,3 +156,20 @@ def test_a_follower_compacts_under_a_leader_that_runs_etcd(tmp_path):
         follower.wait_log(COMPACTED)
         with refused_with(errors.ERR_COMPACTED):
             cluster.client(leader).get(b"busy", revision=2)
+
+
+@pytest.mark.long
+def test_neither_a_large_deletion_nor_a_forbidden_write_costs_the_history(start_member, connect):
+    member = start_member(process.kvorum(), flags=(*FLAGS, "--bcrypt-cost=4"))
+    client, ctl = connect(member), Etcdctl(member.url)
+    for number in range(84):
+        client.put(b"/app/%d" % number, PERCENT)
+    member.wait_log("quota-live-data")
+    client.delete(b"/app/", b"/app0")
+    member.wait_log("a problem has ended")
+    for command in ("user add root:secret", "user add guest:secret", "auth enable"):
+        ctl.run(*command.split())
+    with Client(member.url, user="guest", password="secret") as guest, pytest.raises(PermissionDeniedError):
+        guest.put("large", PERCENT * 50)
+    ctl.run("--user=root:secret", "auth", "disable")
+    assert client.get(b"/app/0", revision=2) == PERCENT

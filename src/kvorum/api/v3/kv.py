@@ -26,6 +26,7 @@ from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.parsed_request import ParsedRequest
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
+from kvorum.server.propose import Done
 from kvorum.server.reads.reader import Reader
 from kvorum.server.reads.response_size import expected_bytes
 from kvorum.server.timed_out import TimedOutProposals
@@ -34,7 +35,7 @@ from kvorum.state.apply import range as ranges
 from kvorum.state.apply import txn
 from kvorum.state.apply.applier import Result
 from kvorum.state.apply.older_members import for_lenient_members
-from kvorum.state.apply.operations import MANY_KEYS, DeleteOp, RangeOp, TxnOp
+from kvorum.state.apply.operations import MANY_KEYS, DeleteOp, PutOp, RangeOp, TxnOp
 from kvorum.state.auth.store import LENIENT_VERSIONS
 
 
@@ -95,8 +96,8 @@ class KvService:
         if not self._writes.quota.has_room_for(request.cost_bytes):
             raise errors.ERR_NO_SPACE
         through: Propose | None = partial(self._kept_values.propose, 1) if request.ignore_value else None
-        if (delay := self._writes.quota.delay) is not None:
-            through = delay(request.cost_bytes, through)
+        if self._writes.quota.delay is not None:
+            through = self._within_quota(call, request, through)
         self._writes.propose_body(
             call, request_numbers.PUT, body, Reply(self._responder, call), request, through
         )
@@ -131,8 +132,8 @@ class KvService:
         through: Propose | None = partial(self._kept_values.propose, kept_values) if kept_values else None
         if request.returned >= MANY_KEYS:
             through = self._with_space(call, request, through)
-        if (delay := self._writes.quota.delay) is not None:
-            through = delay(request.cost_bytes, through)
+        if self._writes.quota.delay is not None:
+            through = self._within_quota(call, request, through)
         self._writes.propose_body(
             call, request_numbers.TXN, body, Reply(self._responder, call), parsed, through
         )
@@ -142,15 +143,28 @@ class KvService:
     ) -> Propose | None:
         """Return what proposes a write only when its response has room."""
         size = expected_bytes(self._reader.store, request)
-        if size <= limits.KEPT_WRITE_RESPONSE_BYTES:
+        if size <= limits.KEPT_WRITE_RESPONSE_BYTES or not self._is_permitted(call, request):
             return through
+        return Reservation(call, self._reader, size, through or self._writes.proposer.propose).propose
+
+    def _within_quota(
+        self, call: UnaryCall, request: PutOp | TxnOp, through: Propose | None
+    ) -> Propose | None:
+        """Return what proposes a write only when it fits into the quota, and its client still waits."""
+        delay, cost = self._writes.quota.delay, request.cost_bytes
+        if delay is None or delay(cost, None) is None or not self._is_permitted(call, request):
+            return through
+        return delay(cost, partial(_unless_cancelled, call, through or self._writes.proposer.propose))
+
+    def _is_permitted(self, call: UnaryCall, request: PutOp | DeleteOp | TxnOp) -> bool:
+        """Return whether a write may claim space. The log decides whether it is applied."""
         try:
             if self._users.enabled:
                 self._gate.check_request(call, request)
-        except EtcdError as refused:  # the log decides, but such a user must not take the space of others
+        except EtcdError as refused:
             errors.drop_frames(refused)
-            return through
-        return Reservation(call, self._reader, size, through or self._writes.proposer.propose).propose
+            return False
+        return True
 
     def _read(self, call: UnaryCall, request: RangeOp | TxnOp, size: int) -> None:
         """Answer a read of ``size`` bytes, after a majority has confirmed it unless it is serializable."""
@@ -203,6 +217,14 @@ class KvService:
         else:
             answer = partial(self._responder.answer, call, result)
             self._background_jobs.when_compacted(partial(call.run_deferred, answer))
+
+
+def _unless_cancelled(
+    call: UnaryCall, propose: Propose, number: int, body: bytes, done: Done, parsed: object, user: bytes
+) -> None:
+    if call.cancelled:
+        raise errors.ERR_TIMEOUT
+    propose(number, body, done, parsed, user)
 
 
 @final

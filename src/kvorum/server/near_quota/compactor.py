@@ -34,6 +34,8 @@ _IDLE_SECONDS: Final = 1.0
 """The time between two checks, with and without recent writes."""
 _MEASURE_SHARE: Final = 0.5
 """The use of the quota at which measuring begins, so that it is complete when a compaction is due."""
+_SURPLUS_SHARE: Final = 0.15
+"""How much more of the quota than intended a compaction may free while writes still fit."""
 _PARTS_OF_QUOTA: Final = 1000
 _SURVEY_SECONDS: Final = 600.0
 """The time between two searches for the largest prefix, each of which reads all live keys."""
@@ -42,12 +44,15 @@ _SURVEY_SECONDS: Final = 600.0
 def bytes_to_free(quota: int, used: int, history: int, needed: int, *, has_alarm: bool) -> float:
     """Return how many bytes of history to discard now. A waiting write has the size ``needed``."""
     live = used - history
-    if live >= quota * limits.NEAR_QUOTA_BACK_OFF_SHARE or live + needed >= quota:
+    if live >= quota * limits.NEAR_QUOTA_BACK_OFF_SHARE:
         return 0
     kept = max(quota * limits.NEAR_QUOTA_TARGET_SHARE - live, (quota - live) * limits.NEAR_QUOTA_KEPT_SHARE)
     # Writes continue only below this size, so reaching it is worth even a small compaction.
-    ceiling = quota * (1 - limits.NOSPACE_FREE_SHARE) if has_alarm else quota - needed
-    if live < ceiling <= used:
+    ceiling = quota * (1 - limits.NOSPACE_FREE_SHARE) if has_alarm else quota
+    ceiling = min(ceiling, quota - needed)
+    if live >= ceiling:
+        return 0
+    if ceiling <= used:
         return history - min(kept, (ceiling - live) * limits.NEAR_QUOTA_START_SHARE)
     is_near = used >= quota * limits.NEAR_QUOTA_START_SHARE
     return history - kept if is_near and history - kept >= quota * limits.NEAR_QUOTA_GAIN_SHARE else 0
@@ -70,6 +75,7 @@ class QuotaCompactor:
         self._checks: asyncio.Task[None] | None = None
         self._survey: asyncio.Task[None] | None = None
         self._next_survey = -math.inf
+        self._surveyed_share = 0.0
         self._had_alarm = False
 
     def start(self) -> None:
@@ -129,7 +135,11 @@ class QuotaCompactor:
         history = min(self._history.total_bytes, used)
         self._note_live(used - history)
         if excess := bytes_to_free(quota, used, history, needed, has_alarm=has_alarm):
-            await self._compact(self._history.revision_that_frees(excess), used)
+            # A large deletion frees everything at once. Its values stay for as long as they safely fit.
+            is_urgent = needed or has_alarm or used >= quota * limits.NEAR_QUOTA_BACK_OFF_SHARE
+            surplus = quota if is_urgent else quota * _SURPLUS_SHARE
+            if chosen := self._history.revision_that_frees(excess, surplus):
+                await self._compact(chosen, used)
         elif needed and used + needed >= quota:
             node.quota.raise_alarm()
             self._waiting.refuse_all(errors.ERR_NO_SPACE())
@@ -168,11 +178,12 @@ class QuotaCompactor:
         node.quota.delay = self._waiting.delay if share < limits.NEAR_QUOTA_BACK_OFF_SHARE else None
         if self._survey is not None and not self._survey.done():
             return
+        if abs(share - self._surveyed_share) >= limits.NEAR_QUOTA_GAIN_SHARE:
+            self._next_survey = -math.inf
         if share < limits.NEAR_QUOTA_START_SHARE - limits.NEAR_QUOTA_GAIN_SHARE:
             node.problems.clear("quota-live-data")
-            self._next_survey = -math.inf
         elif share >= limits.NEAR_QUOTA_START_SHARE and node.timers.time() >= self._next_survey:
-            self._next_survey = node.timers.time() + _SURVEY_SECONDS
+            self._next_survey, self._surveyed_share = node.timers.time() + _SURVEY_SECONDS, share
             self._survey = self._tasks.spawn(self._report_live(live))
 
     async def _report_live(self, live: int) -> None:

@@ -34,12 +34,12 @@ class HistorySizes:
         """What a compaction at the last measured revision would free."""
         return sum(size for _, size in self._parts)
 
-    def revision_that_frees(self, wanted_bytes: float) -> int:
-        """Return the oldest revision whose compaction frees this much, or 0 if there is none."""
+    def revision_that_frees(self, wanted_bytes: float, surplus_bytes: float) -> int:
+        """Return the oldest revision whose compaction frees this much, or 0 if it exceeds the surplus."""
         for main, size in self._parts:
             wanted_bytes -= size
             if wanted_bytes <= 0:
-                return main
+                return main if -wanted_bytes <= surplus_bytes else 0
         return 0
 
     def step(self, until: int) -> bool:
@@ -72,6 +72,6 @@ class HistorySizes:
     def _add(self, main: int, size: int) -> None:
         if not size or main <= self._store.compact_revision:
             return
-        if self._parts and self._parts[-1][1] < self._precision_bytes:
+        if self._parts and (self._parts[-1][0] == main or self._parts[-1][1] < self._precision_bytes):
             size += self._parts.pop()[1]
         self._parts.append((main, size))

@@ -619,8 +619,8 @@ class WatchHub:
         """Return whether watchers that catch up, and are not blocked, need an earlier revision."""
         return (
             self.unsynced.next_cursor(0, revision) < revision
-            or any(large.revision < revision for large in self.large)
-            or (self.partly_read is not None and self.partly_read[0].next_revision < revision)
+            or any(large.revision <= revision for large in self.large)  # for its previous values
+            or (self.partly_read is not None and self.partly_read[0].next_revision <= revision)
         )
 
     def _advance_large(self, revisions: LargeRevisions) -> None:

@@ -39,7 +39,7 @@ def room_for_copy(directory: str, copy_bytes: int) -> Iterator[None]:
     needed = sum(_reserved) + copy_bytes + spare
     if disk_space(directory).free < needed:
         reason = os.strerror(errno.ENOSPC)
-        raise OSError(errno.ENOSPC, f"{reason}: a copy needs {human_bytes(needed)}")
+        raise OSError(errno.ENOSPC, f"{reason}: a copy needs {human_bytes(needed)}, with room for new writes")
     _reserved.append(copy_bytes)
     try:
         yield

@@ -115,13 +115,17 @@ def test_a_certificate_from_another_ca_with_the_same_name_is_not_signed(cert, cr
     cert("renew ../other/stranger/server.crt", refused="signature")
 
 
-def test_a_revoked_certificate_stays_revoked(cert, created):
+@pytest.mark.parametrize("was_renewed", [False, True])
+def test_a_revoked_certificate_stays_revoked(cert, created, was_renewed):
     old, now = load("root.crt"), datetime.now(UTC)
     entry = x509.RevokedCertificateBuilder().serial_number(old.serial_number).revocation_date(now).build()
     builder = (
         x509.CertificateRevocationListBuilder().issuer_name(old.issuer).last_update(now).next_update(now)
     )
     crl = builder.add_revoked_certificate(entry).sign(key_of("ca"), SHA256())
+    if was_renewed:
+        cert("renew root.crt")
+        old = load("root.crt")
     Path("clients.crl").write_bytes(crl.public_bytes(Encoding.DER))
     assert "skipped root.crt" in cert("renew").stderr
     assert load("root.crt") == old

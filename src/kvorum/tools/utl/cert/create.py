@@ -3,7 +3,7 @@
 import os
 import re
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from datetime import timedelta
 from ipaddress import ip_address
 from pathlib import Path
@@ -117,9 +117,15 @@ def _pair(stem: Path, certificate: ChainLink, key: PrivateKey) -> dict[Path, byt
 def _write(files: dict[Path, bytes]) -> None:
     """Write the files by folder. The CAs come first, so that no certificate exists without its CA."""
     _check_absent(list(files))
-    for folder in dict.fromkeys(path.parent for path in files):
-        folder.mkdir(mode=0o700, exist_ok=True)
-        paths = [path for path in files if path.parent == folder]
-        for path in paths:
-            create_file(path, files[path], 0o600 if path.suffix == ".key" else 0o644)
-        print("created", *paths)
+    folders = dict.fromkeys(path.parent for path in files)
+    with ExitStack() as undo:  # so that the command can be repeated after a failure
+        for folder in folders:
+            if not folder.is_dir():
+                folder.mkdir(mode=0o700)
+                undo.callback(folder.rmdir)
+            for path in (path for path in files if path.parent == folder):
+                create_file(path, files[path], 0o600 if path.suffix == ".key" else 0o644)
+                undo.callback(path.unlink)
+        undo.pop_all()
+    for folder in folders:
+        print("created", *(path for path in files if path.parent == folder))

@@ -28,8 +28,7 @@ def renew(directory: Path, paths: Sequence[Path], lifetime: timedelta | None, *,
     """Renew the certificates in ``paths`` with the CAs in ``directory``. Raises CtlError and OSError."""
     chosen, stored = files.read_certificates(paths), files.read_certificates([directory])
     authorities = _authorities(directory, stored)
-    crls = [crl for path in {directory, *paths} for crl in files.read_revocation_lists(path)]
-    revoked = {(crl.issuer.public_bytes(), entry.serial_number) for crl in crls for entry in crl}
+    revoked = _revoked_keys([directory, *paths], stored | chosen)
     issuers = {certificate.issuer for chain in (stored | chosen).values() for certificate in chain}
     cas: dict[bytes, ChainLink] = {}
     leaves: dict[bytes, ChainLink] = {}
@@ -41,8 +40,8 @@ def renew(directory: Path, paths: Sequence[Path], lifetime: timedelta | None, *,
             if _is_ca(old, issuers):
                 if extends_cas and old.der not in cas:
                     print(f"skipped {path}: it is not a root CA whose key is in {directory}", file=sys.stderr)
-            elif (old.issuer, old.parsed.serial_number) in revoked:
-                print(f"skipped {path}: it is revoked", file=sys.stderr)
+            elif old.key_info in revoked:
+                print(f"skipped {path}: a certificate for its key is revoked", file=sys.stderr)
             else:
                 authority = _issuer(old, authorities, directory)
                 leaves[old.der] = authority.renew(old, lifetime)
@@ -52,6 +51,15 @@ def renew(directory: Path, paths: Sequence[Path], lifetime: timedelta | None, *,
     if not cas and not leaves:
         raise CtlError(EXIT_ERROR, "found nothing to renew; a CA needs --ca, and its key in --certs-dir")
     _write(stored, chosen, cas, leaves)
+
+
+def _revoked_keys(paths: Sequence[Path], current: Mapping[Path, list[ChainLink]]) -> set[bytes]:
+    """Return the public keys of the revoked certificates, including those that a renewal has replaced."""
+    crls = [crl for path in set(paths) for crl in files.read_revocation_lists(path)]
+    revoked = {(crl.issuer.public_bytes(), entry.serial_number) for crl in crls for entry in crl}
+    replaced = [file for folder in {path.parent for path in current} for file in folder.glob("[!.]*.until-*")]
+    known = [cert for chain in (*current.values(), *map(files.read_chain, replaced)) for cert in chain]
+    return {cert.key_info for cert in known if (cert.issuer, cert.parsed.serial_number) in revoked}
 
 
 def _is_ca(certificate: ChainLink, issuers: set[bytes]) -> bool:
@@ -122,8 +130,9 @@ def _write(
             if replaced := [old for old in chain if old.der in replacements]:
                 changes[path.resolve()] = (path, replaced[0], _substitute(path, replacements))
     for path, old, data in changes.values():
-        backup = Path(f"{path}.until-{old.parsed.not_valid_after_utc:%Y%m%d}")
-        if old.der in cas and not backup.exists():
+        # The old certificate stays valid, and can be revoked only by its serial number.
+        backup = Path(f"{path}.until-{old.parsed.not_valid_after_utc:%Y%m%d}-{old.parsed.serial_number:x}")
+        if not backup.exists():
             files.create_file(backup, path.read_bytes(), 0o600)
         files.replace_file(path, data)
         print(f"renewed {path} ({subject(old)}) until {expiry((cas | leaves)[old.der])}", flush=True)
