@@ -30,6 +30,8 @@ Urls = tuple[str, ...]
 """The peer URLs of one member."""
 
 _MAX_CALLERS: Final = 32
+_IDLE_SURVEYS: Final = 10
+"""An idle, healthy cluster makes one in so many surveys. A member whose status changes calls at once."""
 _MAX_TEXT: Final = 500
 """The longest part of a refusal that is shown, because any server may have sent it."""
 
@@ -60,6 +62,16 @@ class WaitingPeer(NamedTuple):
 def _may_list(peer: PeerStatus, own: PeerStatus) -> bool:
     """Return whether a peer's member list has this member, or is unknown."""
     return not peer.members or entry_for(own, peer) is not None
+
+
+def _is_healthy(own: PeerStatus, responses: Responses) -> bool:
+    """Return whether all members follow one leader, need nothing, and would call if that changed."""
+    if responses.silent or responses.callers:
+        return False
+    return all(
+        member.admits and member.is_current and member.leader == own.leader and not member.is_damaged
+        for member in (own, *responses.statuses)
+    )
 
 
 def _addresses_in(statuses: Iterable[PeerStatus]) -> list[Urls]:
@@ -97,6 +109,9 @@ class StatusExchange:
         """By the address of a caller, the ID under which it last listed this member while that waited."""
         self.last = Responses([], {})
         """The responses of the last ``survey``."""
+        self._healthy_as: PeerStatus | None = None
+        """This member's status at the last survey, if all was healthy and no peer has changed since."""
+        self._skipped = 0
         self.aliases: Final[list[str]] = []
         """The URLs at which this process has reached itself, although its flags spell them differently."""
         self.waiting: Final[dict[int, WaitingPeer]] = {}
@@ -115,6 +130,8 @@ class StatusExchange:
                 if sender.state != BLANK and _may_list(sender, own):
                     self._note_caller(sender.peer_urls)
                 self._note(sender)
+                if all(replace(peer, address="") != sender for peer in self.last.statuses):
+                    self._healthy_as = None
         return HttpResponse(200, own.encode(), (APPLICATION_JSON,))
 
     def refuse_raft(self, request: HttpRequest) -> HttpResponse:
@@ -141,7 +158,10 @@ class StatusExchange:
     async def survey(self, known: Sequence[Urls]) -> Responses:
         """Ask the known addresses and the callers. Without a leader, also ask the members that they list."""
         own, called_from = self.own(), list(self._callers)
-        others = called_from.copy()
+        self._skipped = (self._skipped + 1) % _IDLE_SURVEYS if own == self._healthy_as else 0
+        if self._skipped:
+            return self.last
+        self._healthy_as, others = own, called_from.copy()
         if not own.leader:
             known = [*known, *_addresses_in(self.last.statuses)]
             others += _addresses_in(caller for caller in self.last.callers if caller_counts(own, caller))
@@ -154,6 +174,8 @@ class StatusExchange:
         for urls in (own.peer_urls, own.entry.peer_urls if own.entry else ()):  # it need not reach itself
             silent.pop(tuple(sorted(urls)), None)
         self.last = Responses(peers, silent, callers)
+        if not _is_healthy(own, self.last):
+            self._healthy_as = None
         return self.last
 
     def _awaits_return(self, own: PeerStatus, caller: PeerStatus) -> bool:
