@@ -54,7 +54,7 @@ class Network(ExitStack):
         )
         pid = self._hold((*_enter(self._pid), "unshare", "--net", "--mount"), setup)
         self.run("ip", "link", "set", link, "master", "hub", "up")
-        return Machine(self, name, address, pid)
+        return Machine(self, name, address, pid, link)
 
     def run(self, *command):
         """Run a command at the bridge. Machines that are added later inherit what it mounts."""
@@ -76,8 +76,9 @@ def _enter(pid):
 class Machine:
     """A machine with Kvorum in /opt/kvorum."""
 
-    def __init__(self, network, name, address, pid):
+    def __init__(self, network, name, address, pid, link):
         self.name, self.address = name, address
+        self.link = link  # the name of its port at the bridge
         self.root = network.directory / name
         self.log = self.root / "log"
         self.environment = {"PATH": "/usr/local/bin:/usr/bin:/bin"}

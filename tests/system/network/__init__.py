@@ -1,0 +1,1 @@
+"""Clusters in network namespaces, with slow links and silently dropped packets (``make test-network``)."""
