@@ -88,6 +88,10 @@ class PeerCallbacks:
         """Note that messages to a member were lost."""
         self.driver.unreachable(member_id)
 
+    def peer_exited(self, member_id: int) -> None:
+        """Begin an election early if that member is the leader."""
+        self.driver.peer_exited(member_id)
+
     def not_sent(self, message: Message) -> None:
         """Propose requests again that could not be forwarded to the leader."""
         self.driver.not_sent(message)

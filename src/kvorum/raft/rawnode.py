@@ -281,6 +281,18 @@ class RawNode:
         """Start an election now, if this member is a voter without unapplied membership changes."""
         self._raft.hup()
 
+    def forget_leader(self) -> bool:
+        """Grant votes without waiting for the election timeout, until the leader sends another message.
+
+        Returns False, and does nothing, unless this member is a follower that uses pre-votes. Without them,
+        one follower that is mistaken could depose a working leader. Source: etcd-io/raft (ForgetLeader).
+        """
+        raft = self._raft
+        if self.is_leader or raft.lead == NONE or not raft._pre_vote:
+            return False
+        raft.lead = NONE
+        return True
+
     def step(self, message: Message) -> bool:
         """Handle a message from another member. Returns False for a proposal that can't be accepted now.
 

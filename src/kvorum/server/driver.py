@@ -7,6 +7,7 @@ simulated one.
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, final
 
 from kvorum.errors import ERR_STOPPED
@@ -21,7 +22,14 @@ from kvorum.server.proposer import ignore_result
 from kvorum.server.snapshots.local import Snapshots
 from kvorum.server.watch_driver import WatchDriver
 from kvorum.state import request_numbers
-from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.logging import Logger, hex_id
+
+_FIRST_TURN_HEARTBEATS: Final = 0.25
+"""How long the first voter waits to campaign after the leader's exit, so that the others notice it too."""
+_TURN_HEARTBEATS: Final = 0.75
+"""How much longer each further voter waits. Votes split only if a message takes longer than that."""
+_TURNS_PER_VOTER: Final = 2
+"""A second turn is needed if the others still believed in the leader during the first."""
 
 
 @final
@@ -73,10 +81,35 @@ class Driver:
         if not self._stopped:
             self._raft.report_unreachable(member_id)
 
+    def peer_exited(self, member_id: int) -> None:
+        """Begin an election early if the member whose process seems to have exited is the leader.
+
+        A firewall can give the same impression, so this is only a pre-vote, which the members that still hear
+        the leader ignore. The voters take turns in the order of their IDs, to avoid a split vote.
+        """
+        raft, node = self._raft, self.node
+        if self._stopped or member_id != raft.lead:
+            return
+        voters = sorted(set(raft.status().conf_state.voters) - {member_id})
+        if self.position.member_id not in voters or not raft.forget_leader():
+            return
+        self._log.info("leader refuses connections; starting an election early", leader_id=hex_id(member_id))
+        self._loop.schedule_round()
+        campaign = partial(self._campaign_if_leaderless, raft.term)
+        for turn, voter in enumerate(voters * _TURNS_PER_VOTER):
+            if voter == self.position.member_id:
+                heartbeats = _FIRST_TURN_HEARTBEATS + turn * _TURN_HEARTBEATS
+                node.timers.call_later(heartbeats * node.options.heartbeat_seconds, campaign)
+
+    def _campaign_if_leaderless(self, term: int) -> None:
+        if not self._stopped and self._raft.term == term and not self._raft.lead:
+            self._loop.run_or_stop_member(self._raft.campaign)
+            self._loop.schedule_round()
+
     def not_sent(self, message: Message) -> None:
         """Keep requests that could not be forwarded to the leader for the next tick, or the next leader.
 
-        A leader that has died remains the leader until the election timeout.
+        A leader that has died may remain the leader until the election timeout.
         """
         if not self._stopped and message.type == MSG_PROP:
             self.node.proposer.proposals.repeat([entry.data for entry in message.entries if entry.data])

@@ -175,6 +175,9 @@ class FakeMember:
         self.lost.append(member_id)
         self.changed.set()
 
+    def peer_exited(self, member_id: int) -> None:
+        """Do nothing, because this member holds no elections."""
+
     def not_sent(self, message: Message) -> None:
         """Record the message."""
         self.unsent.append(message)

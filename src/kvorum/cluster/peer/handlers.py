@@ -182,6 +182,7 @@ class RaftHandlers:
             self._refuse("ignored streaming request; ID mismatch", {"remote-peer-id-header": wanted, **names})
             return self._error(412, "to field mismatch", streaming=True)
         peer.applies_v2 = headers.applies_v2(request)
+        peer.is_kvorum = headers.is_kvorum(request)
         peer.has_old_tokens = headers.has_old_tokens(request)
         writer = peer.msgapp_writer if folder == MSGAPP_PATH else peer.message_writer
         stream = OutgoingStream(self._stream_head(), self._stream_lost)

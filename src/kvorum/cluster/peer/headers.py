@@ -89,17 +89,24 @@ def supports_streams(version: str) -> bool:
     return parse_version(version) >= _FIRST_WITH_STREAMS
 
 
+def is_kvorum(request: HttpRequest) -> bool:
+    """Return whether the sender runs Kvorum, and not etcd."""
+    return request.header(_KVORUM_VERSION.lower()) is not None
+
+
 def applies_v2(request: HttpRequest) -> bool:
     """Return whether the sender applies v2 requests from the log. Raises ValueError for a bad version."""
-    is_kvorum = request.header(_KVORUM_VERSION.lower()) is not None
-    return is_kvorum or parse_version(request.header("x-server-version")) < _FIRST_WITHOUT_V2
+    return is_kvorum(request) or parse_version(request.header("x-server-version")) < _FIRST_WITHOUT_V2
 
 
 def has_old_tokens(request: HttpRequest) -> bool:
     """Return whether the sender numbers simple tokens as etcd did up to 3.5.2 (``state/auth/tokens.py``)."""
     release = _VERSION.fullmatch(request.header("x-server-version") or "")
-    is_kvorum = request.header(_KVORUM_VERSION.lower()) is not None
-    return release is not None and not is_kvorum and (*map(int, release.groups()),) < _FIRST_WITH_NEW_TOKENS
+    return (
+        release is not None
+        and not is_kvorum(request)
+        and (*map(int, release.groups()),) < _FIRST_WITH_NEW_TOKENS
+    )
 
 
 def incompatibility(identity: MemberIdentity, request: HttpRequest, log: Logger) -> str | None:

@@ -40,6 +40,9 @@ class LocalMember(Protocol):
     def unreachable(self, member_id: int) -> None:
         """Report that messages to a member were lost (``RawNode.report_unreachable``)."""
 
+    def peer_exited(self, member_id: int) -> None:
+        """Report that a Kvorum member has closed its streams and refuses connections. Called repeatedly."""
+
     def not_sent(self, message: Message) -> None:
         """Report a message of which the other member has certainly received nothing."""
 

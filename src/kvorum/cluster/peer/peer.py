@@ -3,12 +3,15 @@
 The type of a message decides how it is sent:
 
 - MsgSnap: by an upload, in a request of its own.
-- MsgApp: on the stream for MsgApp. While that stream is missing, on the general stream.
+- MsgApp: on the stream for MsgApp. While that stream is missing, a small one on the general stream, and a
+  large one by POST. Later appends wait for that POST. If one overtook it, the member would reject that
+  append, and Raft would send all entries in flight again.
 - All others: on the general stream.
 
 Without a stream, messages are sent by POST. Source of behaviour: etcd ``rafthttp/peer.go``, ``remote.go``.
 """
 
+from collections import deque
 from collections.abc import Sequence
 from typing import Final, final
 
@@ -28,7 +31,7 @@ from kvorum.cluster.peer.pipeline import SOURCE, Pipeline
 from kvorum.cluster.peer.probing import Prober
 from kvorum.cluster.peer.reader import StreamReader
 from kvorum.cluster.peer.snapshots import SnapshotSender
-from kvorum.cluster.peer.writer import StreamWriter
+from kvorum.cluster.peer.writer import PEER_STREAM_QUEUE, StreamWriter
 from kvorum.raft.codec import entries_size
 from kvorum.raft.types import (
     MESSAGE_NAMES,
@@ -47,6 +50,9 @@ MSGAPP_PATH: Final = "/raft/stream/msgapp"
 MESSAGE_PATH: Final = "/raft/stream/message"
 MSGAPP_STREAM: Final = "stream MsgApp v2"
 MESSAGE_STREAM: Final = "stream Message"
+
+_LARGE_APPEND_BYTES: Final = 64 * 1024
+"""Size of entries above which sending them twice costs more than making later appends wait."""
 
 LOCAL_TYPES: Final = frozenset((MSG_HUP, MSG_BEAT, MSG_UNREACHABLE, MSG_SNAP_STATUS, MSG_CHECK_QUORUM))
 """Message types that a member sends only to itself. From another member they are ignored (etcd
@@ -76,7 +82,10 @@ class Peer:
         link.log.info("starting remote peer", remote_peer_id=link.name)
         self.link: Final = link
         local, remote = link.identity.member_id, link.peer_id
-        self.pipeline: Final = Pipeline(link)
+        self.pipeline: Final = Pipeline(link, self._posted)
+        self._large_append: Message | None = None
+        """The large append that is being sent by POST."""
+        self._later_appends: Final[deque[Message]] = deque()
         self.msgapp_writer: Final = StreamWriter(
             link, MSGAPP_STREAM, lambda: MsgAppEncoder(frames), link.metrics.followers[link.name]
         )
@@ -87,11 +96,15 @@ class Peer:
             StreamReader(
                 link, MSGAPP_STREAM, MSGAPP_PATH, lambda: MsgAppDecoder(local, remote), self._receive
             ),
-            StreamReader(link, MESSAGE_STREAM, MESSAGE_PATH, self._new_decoder, self._receive),
+            StreamReader(
+                link, MESSAGE_STREAM, MESSAGE_PATH, self._new_decoder, self._receive, self._port_closed
+            ),
         )
         self.prober: Final = Prober(link)
         self.applies_v2: bool | None = None
         """Whether the member applies v2 requests from the log; None until it connects."""
+        self.is_kvorum = False
+        """Whether the member is known to run Kvorum, from its request for a stream."""
         self.has_old_tokens = False
         """Whether the member numbers simple tokens as etcd did up to 3.5.2."""
         link.log.info("started remote peer", remote_peer_id=link.name)
@@ -99,13 +112,24 @@ class Peer:
     def send(self, message: Message) -> None:
         """Queue a message, which the next ``flush`` writes."""
         kind = message.type
+        size = 0
         if kind == MSG_APP:
-            self.link.metrics.appends_sent.add(entries_size(message.entries))
+            if self._large_append is not None:
+                if len(self._later_appends) < PEER_STREAM_QUEUE:
+                    self._later_appends.append(message)
+                else:
+                    self._dropped(message, SOURCE)
+                return
+            size = entries_size(message.entries)
+            self.link.metrics.appends_sent.add(size)
         if kind == MSG_APP and self.msgapp_writer.is_connected:
             taken, name = self.msgapp_writer.push(message), "streamMsgAppV2"
         elif kind == MSG_SNAP:
             self._snapshots.send(message)
             return
+        elif size > _LARGE_APPEND_BYTES:
+            taken, name = self.pipeline.push(message), SOURCE
+            self._large_append = message if taken else None
         elif self.message_writer.is_connected:
             taken, name = self.message_writer.push(message), "streamMsg"
         else:
@@ -134,6 +158,7 @@ class Peer:
         self.msgapp_writer.stop()
         self.message_writer.stop()
         self.pipeline.stop()
+        self._later_appends.clear()
         self._snapshots.stop()
         for reader in self._readers:
             reader.stop()
@@ -146,7 +171,18 @@ class Peer:
         """Whether the member only waits for its turn to stop."""
         return self._decoder.is_terminating
 
+    def _port_closed(self) -> None:
+        """Report that the member seems to have exited, unless its own connection shows that it runs.
+
+        A member of etcd is never reported. As leader it renews leases without asking a majority, so if it
+        still ran behind a firewall, an early election could end those leases too soon.
+        """
+        if self.is_kvorum and not self.message_writer.is_connected:
+            self.link.member.peer_exited(self.link.peer_id)
+
     def _new_decoder(self) -> MessageDecoder:
+        if not self.message_writer.is_connected:
+            self.is_kvorum = False  # etcd may have replaced it
         self._decoder = MessageDecoder()
         return self._decoder
 
@@ -161,9 +197,34 @@ class Peer:
             if not refusal(message.to, message.from_, link.identity, member, link.log):
                 member.receive(message)
 
+    def _posted(self, message: Message, has_succeeded: bool) -> None:
+        if message is not self._large_append:
+            if not has_succeeded:
+                self._report_failed_post()
+            return
+        self._large_append = None
+        if not has_succeeded:
+            self._later_appends.clear()  # the member would reject them
+            self.link.member.unreachable(self.link.peer_id)
+        while self._later_appends and self._large_append is None:
+            self.send(self._later_appends.popleft())
+        self.flush()
+
+    def _report_failed_post(self) -> None:
+        """Report the member as unreachable, unless appends are on their way over another connection.
+
+        POSTs still time out for seconds after a link is repaired, and each report makes Raft send all entries
+        in flight again. Without a report, Raft finds a lost append after the next heartbeat.
+        """
+        if self._large_append is None and not self.msgapp_writer.is_connected:
+            self.link.member.unreachable(self.link.peer_id)
+
     def _dropped(self, message: Message, name: str) -> None:
         link = self.link
-        link.member.unreachable(link.peer_id)
+        if name == SOURCE:
+            self._report_failed_post()
+        else:
+            link.member.unreachable(link.peer_id)
         link.member.not_sent(message)
         link.metrics.sent_failures[link.name] += 1
         _log_dropped(link, message, {"remote-peer-name": name})
@@ -180,7 +241,7 @@ class Remote:
         self.link: Final = link
         self.applies_v2: bool | None = None
         """As in `Peer`."""
-        self._pipeline: Final = Pipeline(link)
+        self._pipeline: Final = Pipeline(link, self._posted)
 
     def send(self, message: Message) -> None:
         """Queue a message."""
@@ -192,6 +253,10 @@ class Remote:
         """Cancel all requests to it."""
         self._pipeline.stop()
         self.link.metrics.active.pop(self.link.name, None)
+
+    def _posted(self, _message: Message, has_succeeded: bool) -> None:
+        if not has_succeeded:
+            self.link.member.unreachable(self.link.peer_id)
 
 
 def _log_dropped(link: Link, message: Message, more: dict[str, object]) -> None:

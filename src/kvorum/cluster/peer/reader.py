@@ -37,6 +37,7 @@ class StreamReader:
         path: the path of the request, without our id.
         make_decoder: returns a new decoder for each connection.
         receive: called with the messages of each piece of the stream.
+        port_closed: called each time that the peer's port refuses the connection.
     """
 
     def __init__(
@@ -46,6 +47,7 @@ class StreamReader:
         path: str,
         make_decoder: MakeDecoder,
         receive: Callable[[list[Message]], None],
+        port_closed: Callable[[], None] = lambda: None,
     ) -> None:
         self._link: Final = link
         self._log: Final = link.log
@@ -55,6 +57,7 @@ class StreamReader:
         self._headers: Final = (*link.identity.headers, ("X-Raft-To", link.name))
         self._make_decoder: Final = make_decoder
         self._receive: Final = receive
+        self._port_closed: Final = port_closed
         self._fields: Final = {"stream-reader-type": stream_type, **link.fields}
         self._log.info("started stream reader with remote peer", self._fields)
         self._task: Final = link.tasks.spawn(self._run())
@@ -87,6 +90,8 @@ class StreamReader:
             self._status.deactivate("dial", self._type, str(error) or "i/o timeout")
             if isinstance(error, MemberRemovedError):
                 self._link.member.removed_from_cluster()
+            elif isinstance(error.__cause__, ConnectionRefusedError):
+                self._port_closed()
             return
         async with response:
             self._status.activate()
