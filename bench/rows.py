@@ -127,7 +127,7 @@ _OTHER: Final = (
     _rate("json-get", "linearizable gets as JSON, 64 clients", None, checked.get_json, _H2LOAD),
 )
 _FAILOVER: Final = (
-    Row("kill-leader", "Duration: failover after kill -9 of the leader", COST, "ms", 1.0, cluster.failover),
+    Row("kill-leader", "Duration: failover after kill -9 of the leader", COST, "ms", 0.25, cluster.failover),
 )
 STANDING: Final = (
     Row(
