@@ -200,7 +200,7 @@ def explain(evidence: Evidence, silent: Mapping[tuple[str, ...], str]) -> Explan
     voting = [member for member in members if member.can_vote]
     # Raft dials the listed addresses, so members that have all moved never reach each other.
     if majority_among(voting) and any(member.is_at_listed_address for member in voting):
-        return Explanation("the cluster is electing a leader")
+        return Explanation("a majority of the voters responds, but no leader does")
     return _without_quorum(members, silent)
 
 

@@ -56,6 +56,8 @@ def _may_be_reused_address(seen: Observation, head: PeerStatus) -> bool:
     # The operator has asked for a join, or the cluster has a reason not to list its former members.
     if seen.only_joins or head.returning or head.is_restored:
         return False
+    if head.name in seen.listed_names[:1]:  # a cluster grows from its first member, one host at a time
+        return False
     listed = {url for member in head.members for url in member.peer_urls}
     return sum(map(listed.isdisjoint, seen.silent)) >= len(head.members)
 
