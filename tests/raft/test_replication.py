@@ -379,6 +379,25 @@ def test_probe_sends_one_message_until_it_is_answered() -> None:
     assert pr.match == cluster[1].raft.status().last_index
 
 
+@pytest.mark.parametrize("size", [900, 100_000])
+def test_repeated_probes_do_not_repeat_the_missing_entries(size: int) -> None:
+    """On a slow link, many heartbeats are answered before the first append is."""
+    cluster = Cluster(3)
+    cluster.campaign(1)
+    cluster.isolate(3)
+    for _ in range(100):
+        cluster.propose(1, bytes(size))
+    cluster[1].raft.report_unreachable(3)
+    cluster.heal()
+    cluster.sent.clear()
+    cluster.lost = lambda m: m.from_ == 3 and m.type == MSG_APP_RESP
+    cluster.tick(8)
+    cluster.lost = lambda _: False
+    cluster.tick(2)
+    assert terms(cluster[3]) == terms(cluster[1])
+    assert sum(codec.entries_size(m.entries) for m in cluster.sent if m.to == 3) <= 1.2 * 100 * size
+
+
 def test_window_is_limited_by_messages() -> None:
     """At most max_inflight_messages are unanswered; a heartbeat response permits one empty append."""
     cluster = Cluster(3, max_inflight_messages=3, check_quorum=False)

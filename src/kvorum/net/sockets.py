@@ -8,7 +8,9 @@ import asyncio
 import errno
 import os
 import socket
+import sys
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final, Protocol, final
 
 from kvorum.base.urls import Url, join_host_port
@@ -20,6 +22,13 @@ TCP_KEEPALIVE_SECONDS: Final = 30
 """Time without data after which TCP checks if the other side still has the connection (as etcd). A machine
 that lost power closes nothing. Without this check, a snapshot upload would wait minutes for its response, and
 a listener would keep the connections of such clients for hours or forever."""
+TCP_STALL_SECONDS: Final = 90
+"""Time after which TCP ends a connection whose other side acknowledges nothing (Linux's default: 15 minutes).
+Linux also counts the time in which a reader accepts no data, so this exceeds our limits for slow readers."""
+_KEEPALIVE_PROBES: Final = 6
+"""Checks of an idle connection within that time. With fewer, a lossy link could lose all of them."""
+_BYTES_ACKED: Final = slice(120, 128)
+"""The position of ``tcpi_bytes_acked`` in Linux's ``struct tcp_info``."""
 
 ANY_IPV4: Final = "0.0.0.0"  # noqa: S104 - only used if a URL asks for it
 _TCP_KEEPIDLE: Final[int] = getattr(socket, "TCP_KEEPIDLE", 0x10)
@@ -90,14 +99,27 @@ def end_sending(transport: asyncio.Transport) -> None:
 
 
 def keep_alive(connection: socket.socket | None) -> None:
-    """Make TCP end a connection whose other machine has restarted or is gone. Ignores None.
+    """Make TCP end a connection whose other machine has restarted or is unreachable. Ignores None.
 
     The connections of a listening socket inherit the setting.
     """
     if connection is not None:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         connection.setsockopt(socket.IPPROTO_TCP, _TCP_KEEPIDLE, TCP_KEEPALIVE_SECONDS)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, TCP_KEEPALIVE_SECONDS)
+        interval = (TCP_STALL_SECONDS - TCP_KEEPALIVE_SECONDS) // _KEEPALIVE_PROBES
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, interval)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, _KEEPALIVE_PROBES)
+        if sys.platform == "linux":  # TCP sends no keepalive while data is unacknowledged
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, TCP_STALL_SECONDS * 1000)
+
+
+def acknowledged_bytes(connection: socket.socket | None) -> int:
+    """Return how many bytes the other machine has acknowledged, or 0 if the kernel does not say."""
+    info = b""
+    if sys.platform == "linux" and connection is not None:
+        with suppress(OSError):  # a Unix socket, or a closed one
+            info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_ACKED.stop)
+    return int.from_bytes(info[_BYTES_ACKED], sys.byteorder)
 
 
 def listen_tcp(host: str, port: str, *, reuse_port: bool = False, only_ipv4: bool = False) -> socket.socket:

@@ -33,7 +33,7 @@ from kvorum.raft.codec import decode_conf_change_v2, entries_size
 from kvorum.raft.confchange import ConfChangeError, Configuration
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.log import NO_TERM, NOT_MATCHING, RaftLog
-from kvorum.raft.progress import PROBE, REPLICATE, SNAPSHOT, Inflights, Progress
+from kvorum.raft.progress import PROBE, PROBE_BYTES, REPLICATE, SNAPSHOT, Inflights, Progress
 from kvorum.raft.reads import PendingReads, ReadState, confirm_each_other
 from kvorum.raft.types import (
     ENTRY_CONF_CHANGE_V2,
@@ -688,10 +688,15 @@ class Raft:
         if previous_term == NO_TERM:
             return self._maybe_send_snapshot(to, pr)
         entries: list[Entry] = []
-        if pr.state != REPLICATE or not pr.inflights.is_full():
-            entries = log.slice_up_to_size(pr.next, log.last_index + 1, self._limits.max_size_per_message)
+        size = self._limits.max_size_per_message
+        if pr.state == PROBE:
+            entries = log.slice_up_to_size(pr.next, log.last_index + 1, min(size, PROBE_BYTES))
+        elif not pr.inflights.is_full():
+            entries = log.slice_up_to_size(pr.next, log.last_index + 1, size)
         if not entries and not send_if_empty:
             return False
+        if pr.state == PROBE and entries_size(entries) > PROBE_BYTES:
+            entries, pr.paused = [], True  # a large entry waits until the logs are known to agree
         self._send(
             Message(
                 MSG_APP, to, index=previous, log_term=previous_term, entries=entries, commit=log.committed

@@ -2,8 +2,8 @@
 
 A member is in one of three states:
 
-- PROBE: the leader does not know where the two logs agree. It sends one message, and waits for its response
-  or for the next heartbeat response.
+- PROBE: the leader does not know where the two logs agree. It sends one small message, and waits for its
+  response or for the next heartbeat response.
 - REPLICATE: the leader knows it, and sends without waiting, up to a window of messages and bytes.
 - SNAPSHOT: the leader has sent a snapshot, and sends nothing more until the transfer succeeds or fails.
 """
@@ -15,6 +15,10 @@ PROBE: Final = 0
 REPLICATE: Final = 1
 SNAPSHOT: Final = 2
 STATE_NAMES: Final = ("StateProbe", "StateReplicate", "StateSnapshot")
+
+PROBE_BYTES: Final = 1024
+"""Size of the entries in a probe. It may be rejected, and is repeated after each heartbeat, so the copies of
+a full message would fill a slow link (etcd: a full message)."""
 
 
 @final

@@ -181,6 +181,7 @@ class FakeMember:
     def not_sent(self, message: Message) -> None:
         """Record the message."""
         self.unsent.append(message)
+        self.changed.set()
 
     def snapshot_sent(self, member_id: int, ok: bool) -> None:
         """Record the result of a snapshot."""

@@ -261,7 +261,7 @@ def test_queued_messages_are_sent_when_the_peer_reads_again(run: Run) -> None:
         async with FakeMember(A) as a:
             a.transport.add_peer(B, [a.url])
             stream = await a.dial(B, buffer_bytes=4096)
-            said = [append(index, 1, 100_000) for index in range(100)]
+            said = [append(index, 1, 50_000) for index in range(200)]
             for message in said:
                 a.transport.send([message])
             decoder = MessageDecoder(1 << 30)
@@ -279,7 +279,7 @@ def test_small_messages_in_a_queue_are_counted(run: Run) -> None:
         async with FakeMember(A) as a:
             a.transport.add_peer(B, [a.url])
             await a.dial(B, buffer_bytes=4096)
-            a.transport.send([append(0, 1, 8_000_000)])
+            a.transport.send([append(0, 1, 50_000)] * 160)
             a.transport.send([vote(B, A)] * (PEER_STREAM_QUEUE + 5))
             assert a.lost == [B] * 5
 

@@ -23,7 +23,7 @@ from kvorum.net.http1.client_connection import NotSentError, RequestError
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.listener import Listener
-from kvorum.net.sockets import TCP_KEEPALIVE_SECONDS
+from kvorum.net.sockets import TCP_KEEPALIVE_SECONDS, TCP_STALL_SECONDS
 from kvorum.telemetry.logging import Logger
 from tests.cluster.peer.test_hostile import STREAM, chunk, peer_that, saying
 from tests.cluster.peer.test_transport import Run, run
@@ -319,6 +319,10 @@ def test_a_peer_without_power_is_noticed(run: Run) -> None:
                 assert connection.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) == 1
                 idle = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)
                 assert idle == TCP_KEEPALIVE_SECONDS
+                with connected_to(connection.getsockname()[1]) as accepted:
+                    for end in (connection, accepted):
+                        timeout = end.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
+                        assert timeout == TCP_STALL_SECONDS * 1000
 
     run(talk())
 

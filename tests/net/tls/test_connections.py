@@ -6,6 +6,7 @@ import os
 import select
 import socket
 import ssl
+import struct
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
@@ -194,7 +195,7 @@ def test_clients_without_tls(server: Serving) -> None:
         b"\x80\x2e\x01": b"",
         b"\x16\x03\x01\xff\xff": b"",
         b"\0": b"",
-        b"": b"",
+        b"\x16\x03\x01": b"",
     }
     for said, answer in cases.items():
         assert server.talk(said) == answer, said
@@ -202,6 +203,16 @@ def test_clients_without_tls(server: Serving) -> None:
     refusals(server, '"error":"tls: unsupported SSLv2 handshake received"')
     refusals(server, '"error":"tls: oversized record received with length 65535"')
     refusals(server, '"error":"EOF"')
+
+
+def test_a_tcp_check_logs_no_warning(server: Serving) -> None:
+    """A load balancer connects and closes. HAProxy resets the connection instead."""
+    assert server.talk(b"") == b""
+    with server.connect() as check:
+        check.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    server.talk(b"SSH-2.0-x\r\n")
+    refusals(server, "does not look like a TLS handshake")
+    assert server.log.text().count('"level":"warn"') == 1
 
 
 def test_garbage_after_a_hello(server: Serving, authority: Authority) -> None:

@@ -6,6 +6,7 @@ is sent. Source of behaviour: etcd ``rafthttp/pipeline.go``.
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from time import perf_counter
 from typing import Final, final
 
@@ -39,8 +40,10 @@ class Pipeline:
     Invariant: ``_queue`` is empty unless PEER_PIPELINE_CONNECTIONS tasks are running.
     """
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: Link, posted: Callable[[Message, bool], None]) -> None:
+        """``posted`` is called after each POST, with its message and whether it has succeeded."""
         self._link: Final = link
+        self._posted: Final = posted
         self._headers: Final = (PROTOBUF_CONTENT, *link.identity.headers)
         self._queue: Final[deque[Message]] = deque()
         self._tasks: Final[dict[asyncio.Task[None], None]] = {}
@@ -94,7 +97,7 @@ class Pipeline:
                 link.metrics.sent_failures[link.name] += 1
                 if isinstance(error, MemberRemovedError):
                     link.member.removed_from_cluster()
-                link.member.unreachable(link.peer_id)
+                self._posted(message, False)
                 if isinstance(error, NotSentError):
                     link.member.not_sent(message)
                 if message.type == MSG_APP:
@@ -104,6 +107,7 @@ class Pipeline:
                 link.metrics.sent_bytes[link.name] += len(data)
                 if message.type == MSG_APP:
                     link.metrics.followers[link.name].succeeded(1, perf_counter() - began)
+                self._posted(message, True)
 
 
 def check_post(link: Link, response: ClientResponse, url: str) -> None:

@@ -17,11 +17,12 @@ from kvorum.base import limits
 from kvorum.cluster.peer.append_stats import FollowerStats
 from kvorum.cluster.peer.codec import Encoder
 from kvorum.cluster.peer.peer_context import Link
+from kvorum.net.sockets import acknowledged_bytes
 from kvorum.raft.codec import entries_size
 from kvorum.raft.types import Message
 
 PEER_WRITE_SECONDS: Final = 5.0
-"""A stream whose peer reads nothing for this long is closed (etcd: ``DefaultConnWriteTimeout``)."""
+"""A stream whose peer receives nothing for this long is closed (etcd: ``DefaultConnWriteTimeout``)."""
 PEER_STREAM_QUEUE: Final = 4096
 """Messages queued for a stream whose peer does not read. Others are dropped (etcd: ``streamBufSize``)."""
 
@@ -35,7 +36,8 @@ class OutgoingStream(asyncio.Protocol):
     ``is_writable`` is False from the moment the transport's buffer is full until most of it was written.
     """
 
-    __slots__ = ("_head", "_loop", "_lost", "_progress_at", "_transport", "_unsent", "is_writable", "owner")
+    __slots__ = ("_acknowledged", "_head", "_loop", "_lost", "_progress_at", "_transport", "_unsent",
+                 "is_writable", "owner")  # fmt: skip
 
     def __init__(self, head: bytes, lost: Callable[["OutgoingStream"], None]) -> None:
         """``head`` is the answer to the request. ``lost`` is called when the connection is lost."""
@@ -44,6 +46,7 @@ class OutgoingStream(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._head = head
         self._progress_at = 0.0
+        self._acknowledged = 0
         self._unsent = 0
         self.owner: StreamWriter | None = None
         self.is_writable = True
@@ -92,11 +95,19 @@ class OutgoingStream(asyncio.Protocol):
             self._transport.write(b"%x\r\n%b\r\n" % (len(data), data))
 
     def is_stalled(self) -> bool:
-        """Return whether the peer has not read a byte for too long."""
-        if self.is_writable or self._transport is None:
+        """Return whether the peer has not received a byte for too long. Write a heartbeat after each call.
+
+        TCP's acknowledgements decide, where the kernel reports them. The transport's buffer is a poor
+        substitute: it stays empty long after a link has broken, and shrinks only in large steps.
+        """
+        if self._transport is None:
             return False
         now, unsent = self._loop.time(), self._size()
-        if unsent < self._unsent:
+        acknowledged = acknowledged_bytes(self._transport.get_extra_info("socket"))
+        if acknowledged:
+            if acknowledged > self._acknowledged:
+                self._progress_at, self._acknowledged = now, acknowledged
+        elif self.is_writable or unsent < self._unsent:
             self._progress_at, self._unsent = now, unsent
         return now - self._progress_at > PEER_WRITE_SECONDS
 

@@ -341,15 +341,15 @@ class PendingHandshake(asyncio.Protocol):
 
     def eof_received(self) -> bool:
         """Refuse the connection, because the client closed it."""
-        self.refuse("EOF")
+        self.refuse("EOF", by_client=True)
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Refuse the connection, because it is lost."""
         if exc is not None:
-            self.refuse(f"read tcp {self.endpoints()}: {explain(exc, server_side=True)}")
+            self.refuse(f"read tcp {self.endpoints()}: {explain(exc, server_side=True)}", by_client=True)
         else:
-            self.refuse("EOF")
+            self.refuse("EOF", by_client=True)
         self._transport = None
         if self._channel is not None:
             self._channel.leave_cache()
@@ -385,8 +385,12 @@ class PendingHandshake(asyncio.Protocol):
         if is_done and not transport.is_closing():  # the write may have failed
             self._check_certificate(channel, transport)
 
-    def refuse(self, reason: str, answer: bytes = b"") -> None:
-        """Refuse and log the connection. ``answer`` is sent to the client first."""
+    def refuse(self, reason: str, answer: bytes = b"", *, by_client: bool = False) -> None:
+        """Refuse and log the connection. ``answer`` is sent to the client first.
+
+        ``by_client`` says that the client has closed or reset it. Before the first byte, that is a load
+        balancer's TCP check, which deserves no warning.
+        """
         if not self._leave():
             return
         self._queue.refused += 1
@@ -398,7 +402,9 @@ class PendingHandshake(asyncio.Protocol):
             fields["ip-addresses"] = list(self._certificates[0].addresses)
             fields["dns-names"] = list(self._certificates[0].dns_names)
         message = f"rejected connection on {self._queue.endpoint} endpoint"
-        self._queue.log.warn(message, fields | {"error": reason})
+        is_check = by_client and not self._hello and not self._buffer
+        log = self._queue.log.debug if is_check else self._queue.log.warn
+        log(message, fields | {"error": reason})
         if self._transport is not None:
             if answer:
                 self._transport.write(answer)
