@@ -27,6 +27,23 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no leader."
 
+      - alert: KvorumLinkBroken
+        expr: max by (job, From, To) (kvorum_peer_link_broken{job=~"kvorum.*"}) == 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.From }} has no working connection to member {{ $labels.To }}; run kvorumctl doctor."
+
+      - alert: KvorumNoFaultTolerance
+        # The best connected member knows the most. A cluster with a single voter has no links, and is exempt.
+        expr: |
+          max by (job) (kvorum_fault_tolerance{job=~"kvorum.*"}) == 0
+          and on (job) kvorum_peer_link_broken{job=~"kvorum.*"}
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The failure of one more voter can stop {{ $labels.job }}; kvorumctl doctor says why."
+
       - alert: KvorumFrequentElections
         expr: increase(etcd_server_leader_changes_seen_total{job=~"kvorum.*"}[15m]) >= 4
         for: 5m

@@ -9,6 +9,7 @@ from kvorum.api.gate import OWN_SERVICES, Gate
 from kvorum.api.v3.service import Methods
 from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.base.urls import Url, is_loopback
+from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.settings import Config
 from kvorum.member.self_repair.report import RepairReporter, encodable, problem_messages
 from kvorum.net.grpc.server import StreamCall
@@ -49,7 +50,7 @@ class CheckupService:
         syncs: SlowSyncs,
         archiver: "Archiver | None",
         audit: AuditFile | None,
-        active_since: Callable[[int], float | None],
+        peers: PeerTransport,
         ignores_v3_auth: Callable[[], bool],
     ) -> None:
         self._config: Final = config
@@ -61,7 +62,7 @@ class CheckupService:
         self._syncs: Final = syncs
         self._archiver: Final = archiver
         self._audit: Final = audit
-        self._active_since: Final = active_since
+        self._peers: Final = peers
         self._ignores_v3_auth: Final = ignores_v3_auth
         self._started: Final = node.timers.time()
 
@@ -98,7 +99,7 @@ class CheckupService:
         now = node.timers.time()
         compacted = node.background_jobs.compaction_times.last_ended or self._started
         response = pb.VitalsResponse(
-            last_field=25,
+            last_field=26,
             quota_bytes=config.quota_bytes,
             quota_used_bytes=node.store.backend.quota_used_bytes,
             compact_revision=node.store.compact_revision,
@@ -111,7 +112,9 @@ class CheckupService:
         response.is_auth_enabled = self._gate.users.enabled
         response.keyless_leases = node.lessor.count_without_keys()
         for peer in node.cluster.others():
-            response.peers.add(id=peer.id, is_connected=self._active_since(peer.id) is not None)
+            response.peers.add(id=peer.id, is_connected=self._peers.active_since(peer.id) is not None)
+        for link in self._peers.broken_links():
+            response.broken_links.add(source=link.source, target=link.target, stalls=link.stalls)
         if self._audit is not None and self._audit.lost_total:
             response.lost_audit_lines = self._audit.lost_total
             response.audit_loss_age_seconds = self._audit.seconds_since_loss

@@ -4,18 +4,18 @@ import asyncio
 import platform
 import time
 from collections.abc import Mapping, Sequence
-from itertools import count
+from itertools import count, permutations
 from typing import Any, Final, final
 
 from kvorum import ETCD_VERSION
 from kvorum.api.http.health import HealthHandlers
+from kvorum.base.fault_tolerance import fault_tolerance
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.feature_gates import GATES, FeatureGates
 from kvorum.errors import DATA_LOSS, EtcdError
 from kvorum.member.start.bootstrap import DiskMetrics, MemberParts
 from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.proto.inspect_pb2 import DurationCounts, Sample
-from kvorum.raft.quorum import majority
 from kvorum.server.driver import Driver
 from kvorum.server.node import Node
 from kvorum.server.position import WRONG_DATA
@@ -65,8 +65,10 @@ class NodeHealth:
         voters = [voter.id for voter in node.cluster.voters()]
         if not self.has_leader() or len(voters) == 1 or node.cluster.local_id not in voters:
             return False
+        # A peer's report is too old to prove that a voter still runs, so only connected voters count.
         others = (voter for voter in voters if voter != node.cluster.local_id)
-        return sum(node.stalls.active_since(voter) is not None for voter in others) < majority(len(voters))
+        working = [voter for voter in others if node.stalls.active_since(voter) is not None]
+        return fault_tolerance(len(voters), working, self._peers.broken_links()) < 0
 
     def set_terminating(self, is_terminating: bool) -> None:
         """Tell the other members whether this one only waits for its turn to stop."""
@@ -98,6 +100,27 @@ class NodeHealth:
         while time.monotonic() - began < self._node.stalls.waited_for_disk():  # noqa: ASYNC110 - costs writes nothing
             await asyncio.sleep(_SYNC_POLL_SECONDS)
         self.serializable_read()
+
+
+def bind_links(metrics: Metrics, node: Node, peers: PeerTransport) -> None:
+    """Bind the fault tolerance, and the links between the voters that this member knows to be running."""
+
+    def running() -> list[int]:
+        return [
+            voter.id
+            for voter in node.cluster.voters()
+            if voter.id == node.cluster.local_id or ((peer := peers.peer(voter.id)) and peer.has_stream)
+        ]
+
+    def tolerance() -> int:
+        return max(0, fault_tolerance(len(node.cluster.voters()), running(), peers.broken_links()))
+
+    def links() -> Mapping[Labels, MetricValue]:
+        broken = {(link.source, link.target) for link in peers.broken_links()}
+        return {tuple(map(hex_id, ends)): int(ends in broken) for ends in permutations(running(), 2)}
+
+    metrics.bind("kvorum_fault_tolerance", tolerance)
+    metrics.bind("kvorum_peer_link_broken", links)
 
 
 def bind_metrics(

@@ -32,7 +32,7 @@ from kvorum.member.cluster_services import ClusterServices, MemberTransport
 from kvorum.member.console import MemberConsole
 from kvorum.member.interceptors import MemberInterceptors
 from kvorum.member.job_checks import JobChecks
-from kvorum.member.metrics import NodeHealth, bind_metrics, take_sample
+from kvorum.member.metrics import NodeHealth, bind_links, bind_metrics, take_sample
 from kvorum.member.scrub.scrubber import Scrubber
 from kvorum.member.scrub.service import add_scrubber
 from kvorum.member.self_repair.shell import SelfRepair
@@ -238,7 +238,7 @@ class RunningMember:
             syncs=self._syncs,
             archiver=self._archiver,
             audit=self._starting.audit,
-            active_since=self._transport.connections.active_since,
+            peers=self._transport.connections,
             ignores_v3_auth=lambda: v2 is not None and v2.access.ignores_v3_auth(),
         ).register(grpc)
 
@@ -406,6 +406,7 @@ class RunningMember:
         metrics.bind("kvorum_audit_lost_lines_total", lambda: 0 if audit is None else audit.lost_total)
         metrics.bind("kvorum_history_seconds", self._revision_clock.history_seconds)
         self._transport.connections.metrics.bind(metrics)
+        bind_links(metrics, self.node, self._transport.connections)
         self._transport.callbacks.source.bind(metrics)
         self._transport.callbacks.sink.bind(metrics)
         self._cluster_services.maintenance.bind(metrics)

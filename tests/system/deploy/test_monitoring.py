@@ -24,6 +24,8 @@ TARGETS = [target for panel in PANELS for target in panel["targets"]]
 SERIES = {
     "up": ("1+0", "0+0"),
     "etcd_server_has_leader": ("1+0", "0+0"),
+    "kvorum_peer_link_broken": ("0+0", "1+0"),
+    "kvorum_fault_tolerance": ("1+0", "0+0"),
     "etcd_server_leader_changes_seen_total": ("9+0", "9+1"),
     'grpc_server_handled_total grpc_type="unary",grpc_code="OK"': ("0+100", "0+100"),
     'grpc_server_handled_total grpc_type="unary",grpc_code="Unavailable"': ("0+1", "0+5"),

@@ -55,12 +55,13 @@ def link_heartbeat() -> Message:
     return Message(MSG_HEARTBEAT)
 
 
-def terminating_heartbeat() -> bytes:
-    """Return the heartbeat of a ``message`` stream whose sender only waits for its turn to stop (``/stopz``).
+def status_heartbeat(is_terminating: bool, link_report: bytes) -> bytes:
+    """Return the heartbeat of a ``message`` stream, with what ``/stopz`` needs to know of its sender.
 
-    etcd ignores the field. A request would not do: the names of pods vanish with their Service.
+    That is whether it only waits for its turn to stop, and its broken links (``link_state.py``).
+    etcd ignores the fields. A request would not do: the names of pods vanish with their Service.
     """
-    return frame(Message(MSG_HEARTBEAT, reject=True))
+    return frame(Message(MSG_HEARTBEAT, reject=is_terminating, context=link_report))
 
 
 def is_link_heartbeat(message: Message) -> bool:
@@ -218,14 +219,15 @@ class _Held:
 class MessageDecoder:
     """Decodes a ``message`` stream."""
 
-    __slots__ = ("_held", "_limit", "is_terminating")
+    __slots__ = ("_held", "_limit", "is_terminating", "link_report")
 
     def __init__(self, limit_bytes: int = limits.PEER_MESSAGE_BYTES) -> None:
         self._held: Final = _Held()
         self._limit: Final = limit_bytes
         self._held.keep(b"", 8)
         self.is_terminating = False
-        """Whether the last heartbeat was a ``terminating_heartbeat``."""
+        self.link_report = b""
+        """Both are those of the last ``status_heartbeat``."""
 
     def feed(self, data: bytes) -> list[Message]:
         """Add bytes. Returns the messages that are now complete, without heartbeats. Raises StreamError."""
@@ -245,6 +247,7 @@ class MessageDecoder:
             message = _message(data[at - size : at])
             if is_link_heartbeat(message):
                 self.is_terminating = message.reject
+                self.link_report = message.context
             else:
                 messages.append(message)
         self._held.keep(data[at:], need)

@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final, final
 
+from kvorum.base.fault_tolerance import BrokenLink
 from kvorum.base.urls import Url
 from kvorum.cluster.peer.codec import (
     EntryFrames,
@@ -22,10 +23,10 @@ from kvorum.cluster.peer.codec import (
     MessageEncoder,
     MsgAppDecoder,
     MsgAppEncoder,
-    terminating_heartbeat,
 )
 from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.interfaces import LocalMember
+from kvorum.cluster.peer.link_state import decode_report
 from kvorum.cluster.peer.peer_context import Link
 from kvorum.cluster.peer.pipeline import SOURCE, Pipeline
 from kvorum.cluster.peer.probing import Prober
@@ -142,10 +143,10 @@ class Peer:
         self.msgapp_writer.flush()
         self.message_writer.flush()
 
-    def send_heartbeat(self, is_terminating: bool) -> None:
+    def send_heartbeat(self, status_heartbeat: bytes) -> None:
         """Keep the streams alive, and close those that have stalled."""
         self.msgapp_writer.send_heartbeat()
-        self.message_writer.send_heartbeat(terminating_heartbeat() if is_terminating else b"")
+        self.message_writer.send_heartbeat(status_heartbeat)
 
     def update(self, urls: Sequence[Url]) -> None:
         """Set the member's URLs. Open streams stay open."""
@@ -179,6 +180,24 @@ class Peer:
         """
         if self.is_kvorum and not self.message_writer.is_connected:
             self.link.member.peer_exited(self.link.peer_id)
+
+    @property
+    def has_stream(self) -> bool:
+        """Whether the general stream is open in at least one direction."""
+        return self._readers[1].state.is_open or self.message_writer.is_connected
+
+    def broken_links(self, now: float) -> list[BrokenLink]:
+        """Return the directions in which the link to the member is broken. A stream's reader opens it."""
+        local, remote = self.link.identity.member_id, self.link.peer_id
+        stalls = any(reader.state.keeps_stalling(now) for reader in self._readers)
+        links = [] if self.message_writer.is_connected else [BrokenLink(remote, local)]
+        if stalls or not self._readers[1].state.is_open:
+            links.append(BrokenLink(local, remote, stalls))
+        return links
+
+    def reported_links(self) -> list[BrokenLink]:
+        """Return the broken links in the member's last heartbeat, unless that stream has ended."""
+        return decode_report(self._decoder.link_report) if self._readers[1].state.is_open else []
 
     def _new_decoder(self) -> MessageDecoder:
         if not self.message_writer.is_connected:

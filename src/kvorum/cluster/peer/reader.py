@@ -12,6 +12,7 @@ from kvorum.base import limits
 from kvorum.base.urls import Url
 from kvorum.cluster.peer.codec import Decoder
 from kvorum.cluster.peer.headers import CLUSTER_ID_MISMATCH, INCOMPATIBLE_VERSION, supports_streams
+from kvorum.cluster.peer.link_state import StreamState
 from kvorum.cluster.peer.peer_context import Link, MemberRemovedError
 from kvorum.net.http1.client import Response
 from kvorum.net.http1.client_connection import RequestError, Sink
@@ -57,6 +58,7 @@ class StreamReader:
         self._headers: Final = (*link.identity.headers, ("X-Raft-To", link.name))
         self._make_decoder: Final = make_decoder
         self._receive: Final = receive
+        self.state: Final = StreamState()
         self._port_closed: Final = port_closed
         self._fields: Final = {"stream-reader-type": stream_type, **link.fields}
         self._log.info("started stream reader with remote peer", self._fields)
@@ -87,6 +89,7 @@ class StreamReader:
                 response = await self._dial(url)
         except (OSError, MemberRemovedError, ValueError) as error:
             self._link.picker.unreachable(url)
+            self.state.dial_failed()
             self._status.deactivate("dial", self._type, str(error) or "i/o timeout")
             if isinstance(error, MemberRemovedError):
                 self._link.member.removed_from_cluster()
@@ -97,7 +100,10 @@ class StreamReader:
             self._status.activate()
             self._log.info("established TCP streaming connection with remote peer", self._fields)
             response.into(self._sink())
+            clock = asyncio.get_running_loop().time
+            self.state.opened(clock())
             reason = await _lost(response)
+            self.state.closed(clock(), response.connection.received_at)
         self._log.warn("lost TCP streaming connection with remote peer", {**self._fields, "error": reason})
         if not _is_end(reason):  # after a normal end, the next connection shows whether the peer is alive
             self._status.deactivate("read", self._type, reason)

@@ -12,13 +12,15 @@ from collections.abc import Callable, Sequence
 from typing import Final, final
 
 from kvorum.base import limits
+from kvorum.base.fault_tolerance import BrokenLink
 from kvorum.base.urls import Url, parse_url
 from kvorum.cluster.peer import headers
-from kvorum.cluster.peer.codec import EntryFrames
+from kvorum.cluster.peer.codec import EntryFrames, status_heartbeat
 from kvorum.cluster.peer.gate import PeerGate
 from kvorum.cluster.peer.handlers import RaftHandlers
 from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.interfaces import LocalMember, SnapshotToSend
+from kvorum.cluster.peer.link_state import encode_report
 from kvorum.cluster.peer.metrics import PeerMetrics
 from kvorum.cluster.peer.peer import Peer, Remote
 from kvorum.cluster.peer.peer_context import Link
@@ -196,6 +198,11 @@ class PeerTransport:
         """Return how many peers are reachable."""
         return sum(peer.link.status.is_active for peer in self._peers.values())
 
+    def broken_links(self) -> list[BrokenLink]:
+        """Return this member's broken links, and those that its peers report. A link may occur twice."""
+        reported = [link for peer in self._peers.values() for link in peer.reported_links()]
+        return self._own_broken_links() + reported
+
     async def stop(self) -> None:
         """Close every connection and cancel every task."""
         self._stopped = True
@@ -247,8 +254,13 @@ class PeerTransport:
         self._heartbeat_timer = asyncio.get_running_loop().call_later(
             limits.PEER_HEARTBEAT_SECONDS, self._send_heartbeats
         )
+        heartbeat = status_heartbeat(self.is_terminating, encode_report(self._own_broken_links()))
         for peer in self._peers.values():
-            peer.send_heartbeat(self.is_terminating)
+            peer.send_heartbeat(heartbeat)
+
+    def _own_broken_links(self) -> list[BrokenLink]:
+        now = asyncio.get_running_loop().time()
+        return [link for peer in self._peers.values() for link in peer.broken_links(now)]
 
     def _link(self, member_id: int, urls: Sequence[Url | str]) -> Link:
         return Link(

@@ -7,6 +7,7 @@ from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
 from kvorum.console.polling import changed_fields
 from kvorum.diagnosis import members
+from kvorum.diagnosis.doctor.network import describe_links
 from kvorum.diagnosis.doctor.reach import Reach, reach_of
 from kvorum.diagnosis.members import ALARM, LocatedMember, alarms_of, is_barred, leader_of
 
@@ -25,6 +26,7 @@ def list_members(call: PageCall) -> AsyncGenerator[Answer, None]:
     """Follow the members and alarms. Each member has its ``status``, or the ``problem`` that hides it.
 
     With a problem, ``is_connected`` says whether the other members reach it, or is null if that is not known.
+    ``can_lose`` is the doctor's fault tolerance, and ``broken_links`` a text that is empty if all links work.
     """
     only_endpoint = call.cluster.endpoints[0].endpoint if len(call.cluster.endpoints) == 1 else None
 
@@ -32,13 +34,19 @@ def list_members(call: PageCall) -> AsyncGenerator[Answer, None]:
         located = await locate(call)
         reach = await reach_of(call.client, located, call.cluster.tls)
         alarms = alarms_of(one.status for one in located if one.status)
+        links = reach.broken_links(located)
+        names = {found.member.id: found.member.name or f"{found.member.id:x}" for found in located}
         return {
             "members": [
-                _described(one, reach) | {"is_only_endpoint": one.endpoint == only_endpoint}
+                _described(one, reach)
+                | {"is_only_endpoint": one.endpoint == only_endpoint}
+                | {"cannot_reach": [f"{link.target:x}" for link in links if link.source == one.member.id]}
                 for one in located
             ],
             "leader": f"{leader_of(located):x}",
             "voters": voters_of(one.member for one in located),
+            "can_lose": reach.can_lose(located),
+            "broken_links": describe_links(links, names),
             "alarms": [{"id": f"{member_id:x}", "kind": kind} for member_id, kind in alarms],
         }
 

@@ -20,6 +20,7 @@ from kvorum.diagnosis.doctor.findings import (
     trouble_of,
 )
 from kvorum.diagnosis.doctor.membership import DAMAGE, Membership
+from kvorum.diagnosis.doctor.network import link_findings, without_own_conclusion
 from kvorum.diagnosis.doctor.quota import history_findings, large_other_data, lease_findings, quota_findings
 from kvorum.diagnosis.doctor.self_repair import repair_findings
 from kvorum.diagnosis.other_data import OtherData
@@ -99,11 +100,14 @@ def judge(facts: Facts, shell: Shell) -> Diagnosis:
     membership = Membership(facts, shell)
     findings = [
         *_other_clusters(facts),
+        *link_findings(facts, membership.broken_links),
         *membership.findings(),
         *repair_findings(facts),
         *(_Cluster(facts, shell, membership).findings() if facts.members else ()),
         *_certificates(facts.own_certificates, "", facts.now),
     ]
+    if membership.has_running_majority:
+        findings = [without_own_conclusion(found) if found.member else found for found in findings]
     findings.sort(key=lambda finding: finding.level != "action")
     unchecked = _unchecked(facts.members, membership)
     return Diagnosis(
@@ -204,7 +208,8 @@ class _Cluster:
 
     def _elections(self) -> Iterator[Trouble]:
         most = max(self._facts.members, key=lambda one: one.elections)
-        if most.elections >= limits.FREQUENT_ELECTIONS:
+        # Behind a broken link, etcd counts each return of the same leader, and no timeout would help.
+        if most.elections >= limits.FREQUENT_ELECTIONS and not self._membership.broken_links:
             yield Trouble(
                 "warning",
                 "elections",

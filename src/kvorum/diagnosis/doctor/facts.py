@@ -129,6 +129,8 @@ class Facts(NamedTuple):
     given: GivenEndpoints = GivenEndpoints()
     sightings: Sequence[Sighting] = ()
     """The members that answer only over HTTP, because they wait, or because no login is possible."""
+    with_leader: Sequence[str] = ()
+    """The endpoints that were asked for ``leaderless``, and have a leader."""
 
 
 async def gather(client: AsyncClient, endpoints: Sequence[Address], tls: Tls | None) -> Facts:
@@ -146,7 +148,8 @@ async def gather(client: AsyncClient, endpoints: Sequence[Address], tls: Tls | N
             sightings((), endpoints, tls),
         )
         leaderless = [address.endpoint for address, is_so in zip(endpoints, lacks, strict=True) if is_so]
-        return Facts(time.time(), (), own, error.message, leaderless, Reach(full=full), given, seen)
+        led = [address.endpoint for address, is_so in zip(endpoints, lacks, strict=True) if is_so is False]
+        return Facts(time.time(), (), own, error.message, leaderless, Reach(full=full), given, seen, led)
     committed = max((one.status.raft_index for one in located if one.status), default=0)
     members, reach, full, seen = await asyncio.gather(
         asyncio.gather(*(_of_member(client, one, tls, committed) for one in located)),
@@ -214,12 +217,12 @@ async def _add_hashes(client: AsyncClient, members: Sequence[MemberFacts]) -> No
         await asyncio.gather(*(add(one, one.status) for one in members if one.status))
 
 
-async def _lacks_leader(endpoint: str, tls: Tls | None) -> bool:
-    """Ask without a login, because a login needs a leader."""
+async def _lacks_leader(endpoint: str, tls: Tls | None) -> bool | None:
+    """Ask without a login, because a login needs a leader. Returns None if there is no response."""
     with suppress(NoResponseError, TimeoutError):
         async with asyncio.timeout(limits.WATCH_DISK_SECONDS):
             return b"\netcd_server_has_leader 0" in (await metric_lines.fetch(endpoint, tls)).body
-    return False
+    return None
 
 
 async def _of_member(

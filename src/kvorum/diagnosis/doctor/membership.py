@@ -52,7 +52,10 @@ class Membership:
         self._quorum: Final = len(self.voters) // 2 + 1
         self.has_quorum: Final = facts.reach.has_read or len(self.following) >= self._quorum
         """Whether a quorum is proven."""
-        leader_id = leader_of(LocatedMember(one.member, status=one.status) for one in facts.members)
+        located = [LocatedMember(member.member, status=member.status) for member in facts.members]
+        self.can_lose: Final = facts.reach.can_lose(located)
+        self.broken_links: Final = facts.reach.broken_links(located)
+        leader_id = leader_of(located)
         self.leader: Final = next((one for one in facts.members if one.member.id == leader_id), None)
         self._silent: Final = [one for one in self.voters if not one.status]
         self._learners: Final = [one for one in facts.members if one.member.is_learner]
@@ -63,12 +66,11 @@ class Membership:
         """Whether the cluster admits members that join by themselves."""
 
     @property
-    def can_lose(self) -> int | None:
-        """How many more voters may fail, or None if that is not known."""
-        connected = [self._is_connected(one) for one in self._silent]
-        if not self.voters or None in connected:
-            return None
-        return max(0, len(self.following) + sum(map(bool, connected)) - self._quorum)
+    def has_running_majority(self) -> bool:
+        """Whether the cluster has a quorum, or lacks one only because of broken links."""
+        if self.broken_links and len(self.voters) - len(self._silent) >= self._quorum:
+            return True
+        return self.has_quorum or len(self._facts.with_leader) > len(self._facts.leaderless)
 
     def state_of(self, one: MemberFacts) -> str:
         """Return up, down, unreachable (only from here), or unknown."""
@@ -131,7 +133,7 @@ class Membership:
     def _with_survivor(self, quorum: Trouble) -> Iterator[Trouble]:
         """Yield a finding about the quorum, and the best survivor. Without the flags, both are one."""
         facts = self._facts
-        survivor = None if self.has_quorum or quorum.level != "action" else best_survivor(facts)
+        survivor = None if self.has_running_majority or quorum.level != "action" else best_survivor(facts)
         if survivor is None:
             yield quorum
         elif facts.sightings or any(has_flags(one.repair) for one in facts.members):
@@ -143,12 +145,18 @@ class Membership:
 
     def _silence(self) -> Trouble:
         commands = [self._ctl("endpoint", "health")]
+        if self._facts.leaderless and (led := self._facts.with_leader):
+            summary = f"There is no leader at {', '.join(self._facts.leaderless)}"
+            evidence = f"The metrics of {', '.join(led)} show a leader, so the cluster may have a quorum."
+            advice = "Check the network between the members. To examine those that have a leader:"
+            commands = [self._ctl("doctor", endpoint=",".join(led))]
+            return Trouble("action", "member", "", summary, evidence, advice, commands)
         if self._facts.sightings and not any(one.status.leader_id for one in self._facts.sightings):
             evidence = f"There is no leader at {', '.join(one.endpoint for one in self._facts.sightings)}."
             advice = _CHECK_THE_OTHERS + _TO_CHECK
             return Trouble("action", "quorum", "", _NO_QUORUM_HERE, evidence, advice, commands)
         if leaderless := self._facts.leaderless:
-            evidence = f"The metrics of {', '.join(leaderless)} show no leader. Authentication needs one."
+            evidence = f"The metrics of {', '.join(leaderless)} show no leader."
             advice = f"{_CHECK_THE_OTHERS} To check the result:"
             return Trouble("action", "quorum", "", _NO_QUORUM_HERE, evidence, advice, commands)
         advice = "Start the members. If they run, check the endpoints, certificates and disks. Then try:"

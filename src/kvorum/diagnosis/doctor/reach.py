@@ -8,9 +8,10 @@ A member at its connection limit refuses gRPC, but still serves its metrics, whi
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
-from typing import final
+from dataclasses import dataclass, field, replace
+from typing import Final, NamedTuple, final
 
+from kvorum.base.fault_tolerance import BrokenLink, fault_tolerance, links_among
 from kvorum.client import AsyncClient, EtcdError, Tls
 from kvorum.client.address import Address, parse_address
 from kvorum.diagnosis import inspect, limits, metric_lines
@@ -19,11 +20,22 @@ from kvorum.diagnosis.members import LocatedMember
 from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY
 from kvorum.proto import rpc_pb2 as pb
 
+_BROKEN_LINKS_FIELD: Final = 26
+
+
+@final
+class PeerView(NamedTuple):
+    """What one member says about the network."""
+
+    connected: frozenset[int]
+    broken: Sequence[BrokenLink] | None = None
+    """None for etcd and older releases, which report neither directions nor the links of their peers."""
+
 
 @final
 @dataclass(frozen=True)
 class Reach:
-    """What the members that answer know about the others. It is empty if all members answer."""
+    """What the members that answer know about the others. If all answer, only ``broken`` is filled."""
 
     has_read: bool = False
     """Whether a linearizable read has succeeded."""
@@ -31,6 +43,7 @@ class Reach:
     """For each voter that has served such a read and reports its connections: the peers that it reaches."""
     full: Mapping[int, str] = field(default_factory=dict)
     """The members that do not answer because they are at their connection limit, each with an endpoint."""
+    broken: Sequence[BrokenLink] = ()
 
     def is_connected(self, member_id: int) -> bool | None:
         """Return whether all these voters reach a member, or None if none of them reports that.
@@ -39,19 +52,60 @@ class Reach:
         """
         return all(member_id in peers for peers in self.connections.values()) if self.connections else None
 
+    def broken_links(self, located: Sequence[LocatedMember]) -> list[BrokenLink]:
+        """Return the broken links between running voters. The network is not to blame for the others."""
+        running = (found.member for found in located if found.status or self.is_connected(found.member.id))
+        return links_among([member.id for member in running if not member.is_learner], self.broken)
+
+    def can_lose(self, located: Sequence[LocatedMember]) -> int | None:
+        """Return how many more voters may fail, or None if that is not known."""
+        works = {
+            found.member.id: bool(found.status.leader_id)
+            if found.status
+            else self.is_connected(found.member.id)
+            for found in located
+            if not found.member.is_learner
+        }
+        if not works or None in works.values():
+            return None
+        return max(0, fault_tolerance(len(works), [voter for voter in works if works[voter]], self.broken))
+
 
 async def reach_of(client: AsyncClient, located: Sequence[LocatedMember], tls: Tls | None) -> Reach:
-    """Ask the voters that have a leader. No call adds a log entry."""
-    if all(one.status for one in located):
+    """Ask the voters that answer. No call adds a log entry."""
+    if len(located) == 1:
         return Reach()
     client = client.with_timeout(limits.STATUS_SECONDS)
-    asked = [one for one in located if one.status and one.status.leader_id and not one.member.is_learner]
-    reads, peers = await asyncio.gather(
-        asyncio.gather(*(_can_read(client, one) for one in asked)),
-        asyncio.gather(*(_peers_of(client, one.endpoint, tls) for one in asked)),
+    voters = [found for found in located if found.status and not found.member.is_learner]
+    following = [found for found in voters if found.status and found.status.leader_id]
+    readers = [] if all(found.status for found in located) else following
+    reads, views = await asyncio.gather(
+        asyncio.gather(*(_can_read(client, found) for found in readers)), _views_of(client, voters, tls)
     )
-    answers = zip(asked, reads, peers, strict=True)
-    return Reach(any(reads), {one.member.id: ids for one, read, ids in answers if read and ids is not None})
+    proven = [found.member.id for found, has_read in zip(readers, reads, strict=True) if has_read]
+    connections = {voter: views[voter].connected for voter in proven if voter in views}
+    reach = Reach(any(reads), connections, broken=combine_views(views))
+    if not reach.broken_links(located):
+        return reach
+    await asyncio.sleep(limits.CONFIRM_LINK_SECONDS)  # a member that has just started is still connecting
+    before = {frozenset((link.source, link.target)) for link in reach.broken}
+    again = combine_views(views | await _views_of(client, voters, tls))
+    return replace(reach, broken=[link for link in again if {link.source, link.target} in before])
+
+
+def combine_views(views: Mapping[int, PeerView]) -> list[BrokenLink]:
+    """Return the links that are broken according to all views, which are given by member ID.
+
+    etcd may call a working peer inactive (etcd-io/etcd#14523), so such a view needs that peer's agreement.
+    """
+    links: list[BrokenLink] = []
+    for member, view in views.items():
+        if view.broken is not None:
+            links.extend(view.broken)
+            continue
+        missing = views.keys() - view.connected - {member}
+        links.extend(BrokenLink(member, peer) for peer in missing if member not in views[peer].connected)
+    return links
 
 
 def usable_addresses(urls: Sequence[str], endpoints: Sequence[Address], tls: Tls | None) -> list[Address]:
@@ -110,12 +164,21 @@ async def _can_read(client: AsyncClient, found: LocatedMember) -> bool:
     return False
 
 
-async def _peers_of(client: AsyncClient, endpoint: str, tls: Tls | None) -> frozenset[int] | None:
-    """Return the members to which one is connected. Its port may serve gRPC without ``/metrics``."""
+async def _views_of(
+    client: AsyncClient, asked: Sequence[LocatedMember], tls: Tls | None
+) -> dict[int, PeerView]:
+    views = await asyncio.gather(*(_view_of(client, found.endpoint, tls) for found in asked))
+    return {found.member.id: view for found, view in zip(asked, views, strict=True) if view is not None}
+
+
+async def _view_of(client: AsyncClient, endpoint: str, tls: Tls | None) -> PeerView | None:
+    """Return a member's view. Its port may serve gRPC without ``/metrics``."""
     with suppress(EtcdError):
-        if peers := (await inspect.vitals(client, endpoint)).peers:
-            return frozenset(peer.id for peer in peers if peer.is_connected)
+        if (vitals := await inspect.vitals(client, endpoint)).peers:
+            connected = frozenset(peer.id for peer in vitals.peers if peer.is_connected)
+            broken = [BrokenLink(link.source, link.target, link.stalls) for link in vitals.broken_links]
+            return PeerView(connected, broken if vitals.last_field >= _BROKEN_LINKS_FIELD else None)
     with suppress(NoResponseError):
         page = await metric_lines.fetch(endpoint, tls)
-        return metric_lines.MetricLines(page.body.decode("latin-1")).active_peers()
+        return PeerView(metric_lines.MetricLines(page.body.decode("latin-1")).active_peers())
     return None

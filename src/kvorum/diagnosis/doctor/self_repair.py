@@ -13,7 +13,7 @@ from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting, has_flags
 from kvorum.proto.checkup_pb2 import RepairStatus, WaitingMember
 from kvorum.telemetry.problem_kinds import EXPIRY_KINDS
 
-_NO_CAUSE: Final = "it cannot authenticate users now, so only its log has the cause"
+_NO_CAUSE: Final = "it responds only to health probes now, so only its log has the cause"
 
 
 def duration_text(seconds: float) -> str:

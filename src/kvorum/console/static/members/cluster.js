@@ -20,6 +20,7 @@ export function votesOf(members) {
     answering: voters.filter(({ status }) => status).length,
     working: voters.filter(({ status, is_connected }) => status || is_connected).length,
     unknown: voters.filter(({ is_connected }) => is_connected === null).length,
+    hasBrokenLink: voters.some(({ cannot_reach }) => voters.some(({ id }) => cannot_reach.includes(id))),
   };
 }
 

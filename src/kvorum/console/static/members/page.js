@@ -6,7 +6,7 @@ import { follow, LiveStatus } from "../lib/live.js";
 import { texts } from "../texts/members.js";
 import { addLearner, compact, disarm } from "./actions.js";
 import { MemberCard } from "./card.js";
-import { nameOf, votesOf } from "./cluster.js";
+import { nameOf, showText, votesOf } from "./cluster.js";
 import { downloadSnapshot } from "./snapshot.js";
 
 export default class MembersPage extends Component {
@@ -82,13 +82,13 @@ export default class MembersPage extends Component {
 customElements.define("members-page", MembersPage);
 
 /** Return the title of the page, and the sentence below it. */
-function summary({ members, leader, voters }) {
+function summary({ members, leader, voters, can_lose, broken_links }) {
   if (!voters) return [texts.pages.members, texts.onlyLearners];
   const leading = members.find(({ id }) => id === leader);
   if (leading && members.length === 1) return [texts.pages.members, texts.alone];
   const answering = texts.answering(members.filter(({ status }) => status).length, members.length);
   return [
     leading ? texts.ledBy(nameOf(leading)) : texts.noLeader,
-    `${answering} ${texts.quorum(votesOf(members))}`,
+    `${answering} ${texts.quorum({ ...votesOf(members), canLose: can_lose })} ${showText(broken_links)}`.trim(),
   ];
 }

@@ -4,12 +4,13 @@ import { bytes, counted, number, texts as common } from "./common.js";
 
 const quorum = (voters) => Math.floor(voters / 2) + 1;
 
-/** Say how many more voters may fail. */
-function reserve({ voters, working, unknown }) {
+/** Say how many more voters may fail. `canLose` is the doctor's answer, which a planned change lacks. */
+function reserve({ voters, working, unknown, hasBrokenLink, canLose }) {
   if (unknown)
     return `The console cannot ask ${counted(unknown, "voter")}, so it cannot say how many may fail.`;
-  const spare = working - quorum(voters);
-  if (spare < 0) return `With ${working} working, writes are impossible.`;
+  if (working < quorum(voters)) return `With ${working} working, writes are impossible.`;
+  if (hasBrokenLink && !canLose) return "A link is broken, so the next failure of a voter may stop all writes.";
+  const spare = canLose ?? working - quorum(voters);
   if (spare === 0) return "The next failure of a voter stops all writes.";
   return `Writes continue if ${counted(spare, working < voters ? "more voter" : "voter")} ${spare === 1 ? "fails" : "fail"}.`;
 }
