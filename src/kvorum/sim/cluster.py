@@ -77,6 +77,7 @@ class SimulatedCluster:
         """How many snapshots members have installed."""
         self.network.loss = profile.loss
         self.network.delay_seconds = profile.delay_seconds
+        self.network.bytes_per_second = profile.link_bytes_per_second
         self.network.snapshot_seconds = profile.snapshot_seconds
         self.watchers: Final[list[SimulatedWatcher]] = []
         self.holders: Final[list[Holder]] = []

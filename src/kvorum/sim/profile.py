@@ -68,6 +68,8 @@ class Profile:
     pre_vote: bool = True
     sync_seconds: float = 0.001
     delay_seconds: float = 0.001
+    link_bytes_per_second: int = 0
+    """The bandwidth between two members in each direction; 0 means no limit."""
     client_delay_seconds: float = 0.001
     patience_seconds: float = 8.0
     """How long a client waits. A member answers every request within seven seconds."""

@@ -7,6 +7,7 @@ snapshot arrives complete; it may arrive twice, the second time much later.
 
 import asyncio
 import random
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final, final
 
@@ -50,6 +51,11 @@ class Network:
         self.delay_seconds = 0.001
         self.snapshot_seconds = 0.3
         self.in_order = True
+        self.bytes_per_second = 0
+        """The bandwidth of each link in each direction; 0 means no limit."""
+        self.sent_bytes: Final[Counter[tuple[int, int]]] = Counter()
+        """How much each link has carried."""
+        self._busy_until: Final[dict[tuple[int, int], float]] = {}
         self._last_arrival: Final[dict[tuple[int, int], float]] = {}
 
     def is_cut(self, sender: int, receiver: int) -> bool:
@@ -70,14 +76,27 @@ class Network:
         """Return the delay of a message that is sent now."""
         return self.delay_seconds * (0.2 + self._dice.expovariate(1.0))
 
+    def carry(self, link: tuple[int, int], size_bytes: int) -> None:
+        """Count bytes that a link carries. They occupy it after all earlier ones."""
+        self.sent_bytes[link] += size_bytes
+        if self.bytes_per_second:
+            begins = self.loop.now + self.busy_seconds(link)
+            self._busy_until[link] = begins + size_bytes / self.bytes_per_second
+
+    def busy_seconds(self, link: tuple[int, int]) -> float:
+        """Return how long a link remains occupied."""
+        return max(0.0, self._busy_until.get(link, 0.0) - self.loop.now)
+
     def _is_lost(self, link: tuple[int, int]) -> bool:
         return link in self.cuts or (self.loss > 0 and self._dice.random() < self.loss)
 
     def _start(self, link: tuple[int, int], message: Message) -> None:
-        at = self.loop.now + self.delay()
+        data = encode_message(message)
+        self.carry(link, len(data))
+        at = self.loop.now + self.busy_seconds(link) + self.delay()
         if self.in_order:
             at = self._last_arrival[link] = max(at, self._last_arrival.get(link, 0.0))
-        self.loop.call_at(at, self._arrive, link, encode_message(message))
+        self.loop.call_at(at, self._arrive, link, data)
 
     def _arrive(self, link: tuple[int, int], data: bytes) -> None:
         if link not in self.cuts:
@@ -109,8 +128,10 @@ class Network:
 
         if self._is_lost(link):
             return False
-        self.loop.call_later(self.snapshot_seconds * self._dice.expovariate(1.0), arrive)
+        self.carry(link, len(whole) + sum(map(len, pieces)))
+        sending = self.busy_seconds(link)
+        self.loop.call_later(sending + self.snapshot_seconds * self._dice.expovariate(1.0), arrive)
         if self._dice.random() < REPEATED_SNAPSHOTS:
-            self.loop.call_later(10 * self.snapshot_seconds * self._dice.expovariate(1.0), arrive)
-        process.call_later(RESPONSE_SECONDS, settle, False)
+            self.loop.call_later(sending + 10 * self.snapshot_seconds * self._dice.expovariate(1.0), arrive)
+        process.call_later(sending + RESPONSE_SECONDS, settle, False)
         return await answer

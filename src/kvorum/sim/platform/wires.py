@@ -9,6 +9,7 @@ import asyncio
 import errno
 import os
 import random
+import sys
 from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, final
@@ -26,6 +27,8 @@ REDIAL_SECONDS: Final = 1.0
 """Delay before TCP retries to connect."""
 SPLIT_SHARE: Final = 0.02
 """The share of writes that arrive in two parts."""
+BURST_BYTES: Final = 8 * 1024
+"""How much a connection delivers at a time if bandwidth is limited, so that a link's connections share it."""
 _END: Final = b""
 """Marks in a queue that the sender closed its side."""
 
@@ -158,7 +161,12 @@ class ConnectionEnd(asyncio.Transport):
         """Schedule the delivery of written data to the other end, after the network's delay."""
         if self._sent and not self._timer:
             self._timer = True
-            self._wires.network.loop.call_later(self._wires.network.delay(), self._transmit)
+            network = self._wires.network
+            network.loop.call_later(max(network.delay(), network.busy_seconds(self._link)), self._transmit)
+
+    @property
+    def _link(self) -> tuple[int, int]:
+        return self.member.address, self.other.member.address
 
     def schedule_probe(self) -> None:
         """Schedule a check of whether the other end still exists, as soon as the link lets it through."""
@@ -192,17 +200,23 @@ class ConnectionEnd(asyncio.Transport):
                 self.reset()
 
     def _deliver(self) -> None:
-        """Deliver everything up to the end of the stream, in one part or two."""
-        sent = self._sent
+        """Deliver everything up to the end of the stream, in one part or two, or in bursts on a slow link."""
+        sent, network = self._sent, self._wires.network
+        room = BURST_BYTES if network.bytes_per_second else sys.maxsize
         pieces: list[bytes] = []
-        while sent and sent[0]:
-            pieces.append(sent.popleft())
+        while sent and sent[0] and room > 0:
+            piece = sent.popleft()
+            if len(piece) > room:
+                sent.appendleft(piece[room:])
+            pieces.append(piece[:room])
+            room -= len(piece)
         data = b"".join(pieces)
         if len(data) > 1 and self._wires.dice.random() < SPLIT_SHARE:
             at = self._wires.dice.randrange(1, len(data))
             sent.appendleft(data[at:])
             data = data[:at]
         self._size -= len(data)
+        network.carry(self._link, len(data))
         if data:
             self.other.process.run(lambda: self.other.data_received(data))
         elif sent:
