@@ -15,7 +15,7 @@ unexport PYTHONDONTWRITEBYTECODE
 	dev peers check docs reference proto lock screenshot clean \
 	test test-long test-compiled test-guides test-portable test-lowest test-types test-browser \
 	test-debian test-newest \
-	slow sim differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-windows \
+	slow sim differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-network test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
 
 ##@ Run and install
@@ -232,6 +232,7 @@ slow: dist/examples $(VENV)/.run $(VENV)/.dev ## the slow tests, and property te
 
 sim: $(VENV)/.run $(VENV)/.dev ## a thousand simulated clusters with faults, 400 with self-repair, and its model checker
 	$(BIN)/python -m kvorum.sim --seeds 0..999 --processes 2
+	$(BIN)/python -m kvorum.sim --seeds 0..9 --set link_bytes_per_second=125000 --processes 2
 	$(BIN)/python -m kvorum.sim --repair --seeds 0..199 --processes 2
 	$(BIN)/python -m kvorum.sim --operator --seeds 0..99 --processes 2
 	$(BIN)/python -m kvorum.sim --paired --seeds 0..99 --processes 2
@@ -266,6 +267,9 @@ test-helm: dist/kubernetes $(VENV)/.dev ## the Helm chart with a real API server
 
 test-hosts: dist/kubernetes $(VENV)/.dev ## deploy/ under real systemd and a real kubelet, in a QEMU guest (needs root on Debian, micromamba and make peers)
 	PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m tests.system.hosts $(ARGS)
+
+test-network: $(VENV)/.run $(VENV)/.dev ## clusters with TLS in network namespaces, with slow links and dropped packets (needs make peers)
+	CI=true $(PYTEST) -n 2 -m 'slow or not slow' tests/system/network $(ARGS)
 
 # Python for Windows, with the packages that the client and the console need.
 dist/windows: | $(VENV)/.run

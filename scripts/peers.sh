@@ -78,6 +78,7 @@ h2load nghttp2-client
 haproxy haproxy
 ip iproute2
 java default-jdk-headless
+nft nftables
 nginx nginx-light
 node nodejs
 npm npm
