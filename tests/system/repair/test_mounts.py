@@ -75,7 +75,7 @@ def test_a_member_serves_from_its_open_files_and_leaves_the_others_alone(form, d
     cluster, _ = started(form, 1)
     (member,) = cluster.members
     replaced = Replaced(member)
-    assert f"are now in {replaced.own}" in member.wait_log(PROBLEM)
+    assert f"are now in {replaced.own}" in member.wait_log('"problem":"directory"')
     cluster.client(member).put(b"later", b"write")
     for command in (["defrag"], ["scrub"], ["snapshot", "save", str(tmp_path / "backup")]):
         done = kvorumctl(f"--endpoints={member.endpoint}", *command)

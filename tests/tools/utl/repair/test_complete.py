@@ -3,6 +3,7 @@
 import os
 import shutil
 
+import lmdb
 import pytest
 
 from kvorum.archive.catalogue import read_timelines
@@ -28,6 +29,15 @@ def flip_bit(root):
     overwrite(database_of(root), b"<old 99>", b"8", 5)
 
 
+def lose_last_page(root):
+    """Truncate LMDB's own compacting copy, whose last page is the table of tables and not old data."""
+    path, packed = database_of(root), root / "packed"
+    with lmdb.open(str(path), subdir=False, readonly=True, lock=False) as source, packed.open("wb") as file:
+        source.copyfd(file.fileno(), compact=True)
+    os.truncate(packed, packed.stat().st_size - PAGE)
+    packed.replace(path)
+
+
 def lose_snap_files(root):
     for path in database_of(root).parent.glob("*.snap"):
         path.unlink()
@@ -42,9 +52,7 @@ WITH_A_PURGED_LOG = {
     "the last page of keys": lambda root: zero_around(database_of(root), b"<new 69>"),
     "the table of tables": lambda root: zero_around(database_of(root), b"authUsers\0"),
     "both meta pages": lambda root: overwrite(database_of(root), b"\xde\xc0\xef\xbe"),
-    "the last page of the file": lambda root: os.truncate(
-        database_of(root), database_of(root).stat().st_size - PAGE
-    ),
+    "the last page of the file": lose_last_page,
     "the snap file": lose_snap_files,
     "an applied entry": lambda root: overwrite(log_of(root), b"<new 20>"),
     "a sector of applied entries": lambda root: zero_around(log_of(root), b"<new 20>", 512),
