@@ -8,6 +8,8 @@ CALLS_PER_WRITE: Final = 64
 works on them while the client prepares the next ones. Otherwise each side would wait for the other."""
 MESSAGE_BYTES: Final = 2**31 - 1
 """The largest message of a member, as in etcd's client. A range of all keys is one message."""
+BULK_BYTES_PER_SECOND: Final = 512 * 1024
+"""A stream gets a large window once its reader has taken this much within a second, and has nothing left."""
 
 # --- the choice of a member ---------------------------------------------------------------------------------
 CONNECT_SECONDS: Final = 2.0
@@ -20,6 +22,10 @@ LONGEST_RETRY_SECONDS: Final = 3.0
 """The longest such pause. A member that is back is used again after this time."""
 AVOID_SECONDS: Final = 5.0
 """How long other members are preferred after one has answered that it cannot serve, or has not answered."""
+HEALTH_CHECK_SECONDS: Final = 5.0
+"""How long a member may take to pass a health check, including a new connection."""
+HEALTH_CHECK_PAUSE_SECONDS: Final = 1.0
+"""The shortest pause after a failed health check, about the time of an election."""
 RETRIES: Final = 10
 """How often a call without a deadline is repeated at most. Other calls are repeated until their deadline."""
 CLOSE_SECONDS: Final = 0.5

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.client import forks
+from kvorum.client import forks, limits
 from kvorum.client.errors import error_of
 from kvorum.errors import OK
 from kvorum.net.http2.client import ClientCall, End
@@ -47,7 +47,16 @@ class SingleCall(ClientCall):
 class ClientStream(ClientCall):
     """A call with any number of messages in both directions, for one reader."""
 
-    __slots__ = ("_connection", "_end", "_loop", "_messages", "_reader", "_writer")
+    __slots__ = (
+        "_connection",
+        "_counted_bytes",
+        "_counted_since",
+        "_end",
+        "_loop",
+        "_messages",
+        "_reader",
+        "_writer",
+    )
 
     def __init__(self, connection: "MemberConnection", max_message_bytes: int) -> None:
         super().__init__(max_message_bytes)
@@ -55,6 +64,8 @@ class ClientStream(ClientCall):
         self._connection: Final = connection
         self._messages: Final[deque[bytes]] = deque()
         self._end: End | None = None
+        self._counted_bytes = 0
+        self._counted_since = 0.0
         self._reader: asyncio.Future[None] | None = None
         self._writer: asyncio.Future[None] | None = None
 
@@ -107,6 +118,7 @@ class ClientStream(ClientCall):
             await wait_readable((self,))
         if self._messages:
             message = self._messages.popleft()
+            self._widen_if_fast(len(message))
             self._connection.read(self, len(message))
             return message
         assert self._end is not None
@@ -139,6 +151,15 @@ class ClientStream(ClientCall):
         """Wake the writer."""
         if self._writer is not None and not self._writer.done():
             self._writer.set_result(None)
+
+    def _widen_if_fast(self, size: int) -> None:
+        """Count a message that was read, and enlarge the window if the reader keeps up with much data."""
+        now = self._loop.time()
+        if now - self._counted_since > 1:
+            self._counted_since, self._counted_bytes = now, 0
+        self._counted_bytes += size
+        if self._counted_bytes >= limits.BULK_BYTES_PER_SECOND and not self._messages:
+            self._connection.engine.widen(self)
 
     def _wake(self) -> None:
         if self._reader is not None and not self._reader.done():

@@ -4,6 +4,9 @@ The client connects to all endpoints and gives each in turn a call. It prefers o
 just failed. A call is repeated only if that cannot execute it twice: when the member has certainly not
 handled it, or when it only reads. ``slow_read.py`` handles reads at a member that hangs.
 
+A member that has failed must pass a health check (``health.py``) before it gets calls again, unless there is
+no better one. After a timeout all members must, because the fault may be at the leader or in the network.
+
 A pool for many users keeps to one member instead (``one_member``), so that no read is older than the one
 before. It changes the member only when that one fails.
 """
@@ -12,6 +15,7 @@ import asyncio
 import os
 import ssl
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import Final, final
@@ -23,6 +27,7 @@ from kvorum.client.hints import hints
 from kvorum.client.transport.calls import ClientStream, SingleCall
 from kvorum.client.transport.connection import ConnectionOptions, MemberConnection, TlsRequiredError
 from kvorum.client.transport.deadlines import Deadlines, retry_seconds
+from kvorum.client.transport.health import health_check
 from kvorum.client.transport.slow_read import Sent, SlowRead, patience_seconds
 from kvorum.errors import (
     CANCELLED,
@@ -33,6 +38,7 @@ from kvorum.errors import (
     UNAVAILABLE,
 )
 from kvorum.net.http2.client import End
+from kvorum.runtime import timeouts
 from kvorum.runtime.backoff import backoff
 
 _TXN: Final = "/etcdserverpb.KV/Txn"
@@ -67,6 +73,10 @@ class _Endpoint:
         """Until when a pool that keeps to one member waits for this connection, and tries no other."""
         self.avoid_until = 0.0
         """Until when other members are preferred."""
+        self.suspect = False
+        """Whether other members are preferred beyond that time, until this one passes a health check."""
+        self.check_at = 0.0
+        """The earliest time of the next such check."""
         self.problem = ""
         self.wrong_tls = False
         """Whether the settings for TLS have never fitted the member. Waiting does not help then."""
@@ -76,12 +86,13 @@ class _Endpoint:
         connection = self.connection
         return connection if connection is not None and connection.usable else None
 
-    def doubt(self) -> tuple[bool, float]:
+    def doubt(self) -> tuple[bool, bool, float]:
         """Return a rank for the case that all endpoints are avoided. The one that failed first is chosen.
 
         A member that has not yet answered the replacement of its connection comes last, because it may hang.
+        One that has passed a health check comes first.
         """
-        return self.connecting is not None, self.avoid_until
+        return self.connecting is not None, self.suspect, self.avoid_until
 
 
 @final
@@ -95,6 +106,7 @@ class MemberPool:
         one_member: Whether all calls go to the same member until that fails.
         longest_wait_seconds: How long a call waits for a connection, if its own timeout is longer.
         fail_fast: Whether a call fails once each endpoint has refused one connection, as in grpcio.
+        credentials: Returns the header field with the token for health checks.
     """
 
     def __init__(
@@ -106,6 +118,7 @@ class MemberPool:
         one_member: bool = False,
         longest_wait_seconds: float = inf,
         fail_fast: bool = False,
+        credentials: Callable[[], bytes] = bytes,
     ) -> None:
         self._options: Final = options
         self._max_message_bytes: Final = max_message_bytes
@@ -118,6 +131,10 @@ class MemberPool:
         self._one_member: Final = one_member
         self._longest_wait_seconds: Final = longest_wait_seconds
         self._fail_fast: Final = fail_fast
+        self._credentials: Final = credentials
+        self._checks: Final[dict[_Endpoint, asyncio.Task[None]]] = {}
+        self._hold_until = 0.0
+        """Until when calls wait for the health checks that follow a timeout."""
         self._deadlines: Final = Deadlines(self.loop, _exceed)
         self._patience: Final = Deadlines(self.loop, self._ask_others)
         self._last = 0
@@ -132,6 +149,8 @@ class MemberPool:
     def begin_close(self) -> list[MemberConnection]:
         """Close all connections without waiting, and return them."""
         self._closed = True
+        for check in self._checks.values():
+            check.cancel()
         connections = [*self._retired]
         for endpoint in (*self._endpoints, *self._others.values()):
             if endpoint.connecting is not None:
@@ -162,6 +181,8 @@ class MemberPool:
         ]
         self._last = addresses.index(last) if last in addresses else 0
         for endpoint in former.values():
+            if endpoint in self._checks:
+                self._checks[endpoint].cancel()
             if endpoint.connecting is not None:
                 endpoint.connecting.cancel()
             if endpoint.connection is not None:
@@ -203,6 +224,8 @@ class MemberPool:
         retries, most_retries = 0, limits.RETRIES if deadline is None else inf
         connection: MemberConnection | None = None
         while True:
+            if self._checks and endpoint is None:
+                await self._wait_for_checks(deadline)
             while connection is None or not connection.usable or not (repeatable or connection.is_alive()):
                 connection = (self._pick() if endpoint is None else None) or await self._connect(
                     endpoint, deadline
@@ -211,11 +234,12 @@ class MemberPool:
             call.can_cancel = path != _TXN
             call.is_stream = path in _WAITING
             connection.start(call, path, metadata, request, last=True)
+            sent_at = self.loop.time()
             slot = None if deadline is None else self._deadlines.add(call, connection, deadline)
             if may_ask_others:
                 call.range_request = request, metadata
                 call.patience_seconds = patience_seconds(timeout_seconds)
-                patience_slot = self._patience.add(call, connection, self.loop.time() + call.patience_seconds)
+                patience_slot = self._patience.add(call, connection, sent_at + call.patience_seconds)
             try:
                 end = await call.future
             except asyncio.CancelledError:
@@ -236,13 +260,27 @@ class MemberPool:
             if end.message == _PROPOSAL_DROPPED:
                 end = End(UNAVAILABLE, end.message, unprocessed=True)
             else:
-                if self._cannot_serve(end) or end.code == DEADLINE_EXCEEDED or is_from_learner(end.message):
-                    self.avoid(connection)
+                self._note_error(connection, end, inf if call.is_stream else sent_at, named=bool(endpoint))
                 connection = None
             retries += 1
             if retries > most_retries or not self._may_retry(end, repeatable, elsewhere):
                 raise _error(end)
             await self._pause(retries, deadline, end)
+
+    def _note_error(self, connection: MemberConnection, end: End, sent_at: float, *, named: bool) -> None:
+        """Avoid a member that has failed. If the call has waited for that error, begin health checks."""
+        if not (self._cannot_serve(end) or end.code == DEADLINE_EXCEEDED or is_from_learner(end.message)):
+            return
+        self.avoid(connection)
+        now = self.loop.time()
+        if named or now - sent_at < limits.SILENT_SECONDS or now < self._hold_until:
+            return
+        if self._one_member and connection.address != self.last_address:
+            return  # the pool has left that member already, and must keep to the new one
+        self._hold_until = now + limits.READ_PATIENCE_SECONDS
+        for endpoint in self._endpoints:
+            endpoint.suspect = True
+            self._check_soon(endpoint, reconnect=True)
 
     def _cannot_serve(self, end: End) -> bool:
         """Return whether the member has failed. A pool for many users passes overload on to them instead."""
@@ -272,7 +310,7 @@ class MemberPool:
         usable = [endpoint for endpoint in self._endpoints if endpoint.usable() not in (None, *silent)]
         if not usable:
             return None
-        endpoint = min(usable, key=lambda endpoint: endpoint.avoid_until)
+        endpoint = min(usable, key=lambda endpoint: (endpoint.suspect, endpoint.avoid_until))
         other, call = endpoint.connection, SingleCall(self.loop.create_future(), self._max_message_bytes)
         assert other is not None
 
@@ -312,10 +350,12 @@ class MemberPool:
         return (self._pick() if endpoint is None else None) or await self._connect(endpoint, deadline)
 
     def avoid(self, connection: MemberConnection) -> None:
-        """Prefer other members for some seconds, because this one cannot serve."""
+        """Prefer other members for some seconds, and then until this one passes a health check."""
         for endpoint in self._endpoints:
             if endpoint.connection is connection:
                 endpoint.avoid_until = self.loop.time() + limits.AVOID_SECONDS
+                if not endpoint.suspect:
+                    endpoint.suspect, endpoint.check_at = True, endpoint.avoid_until
 
     def connect_all(self) -> None:
         """Connect again to the members that have no connection, so that a failover need not wait for that."""
@@ -345,6 +385,55 @@ class MemberPool:
         """The reason for each endpoint that cannot be connected: ``host:port: connection refused``."""
         return _problems(self._endpoints)
 
+    # -- health checks -------------------------------------------------------------------------------------
+
+    def _check_soon(self, endpoint: _Endpoint, *, reconnect: bool = False) -> None:
+        """Begin a health check, unless one is running."""
+        if endpoint not in self._checks and not self._closed:
+            task = self._checks[endpoint] = self.loop.create_task(self._check(endpoint, reconnect))
+            task.add_done_callback(lambda _: self._checks.pop(endpoint))
+
+    async def _check(self, endpoint: _Endpoint, reconnect: bool) -> None:
+        with suppress(TimeoutError):
+            async with timeouts.after(limits.HEALTH_CHECK_SECONDS):
+                if await self._is_healthy(endpoint, reconnect):
+                    endpoint.suspect = False
+                    return
+        now = self.loop.time()
+        endpoint.avoid_until = now + limits.AVOID_SECONDS
+        endpoint.check_at = now + limits.HEALTH_CHECK_PAUSE_SECONDS
+
+    async def _is_healthy(self, endpoint: _Endpoint, reconnect: bool) -> bool:
+        """Return whether a member passes a check. With ``reconnect``, replace its connection if it is silent.
+
+        A firewall may have forgotten the connection. The member may also just be slow, so the old connection
+        stays until the new one is ready, and its calls continue.
+        """
+        if endpoint.usable() is None:
+            self._connect_soon(endpoint, self.loop.time())
+            if endpoint.connecting is not None:
+                await asyncio.wait([endpoint.connecting])
+        if (connection := endpoint.usable()) is None:
+            return False
+        with health_check(connection, self._credentials()) as status:
+            await asyncio.wait([status], timeout=limits.HEAD_START_SECONDS)
+            if reconnect and not status.done() and connection.silent_seconds >= limits.SILENT_SECONDS:
+                self._connect_soon(endpoint, self.loop.time())
+                if endpoint.connecting is not None:
+                    await asyncio.wait([status, endpoint.connecting], return_when=asyncio.FIRST_COMPLETED)
+            if endpoint.connection is connection:
+                return _is_answer(await status)
+        return await self._is_healthy(endpoint, reconnect=False)
+
+    async def _wait_for_checks(self, deadline: float | None) -> None:
+        """Delay a call until some member has passed its check, but leave it most of its timeout."""
+        now = self.loop.time()
+        until = min(self._hold_until, inf if deadline is None else now + (deadline - now) / 4)
+        while self._checks and now < until and all(endpoint.suspect for endpoint in self._endpoints):
+            checks = self._checks.values()
+            await asyncio.wait(checks, timeout=until - now, return_when=asyncio.FIRST_COMPLETED)
+            now = self.loop.time()
+
     # -- the choice ----------------------------------------------------------------------------------------
 
     def _pick(self) -> MemberConnection | None:
@@ -359,12 +448,14 @@ class MemberPool:
             at = number % len(endpoints)
             endpoint = endpoints[at]
             connection = endpoint.usable()
+            if endpoint.suspect and endpoint.check_at <= now and connection is not None:
+                self._check_soon(endpoint)
             if connection is None:
                 self._connect_soon(endpoint, now)
                 connects = endpoint.connection is None or endpoint.connection.full
                 if self._one_member and connects and not endpoint.failures and now < endpoint.alone_until:
                     return None  # the others are not needed unless this attempt fails or is slow
-            elif endpoint.avoid_until <= now and endpoint.connecting is None:
+            elif endpoint.avoid_until <= now and endpoint.connecting is None and not endpoint.suspect:
                 self._last = at
                 return connection
             elif avoided is None or endpoint.doubt() < endpoints[avoided].doubt():

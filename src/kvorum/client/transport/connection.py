@@ -259,10 +259,13 @@ class MemberConnection(asyncio.Protocol):
         self._end(reason)
         if self._transport is not None:
             self._flush()
-            self._transport.close()
+            if not self._transport.is_closing():
+                self._transport.close()
+            # The transport first sends its buffer, which never ends if the member does not read.
+            self._timer = self._loop.call_later(self._options.keepalive_timeout_seconds, self._abort, reason)
 
     def _abort(self, reason: str) -> None:
-        """End a connection that could not be opened. ``close`` would wait for the member if it uses TLS."""
+        """End the connection at once. ``close`` would wait for the member to take the last bytes."""
         self._end(reason)
         transport, self._transport = self._transport, None  # uvloop may have closed it, and refuses to write
         if transport is not None:
@@ -400,7 +403,7 @@ class MemberConnection(asyncio.Protocol):
         if self._heard_at >= self._asked_at:  # the clock of uvloop counts milliseconds
             self._check_silence()
         else:
-            self.close("the member does not respond")
+            self._abort("the member does not respond")
 
 
 async def _look_up(address: Address) -> list[tuple[Any, ...]]:

@@ -17,6 +17,7 @@ from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.channel import MemberPool
 from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.client.transport.deadlines import retry_seconds
+from kvorum.client.transport.health import REQUIRE_LEADER
 from kvorum.client.transport.tracing import CallTracing
 from kvorum.client.watching.start import STARTING, wait_for_watches
 from kvorum.errors import (
@@ -138,12 +139,14 @@ class ClientSession:
         if self.closed:
             raise EtcdError(CANCELLED, "the client was closed")
         settings = self._settings
+        session = weakref.ref(self)  # a cycle would keep a client that the program has dropped
         return MemberPool(
             settings.addresses,
             settings.connection,
             settings.max_message_bytes,
             one_member=settings.like_grpcio,
             fail_fast=settings.like_grpcio,
+            credentials=lambda: (alive._token if (alive := session()) else None) or b"",
         )
 
     async def close(self) -> None:
@@ -282,7 +285,7 @@ class ClientSession:
         # In ``kvorum.etcd3``, a watch at the only member stays open. If it ended, a compaction since its last
         # event would prevent it from resuming, and there is no other member to gain by that.
         if require_leader and not (self._settings.like_grpcio and len(self._settings.addresses) == 1):
-            metadata += _REQUIRE_LEADER
+            metadata += REQUIRE_LEADER
         return await channel.stream(
             path_of(method), metadata=metadata, timeout_seconds=timeout_seconds, endpoint=endpoint
         )
@@ -382,9 +385,6 @@ class ClientSession:
         if token is None or token == self._token:
             self._token = None
         return True
-
-
-_REQUIRE_LEADER: Final = encode_fields([("hasleader", "true")])
 
 
 def _running_loop() -> asyncio.AbstractEventLoop:

@@ -9,6 +9,8 @@ Flow control:
   further calls do not begin.
 * **Receiving.** The connection's window is always open. A call's window closes while its reader leaves more
   than ``stream_window`` bytes of messages unread. So a slow reader delays only its own call.
+  A window allows only its size per round trip. So it opens for the whole of a large message, which must fit
+  into the memory anyway, and ``widen`` enlarges it for a stream of many small ones.
 
 A call that the member has certainly not executed ends with ``unprocessed``. Only such a call, or a read, may
 be repeated.
@@ -46,6 +48,10 @@ from kvorum.net.http2.header_blocks import Field, HeaderDecoder
 STREAM_WINDOW: Final = 1024 * 1024
 """Unread bytes of messages at which a call stops receiving. So a watch that is read slowly does not fill the
 memory."""
+WIDE_WINDOW: Final = 16 * 1024 * 1024
+"""The window of a stream with a fast reader. It is the largest window of grpc-go, and so of etcdctl."""
+WIDE_CALLS: Final = 8
+"""Open calls of a connection that may have that window. It bounds the memory if all their readers stop."""
 FRAME_BYTES: Final = 1024 * 1024
 """SETTINGS_MAX_FRAME_SIZE. A large frame costs less than many small ones."""
 UNSENT_CALLS: Final = 256
@@ -117,6 +123,7 @@ class ClientCall:
         self.need = 0
         """The bytes of that message with its prefix, 0 until the prefix has arrived."""
         self.unopened = 0
+        """Received bytes that were not yet returned to the window. Negative if it was opened in advance."""
         self.unread = 0
 
     def message(self, data: bytes) -> None:
@@ -151,7 +158,7 @@ class ClientEngine:
         "_block", "_block_flags", "_block_stream", "_blocks", "_blocks_version", "_buffer", "_decoder",
         "_needed", "_next_id", "_received", "_table_announced", "calls", "draining", "failure", "frame_size",
         "initial_window", "max_calls", "out", "paused", "resets", "seen_answer", "seen_settings",
-        "send_window", "sendable", "stream_window", "streams", "waiting",
+        "send_window", "sendable", "stream_window", "streams", "waiting", "wide",
     )  # fmt: skip
 
     def __init__(self, stream_window: int = STREAM_WINDOW) -> None:
@@ -180,6 +187,8 @@ class ClientEngine:
         self._buffer: Final = bytearray()
         self._needed = HEADER_SIZE
         self._received = 0
+        self.wide: Final[set[int]] = set()
+        """The IDs of the open calls that have ``WIDE_WINDOW``."""
         self._decoder: Final = HeaderDecoder(limits.MAX_HEADER_LIST_BYTES)
         self._blocks: Final[dict[bytes, End | None]] = {}
         self._blocks_version = 0
@@ -250,6 +259,12 @@ class ClientEngine:
         """Note that the reader has taken a message of ``size`` bytes, so that the member may send more."""
         call.unread -= size
         self._reopen(call)
+
+    def widen(self, call: ClientCall) -> None:
+        """Give an open call ``WIDE_WINDOW`` until its end, unless too many calls have it."""
+        if not call.closed and call.id not in self.wide and len(self.wide) < WIDE_CALLS:
+            self.wide.add(call.id)
+            self.out.append(frames.window_update_frame(call.id, WIDE_WINDOW - self.stream_window))
 
     def ping(self) -> None:
         """Ask the member for a sign of life. Any bytes from it are one."""
@@ -382,6 +397,7 @@ class ClientEngine:
         call.unsent = None
         call.body = None
         self.calls.pop(call.id, None)
+        self.wide.discard(call.id)
         self._open_waiting()
 
     def _open_waiting(self) -> None:
@@ -516,9 +532,11 @@ class ClientEngine:
 
     def _reopen(self, call: ClientCall) -> None:
         """Let the member send more on a call, unless its reader has too much to read."""
-        if call.unopened > self.stream_window // 2 and call.unread < self.stream_window and not call.closed:
-            self.out.append(frames.window_update_frame(call.id, call.unopened))
-            call.unopened = 0
+        missing = min(call.need - len(call.body), MAX_WINDOW // 2) if call.need and call.body else 0
+        increment = call.unopened + missing
+        if increment > self.stream_window // 2 and call.unread < self.stream_window and not call.closed:
+            self.out.append(frames.window_update_frame(call.id, increment))
+            call.unopened = -missing
 
     # -- headers and trailers ------------------------------------------------------------------------------
 
@@ -634,6 +652,7 @@ class ClientEngine:
         assert not (self.waiting and self._has_room())
         assert all(call.id == stream_id and not call.closed for stream_id, call in self.calls.items())
         assert all(call.unsent for call in self.sendable if not call.closed)
+        assert self.wide <= self.calls.keys()
         assert len(self._blocks) <= limits.HEADER_CACHE_ENTRIES
         self._decoder.check_invariants()
 
