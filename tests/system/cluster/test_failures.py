@@ -60,8 +60,9 @@ def test_writes_resume_within_two_election_timeouts_of_a_leader_crash(trio: Clus
 
 
 @pytest.mark.long
-def test_a_follower_keeps_requests_for_the_next_leader(trio: Cluster) -> None:
-    """Until the election timeout, it knows no other leader than the dead one."""
+def test_a_follower_keeps_requests_for_the_next_leader(form: Form) -> None:
+    """Without pre-votes, it knows no other leader than the dead one until the election timeout."""
+    trio = form(3, flags=["--pre-vote=false"])
     leader, (follower, other) = trio.wait_leader(), trio.followers()
     number = trio.id_of(other)
     known = len(follower.log_lines)
