@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Final, final
+from typing import Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.address import Address, parse_address
@@ -420,7 +420,8 @@ class MemberPool:
             if reconnect and not status.done() and connection.silent_seconds >= limits.SILENT_SECONDS:
                 self._connect_soon(endpoint, self.loop.time())
                 if endpoint.connecting is not None:
-                    await asyncio.wait([status, endpoint.connecting], return_when=asyncio.FIRST_COMPLETED)
+                    either: list[asyncio.Future[Any]] = [status, endpoint.connecting]
+                    await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
             if endpoint.connection is connection:
                 return _is_answer(await status)
         return await self._is_healthy(endpoint, reconnect=False)
