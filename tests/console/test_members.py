@@ -66,7 +66,7 @@ def test_the_advertised_url_may_lead_to_another_cluster(start_member: StartMembe
 
 def test_the_stream_sends_only_what_has_changed(console: Console, client: Client) -> None:
     with console.stream("members") as messages:
-        assert set(next(messages)) == {"members", "leader", "voters", "alarms"}
+        assert set(next(messages)) == {"members", "leader", "voters", "alarms", "can_lose", "broken_links"}
         client.put("a", "")
         assert set(next(messages)) == {"members"}
 

@@ -21,7 +21,7 @@ SUMMARIES = {
     "port_out": "{follower} cannot connect to other members",
     "leader_in": "Other members cannot connect to {leader}",
     "mtu": "{follower}",  # which of its links fail depends on the size of their messages
-    "leader_mtu": "The links of {leader}",
+    "leader_mtu": "{leader}",  # and on whether it stays the leader
 }
 """The other faults leave all links working."""
 
@@ -30,7 +30,6 @@ def examine(testbed):
     """Return the report, without findings about the disks and the short-lived certificates of a test."""
     report = json.loads(testbed.ctl("doctor", "-w", "json").stdout)
     findings = [found for found in report["findings"] if found["check"] not in ("disk", "certificate")]
-    print(findings)  # pytest shows this after a failure
     for words in ("survivor", "force-new-cluster", "electing", "uthenticat"):
         assert words not in str(findings)
     return report | {"findings": findings}
