@@ -9,8 +9,10 @@ import pytest
 import uvloop
 
 from kvorum.base import limits
+from kvorum.base.fault_tolerance import BrokenLink
 from kvorum.base.urls import parse_url
-from kvorum.cluster.peer.codec import MessageDecoder, frame, link_heartbeat
+from kvorum.cluster.peer.codec import MessageDecoder, frame, status_heartbeat
+from kvorum.cluster.peer.link_state import encode_report
 from kvorum.cluster.peer.pipeline import PEER_PIPELINE_CONNECTIONS, PEER_PIPELINE_QUEUE
 from kvorum.cluster.peer.transport import PEER_REMOTES
 from kvorum.cluster.peer.writer import PEER_STREAM_QUEUE
@@ -214,7 +216,8 @@ def test_a_silent_stream_is_kept_alive(run: Run, monkeypatch: pytest.MonkeyPatch
         async with FakeMember(A) as a:
             a.transport.add_peer(B, [a.url])
             message, msgapp = await a.dial(B), await a.dial(B, kind="msgapp")
-            assert await message.chunk() == frame(link_heartbeat())
+            report = encode_report([BrokenLink(0xA, 0xB)])  # the peer has no port to connect to
+            assert await message.chunk() == status_heartbeat(False, report)
             assert await msgapp.chunk() == b"\x00"
 
     run(talk())

@@ -44,6 +44,9 @@ def wait_cause(testbed, name, leader, follower, other):
     )
 
     def first_finding():
+        if "mtu" in name:  # only large messages reveal it, and a new leader may discard the first one
+            for host in (leader, other):
+                testbed.put(host, value=3000 * b"v")
         report = examine(testbed)
         first = next(iter(report["findings"]), None)
         is_cause = first and summary in first["summary"] and ("mtu" not in name or "MTU" in first["advice"])
@@ -58,7 +61,6 @@ def wait_cause(testbed, name, leader, follower, other):
 def test_the_first_finding_is_the_cause(testbed, name):
     testbed.form("--auto-repair")
     with fault(testbed, name) as (leader, follower, other):
-        testbed.put(leader, value=3000 * b"v")
         if name in SUMMARIES:
             wait_cause(testbed, name, leader, follower, other)
         else:
