@@ -216,7 +216,7 @@ def test_a_silent_stream_is_kept_alive(run: Run, monkeypatch: pytest.MonkeyPatch
         async with FakeMember(A) as a:
             a.transport.add_peer(B, [a.url])
             message, msgapp = await a.dial(B), await a.dial(B, kind="msgapp")
-            report = encode_report([BrokenLink(0xA, 0xB)])  # the peer has no port to connect to
+            report = encode_report([BrokenLink(A, B)])  # B does not listen at its URL
             assert await message.chunk() == status_heartbeat(False, report)
             assert await msgapp.chunk() == b"\x00"
 
