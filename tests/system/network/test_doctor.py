@@ -70,7 +70,16 @@ def test_the_first_finding_is_the_cause(testbed, name):
             )
 
 
-@pytest.mark.parametrize("programs", [(kvorum, kvorum, etcd37), (etcd37,) * 3], ids=["mixed", "etcd"])
+STALE_GAUGE = pytest.mark.xfail(
+    reason="etcd_network_active_peers can stay 1 after a silent cut", strict=False
+)
+
+
+@pytest.mark.parametrize(
+    "programs",
+    [(kvorum, kvorum, etcd37), pytest.param((etcd37,) * 3, marks=STALE_GAUGE)],
+    ids=["mixed", "etcd"],
+)
 def test_a_broken_link_of_etcd_is_named(testbed, programs):
     testbed.form(programs=[program() for program in programs])
     first, second, third = testbed.hosts
