@@ -66,9 +66,12 @@ class NodeHealth:
         if not self.has_leader() or len(voters) == 1 or node.cluster.local_id not in voters:
             return False
         # A peer's report is too old to prove that a voter still runs, so only connected voters count.
-        others = (voter for voter in voters if voter != node.cluster.local_id)
-        working = [voter for voter in others if node.stalls.active_since(voter) is not None]
+        working = [voter for voter in voters if voter != node.cluster.local_id and self._is_connected(voter)]
         return fault_tolerance(len(voters), working, self._peers.broken_links()) < 0
+
+    def _is_connected(self, member_id: int) -> bool:
+        peer = self._peers.peer(member_id)
+        return self._node.stalls.active_since(member_id) is not None or (peer is not None and peer.is_heard)
 
     def set_terminating(self, is_terminating: bool) -> None:
         """Tell the other members whether this one only waits for its turn to stop."""

@@ -22,9 +22,9 @@ TCP_KEEPALIVE_SECONDS: Final = 30
 """Time without data after which TCP checks if the other side still has the connection (as etcd). A machine
 that lost power closes nothing. Without this check, a snapshot upload would wait minutes for its response, and
 a listener would keep the connections of such clients for hours or forever."""
-TCP_STALL_SECONDS: Final = 90
+TCP_STALL_SECONDS: Final = 300
 """Time after which TCP ends a connection whose other side acknowledges nothing (Linux's default: 15 minutes).
-Linux also counts the time in which a reader accepts no data, so this exceeds our limits for slow readers."""
+Linux also counts the time in which a reader accepts no data, so it must outlast a watcher's pause."""
 _KEEPALIVE_PROBES: Final = 6
 """Checks of an idle connection within that time. With fewer, a lossy link could lose all of them."""
 _BYTES_ACKED: Final = slice(120, 128)

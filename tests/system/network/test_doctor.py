@@ -70,18 +70,8 @@ def test_the_first_finding_is_the_cause(testbed, name):
             )
 
 
-STALE_GAUGE = pytest.mark.xfail(
-    reason="etcd_network_active_peers can stay 1 after a silent cut", strict=False
-)
-
-
-@pytest.mark.parametrize(
-    "programs",
-    [(kvorum, kvorum, etcd37), pytest.param((etcd37,) * 3, marks=STALE_GAUGE)],
-    ids=["mixed", "etcd"],
-)
-def test_a_broken_link_of_etcd_is_named(testbed, programs):
-    testbed.form(programs=[program() for program in programs])
+def test_a_broken_link_to_etcd_is_named(testbed):
+    testbed.form(programs=[kvorum(), kvorum(), etcd37()])
     first, second, third = testbed.hosts
     testbed.links.separate(second, [third])
     wait_cause(testbed, "spare_link", first, second, third)

@@ -182,9 +182,14 @@ class Peer:
             self.link.member.peer_exited(self.link.peer_id)
 
     @property
+    def is_heard(self) -> bool:
+        """Whether the general stream from the member is open, which it stays only while data arrives."""
+        return self._readers[1].state.is_open
+
+    @property
     def has_stream(self) -> bool:
         """Whether the general stream is open in at least one direction."""
-        return self._readers[1].state.is_open or self.message_writer.is_connected
+        return self.is_heard or self.message_writer.is_connected
 
     def broken_links(self, now: float) -> list[BrokenLink]:
         """Return the directions in which the link to the member is broken. A stream's reader opens it."""

@@ -218,10 +218,13 @@ async def _add_hashes(client: AsyncClient, members: Sequence[MemberFacts]) -> No
 
 
 async def _lacks_leader(endpoint: str, tls: Tls | None) -> bool | None:
-    """Ask without a login, because a login needs a leader. Returns None if there is no response."""
+    """Ask without a login, because a login needs a leader. Returns None if that is unknown."""
     with suppress(NoResponseError, TimeoutError):
         async with asyncio.timeout(limits.WATCH_DISK_SECONDS):
-            return b"\netcd_server_has_leader 0" in (await metric_lines.fetch(endpoint, tls)).body
+            page = (await metric_lines.fetch(endpoint, tls)).body
+            lacks_leader = b"\netcd_server_has_leader 0" in page
+            if lacks_leader or b"\netcd_server_is_learner 1" not in page:  # a learner never forgets a leader
+                return lacks_leader
     return None
 
 
