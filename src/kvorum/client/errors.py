@@ -13,8 +13,8 @@ from kvorum.errors import DEADLINE_EXCEEDED, PERMISSION_DENIED, UNAUTHENTICATED,
 __all__ = [
     "AuthenticationError", "CompactedError", "ConditionFailedError", "ConflictError", "DeadlineExceededError",
     "EtcdError", "FutureRevisionError", "KeyNotFoundError", "LeaseNotFoundError", "NoSpaceError",
-    "PermissionDeniedError", "RequestTooLargeError", "UnavailableError", "cleanup_errors", "error_of",
-    "is_temporary",
+    "PermissionDeniedError", "RequestTooLargeError", "UnavailableError", "WaitTimeoutError", "cleanup_errors",
+    "error_of", "is_temporary",
 ]  # fmt: skip
 
 
@@ -26,6 +26,14 @@ class UnavailableError(EtcdError):
 
 class DeadlineExceededError(EtcdError, TimeoutError):
     """There was no response in time. A write may have happened, and may still happen."""
+
+
+@final
+class WaitTimeoutError(DeadlineExceededError):
+    """The cluster has confirmed that there was nothing to get at the end of ``wait_seconds``.
+
+    Nothing was taken. A call without a response never raises this error, so it cannot hide an outage.
+    """
 
 
 class PermissionDeniedError(EtcdError):

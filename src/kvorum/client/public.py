@@ -40,6 +40,7 @@ from kvorum.client.errors import (
     PermissionDeniedError,
     RequestTooLargeError,
     UnavailableError,
+    WaitTimeoutError,
 )
 from kvorum.client.keys import EVERYTHING, KeyRange, Keys, from_key, prefix, span
 from kvorum.client.lease import AsyncLease
@@ -84,6 +85,6 @@ __all__ = [
     "ListedMember", "Lock", "Maintenance", "Members", "NoSpaceError", "Operation", "Permission",
     "PermissionDeniedError", "Put", "PutResult", "Queue", "Registration", "Registry", "RequestTooLargeError",
     "Roles", "Semaphore", "Status", "Subscription", "Tls", "Transaction", "Txn", "TxnResult",
-    "UnavailableError", "Users", "Watch", "create_revision", "exists", "from_environment", "from_key",
-    "lease_of", "missing", "mod_revision", "prefix", "span", "value", "version",
+    "UnavailableError", "Users", "WaitTimeoutError", "Watch", "create_revision", "exists", "from_environment",
+    "from_key", "lease_of", "missing", "mod_revision", "prefix", "span", "value", "version",
 ]  # fmt: skip
