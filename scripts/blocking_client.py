@@ -49,6 +49,16 @@ _ON_CHANGE: Final = """check_callbacks(callback, on_error, blocking=True)
         ))
         return Subscription._begin(Watch.wrap(self._portal, watch), callback, on_error)"""
 """The callbacks of the blocking client run in threads, so ``subscription.py`` has both forms."""
+_NEXT_EVENT: Final = """if self._inner._events and self._portal.runs_by_itself:
+            try:
+                # Python handles signals after a direct call of popleft, so Ctrl-C would lose the event.
+                (event,) = map(deque.popleft, (self._inner._events,))
+            except IndexError:
+                pass  # another thread has taken it
+            else:
+                return event
+        """
+"""A call to the loop's thread costs far more than an event, so the reader takes those that have arrived."""
 _TRANSACTIONS: Final = {
     "AsyncClient.transact": """return transact_blocking(
         self._inner, lambda txn: function(Transaction.wrap(self._portal, txn)), when, attempts,
@@ -56,10 +66,13 @@ _TRANSACTIONS: Final = {
     )""",
     "AsyncTransaction.__aiter__": "return BlockingLoop(self._inner, self.__next__)",
     "AsyncTransaction.put": "self._inner.put(key, value, lease=lease, ttl=ttl)",
+    "AsyncTransaction.put_json": "self._inner.put_json(key, value, lease=lease, ttl=ttl)",
     "AsyncTransaction.delete": "self._inner.delete(key)",
     "AsyncTransaction.rollback": "self._inner.rollback()",
 }
 """The body of a transaction runs in the caller's thread, and its warnings name the caller's lines."""
+_LEAVING: Final = {"AsyncJob": "self._portal.leave(self._inner, error, *_[:1])"}
+"""A job records the exception itself, whereas other blocks need only its type."""
 _WORDS: Final = (
     (r"\bAwaitable\[(\w+)\]", r"\1"),
     (r"\bAsync(?=[A-Z])(?!Iterator)", ""),
@@ -137,11 +150,12 @@ def method(
         body = "return self" if owner else "self._portal.enter(self._inner)\n        return self"
     elif name == "__exit__":
         head = "    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:\n"
-        body = "self.close()" if owner else "self._portal.leave(self._inner, error)"
+        body = "self.close()" if owner else _LEAVING.get(class_name, "self._portal.leave(self._inner, error)")
     elif function.name == "__aiter__":
         body = f"{inner}\n        return self"
     elif name == "__next__":
-        body = f"return self._portal.next({inner}{undo})"
+        body = _NEXT_EVENT if class_name == "AsyncWatch" else ""
+        body += f"return self._portal.next({inner}{undo})"
     elif name == "__repr__":
         body = 'return repr(self._inner).replace("Async", "", 1)'
     elif name.startswith("__"):

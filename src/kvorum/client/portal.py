@@ -147,6 +147,11 @@ class Portal:
         """Whether calls wait, or coroutines such as the renewal of leases run."""
         return self._loop is not None and self.call(lambda: len(asyncio.all_tasks()) > 1)
 
+    @property
+    def runs_by_itself(self) -> bool:
+        """Whether the loop runs between calls, too. A green thread runs only while the others wait."""
+        return not (self._loop is None or self._thread is None or has_green_threads() or sys.is_finalizing())
+
     def run(self, coroutine: Coroutine[Any, Any, T], undo: Undo[T] | None = None) -> T:
         """Return the coroutine's result, or raise its exception. An interruption cancels it.
 
@@ -202,11 +207,14 @@ class Portal:
         self.take(context.__aenter__(), lambda: context.__aexit__(KeyboardInterrupt, None, None))
 
     def leave(
-        self, context: AbstractAsyncContextManager[Any, Any], error: type[BaseException] | None
+        self,
+        context: AbstractAsyncContextManager[Any, Any],
+        error: type[BaseException] | None,
+        exception: Any = None,
     ) -> None:
         """Leave a context. ``error`` is the type of the exception that has ended its block, or None."""
         with cleanup_errors(error):  # the client may be closed
-            self.finish(context.__aexit__(error, None, None))
+            self.finish(context.__aexit__(error, exception, None))
 
     def take(self, coroutine: Coroutine[Any, Any, T], give_back: Callable[[], Coroutine[Any, Any, Any]]) -> T:
         """Take a lock or the like. After an interruption that comes too late to prevent it, give it back.

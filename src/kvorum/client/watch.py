@@ -179,6 +179,7 @@ class AsyncWatch:
         self._fragments: Final[list[Event]] = []
         """The events of a revision whose end is missing."""
         self._events: Final[deque[Event]] = deque()
+        """The unread events. The thread of a blocking reader may take the first of them at any time."""
         self._closed = False
         self._refusal: Exception | None = None
         """Why the watch could not begin, until its block or its first read has raised that."""
@@ -221,11 +222,13 @@ class AsyncWatch:
         return self
 
     async def __anext__(self) -> Event:
-        while not self._events:
-            if self.closed:
-                raise StopAsyncIteration
+        while True:
+            try:
+                return self._events.popleft()
+            except IndexError:
+                if self.closed:
+                    raise StopAsyncIteration from None
             self._events.extend(await self.batch())
-        return self._events.popleft()
 
     async def batch(self, *, wait_seconds: float | None = None) -> Sequence[Event]:
         """Return the events that arrived together. It contains all changes of each revision in it.
@@ -233,6 +236,9 @@ class AsyncWatch:
         An empty batch means that the watch is ``closed``, that the member has reported progress, or that
         ``wait_seconds`` have passed. None means no limit. If the watch has not begun yet, the call first
         waits for that, up to the client's timeout.
+
+        The watch waits through an outage, so an empty batch does not prove that the keys are unchanged.
+        ``revision`` tells how far the watch has got.
         """
         if self.closed:
             await asyncio.sleep(0)  # a loop that does not check it must not block other tasks
@@ -250,9 +256,11 @@ class AsyncWatch:
         except TimeoutError:
             if not waiting.expired():
                 raise
-        found = tuple(self._events)
-        self._events.clear()
-        return found
+        found = []
+        with suppress(IndexError):  # another thread has taken the last event
+            while self._events:
+                found.append(self._events.popleft())
+        return tuple(found)
 
     def request_progress(self) -> None:
         """Ask the member how far the watch has got. The response is an empty batch, and sets ``revision``.

@@ -245,3 +245,20 @@ def test_a_loop_is_quiet_after_an_exception_a_rollback_or_only_reads(client: Cli
             break
     assert warned == []
     assert client.get("quiet") is None
+
+
+def test_a_transaction_reads_and_writes_json(client: Client) -> None:
+    def count(txn: Transaction) -> object:
+        counts = txn.get_json("json/counts", {"calls": 0})
+        counts["calls"] += 1
+        txn.put_json("json/counts", counts, ttl=600)
+        counts.clear()
+        return txn.get_json("json/counts")
+
+    assert [client.transact(count) for _ in range(2)] == [{"calls": 1}, {"calls": 2}]
+    with pytest.raises(ValueError, match="JSON"):
+        client.transact(lambda txn: txn.put_json("json/counts", float("nan")))
+    assert client.get_json("json/counts") == {"calls": 2}
+    with pytest.warns(RuntimeWarning, match="takes the key from its lease") as warned:
+        client.transact(lambda txn: txn.put_json("json/counts", txn.get_json("json/counts")))
+    assert warned[0].filename == __file__

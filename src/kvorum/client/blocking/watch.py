@@ -1,5 +1,6 @@
 """The blocking form of ``watch.py``. Written by ``scripts/blocking_client.py``."""
 
+from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import final
@@ -67,6 +68,14 @@ class Watch(Blocking[AsyncWatch]):
         return self
 
     def __next__(self) -> Event:
+        if self._inner._events and self._portal.runs_by_itself:
+            try:
+                # Python handles signals after a direct call of popleft, so Ctrl-C would lose the event.
+                (event,) = map(deque.popleft, (self._inner._events,))
+            except IndexError:
+                pass  # another thread has taken it
+            else:
+                return event
         return self._portal.next(self._inner.__anext__(), self._inner._unread)
 
     def batch(self, *, wait_seconds: float | None = None) -> Sequence[Event]:
@@ -75,6 +84,9 @@ class Watch(Blocking[AsyncWatch]):
         An empty batch means that the watch is ``closed``, that the member has reported progress, or that
         ``wait_seconds`` have passed. None means no limit. If the watch has not begun yet, the call first
         waits for that, up to the client's timeout.
+
+        The watch waits through an outage, so an empty batch does not prove that the keys are unchanged.
+        ``revision`` tells how far the watch has got.
         """
         return self._portal.run(self._inner.batch(wait_seconds=wait_seconds), self._inner._unread_batch)
 

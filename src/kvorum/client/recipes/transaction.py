@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import json
 import random
 import sys
 import warnings
@@ -162,6 +163,17 @@ class AsyncTransaction:
                 " the KeyValue that was read to keep it, or lease=0 if that is intended"
             )
         self._writes[name] = Put(name, encode(value), lease)
+
+    async def get_json(self, key: Text, default: Any = None) -> Any:
+        """Return the value of a key, parsed as JSON, or ``default`` if the key does not exist."""
+        found = await self.get(key)
+        return default if found is None else found.json()
+
+    def put_json(
+        self, key: Text, value: Any, *, lease: SupportsIndex = UNSPECIFIED, ttl: Ttl | None = None
+    ) -> None:
+        """Put a value as JSON, like ``put``. Raises TypeError or ValueError if JSON cannot express it."""
+        self.put(key, json.dumps(value, allow_nan=False), lease=lease, ttl=ttl)
 
     def delete(self, key: Text) -> None:
         """Delete a key at the end of the transaction."""

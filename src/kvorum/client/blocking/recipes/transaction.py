@@ -1,7 +1,7 @@
 """The blocking form of ``recipes/transaction.py``. Written by ``scripts/blocking_client.py``."""
 
 from collections.abc import Iterator
-from typing import SupportsIndex, final
+from typing import Any, SupportsIndex, final
 
 from kvorum.client.expiry import Ttl
 from kvorum.client.keys import Keys, Text
@@ -87,6 +87,16 @@ class Transaction(Blocking[AsyncTransaction]):
                 The transaction's keys with the same ``ttl`` share a lease.
         """
         self._inner.put(key, value, lease=lease, ttl=ttl)
+
+    def get_json(self, key: Text, default: Any = None) -> Any:
+        """Return the value of a key, parsed as JSON, or ``default`` if the key does not exist."""
+        return self._portal.run(self._inner.get_json(key, default))
+
+    def put_json(
+        self, key: Text, value: Any, *, lease: SupportsIndex = UNSPECIFIED, ttl: Ttl | None = None
+    ) -> None:
+        """Put a value as JSON, like ``put``. Raises TypeError or ValueError if JSON cannot express it."""
+        self._inner.put_json(key, value, lease=lease, ttl=ttl)
 
     def delete(self, key: Text) -> None:
         """Delete a key at the end of the transaction."""
