@@ -117,7 +117,8 @@ class AsyncCached(Mapping[str, T]):
         they examine all keys of the mapping.
 
         Returns:
-            Whether the mapping shows the revision.
+            Whether the mapping shows the revision. False if it is closed, or is still behind at the end of
+            ``wait_seconds`` although the cluster responds.
 
         Raises:
             EtcdError: The user may not read the keys, or no member responds at the end of ``wait_seconds``.
@@ -127,13 +128,15 @@ class AsyncCached(Mapping[str, T]):
         await mirror.resume()
         revision = revision or await wait.outlast(mirror.check)
         checks = 0
+        is_over = False
         while mirror.revision < revision or mirror.in_doubt:
-            if mirror.closed or wait.is_over:
+            if mirror.closed or is_over:
                 return False
             pause = backoff(checks, limits.CHECK_SECONDS, limits.LONGEST_CHECK_SECONDS)
             if not await mirror.wait_news(min(wait.until, now() + pause)):
                 await wait.outlast(mirror.check)
                 checks += 1
+                is_over = wait.is_over  # only after a response, so that False never hides an outage
         return True
 
     def close(self) -> None:

@@ -176,7 +176,7 @@ class AsyncElection:
         change = Put(place.key, encode(value), keep_lease=True)
         if not await self._client.txn(when=[place.held], then=[change]):
             await place.leave()  # sets ``lost``
-            raise lost()
+            raise lost(f"This process no longer leads {self._subject}, so the value was not changed.")
 
     async def resign(self) -> None:
         """Make the next candidate the leader. If this client is not the leader, this does nothing.

@@ -71,6 +71,20 @@ async def _retry(client: "AsyncClient", lease: "AsyncLease", tried: asyncio.Even
         return
 
 
-def lost() -> LeaseNotFoundError:
-    """Return the error for a client that no longer has what its lease protected."""
-    return LeaseNotFoundError(ERR_LEASE_NOT_FOUND.code, ERR_LEASE_NOT_FOUND.message)
+def lost(cause: str = "") -> LeaseNotFoundError:
+    """Return the error for a client that no longer has what its lease protected.
+
+    The cause becomes a note, because programs may compare the message with etcd's.
+    """
+    error = LeaseNotFoundError(ERR_LEASE_NOT_FOUND.code, ERR_LEASE_NOT_FOUND.message)
+    if cause:
+        error.add_note(cause)
+    return error
+
+
+def lost_at_once(subject: str) -> LeaseNotFoundError:
+    """Return the error for a recipe whose new leases were all unknown when it first used them."""
+    return lost(
+        f"Each new lease for {subject} was gone at once. The cluster may be too slow for the ttl, or the"
+        " endpoints may belong to different clusters."
+    )

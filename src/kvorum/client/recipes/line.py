@@ -14,7 +14,7 @@ from kvorum.client import forks, limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, UnavailableError
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison, Get, Put, Txn, create_revision, missing
-from kvorum.client.recipes.leases import lost, revoke, revoke_now
+from kvorum.client.recipes.leases import lost, lost_at_once, revoke, revoke_now
 from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import Wait, is_deletion, is_outage, shown
 from kvorum.client.results import KeyValue, KeyValues, key_values, txn_result
@@ -241,7 +241,7 @@ class Place:
             if older is not None and not self.lost:
                 return older
             self.token = 0
-        raise lost()  # each new key was gone at once
+        raise lost(f"Each new key for {self.subject} was deleted at once, or its lease has expired.")
 
     async def _join(self, client: "AsyncClient") -> None:
         """Get a new lease, and create the key. Repeat that if the lease has expired meanwhile.
@@ -254,7 +254,7 @@ class Place:
             self._lease = client.lease(self._ttl)
             if await self._create(client):
                 return
-        raise lost()  # the endpoints may belong to different clusters
+        raise lost_at_once(self.subject)
 
     async def _create(self, client: "AsyncClient") -> bool:
         """Create the key. Its name is new each time, so the members may get the request twice."""

@@ -114,6 +114,8 @@ class AsyncLock:
             async with timeouts.after(wait_seconds):
                 await self._sharing.acquire()
         except TimeoutError:
+            if self._place is None:  # the other user of this object may be waiting for an outage to end
+                await wait.outlast(lambda client: client.count(prefix(encode(self._name) + b"/")))
             return False
         try:
             if await place.take(wait, self._value):
@@ -139,7 +141,10 @@ class AsyncLock:
         finally:
             self._sharing.release()
         if is_lost:
-            raise lost()
+            raise lost(
+                f"Another client may have had {place.subject}: its key was deleted, or its lease was revoked"
+                " or not renewed in time."
+            )
 
     async def contenders(self) -> KeyValues:
         """Return the key of the lock's owner, and then those of the waiting clients, in their order.

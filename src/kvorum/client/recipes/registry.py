@@ -12,7 +12,7 @@ from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.recipes.cached import AsyncCached
-from kvorum.client.recipes.leases import lost, revoke, revoke_now
+from kvorum.client.recipes.leases import lost_at_once, revoke, revoke_now
 from kvorum.client.recipes.misuse import Unused
 from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.watch import Event
@@ -158,7 +158,7 @@ class AsyncRegistration:
             finally:
                 if former is not None and self._is_listed:
                     await revoke(self._client, former, 0)
-        raise lost()  # the endpoints may belong to different clusters
+        raise lost_at_once(self._subject)
 
     async def _keep(self) -> None:
         """Register the instance again whenever it is missing, until the client is closed."""

@@ -100,7 +100,8 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
         they examine all keys of the mapping.
 
         Returns:
-            Whether the mapping shows the revision.
+            Whether the mapping shows the revision. False if it is closed, or is still behind at the end of
+            ``wait_seconds`` although the cluster responds.
 
         Raises:
             EtcdError: The user may not read the keys, or no member responds at the end of ``wait_seconds``.
