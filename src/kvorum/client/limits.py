@@ -105,8 +105,14 @@ LONGEST_RESTART_SECONDS: Final = 30.0
 """The longest pause before a leader whose function keeps failing campaigns again."""
 QUEUE_PAGE_ITEMS: Final = 64
 """Items of a queue that a worker reads to find some that no other worker has."""
+QUEUE_IDLE_TTL: Final = 5
+"""How many seconds a worker that has died while waiting can delay an item. It outlasts an election."""
+QUEUE_SHORT_WAIT_SECONDS: Final = 1.0
+"""A worker that waits no longer than this creates no key, so that polling does not fill the history."""
+QUEUE_ERROR_BYTES: Final = 1000
+"""How much of its last error an item keeps. The text of an exception may contain a whole response."""
 QUEUE_CANDIDATES: Final = 16
-"""Items of which a worker takes the first free one, in one transaction. So up to this many workers that begin
+"""Items of which a worker takes the first free one, in one transaction. So about this many workers that begin
 at the same time all get an item with their first attempt."""
 CHECK_SECONDS: Final = 0.1
 """How long a cached prefix waits for its watch before it asks whether there was a change at all. The pause

@@ -195,6 +195,7 @@ async def test_the_attempts_of_dead_workers_count(client: AsyncClient) -> None:
     async with queue.job(attempts=2) as job:
         assert job.item.text == "good"
         (failed,) = await queue.failed()
+        assert "may have died" in await queue.last_error(failed)
         waiting = asyncio.create_task(queue.get())
         await queue.retry(failed)
         assert await waiting
@@ -218,3 +219,84 @@ def test_an_item_is_set_aside_with_its_last_value(client: Client) -> None:
         client.put(job.item.key, "half done")
         raise InterruptedError
     assert [item.text for item in queue.failed()] == ["half done"]
+
+
+def test_failed_items_come_after_all_others_and_keep_their_keys(client: Client) -> None:
+    queue, order, keys = client.queue("fair"), [], set()
+    for priority, text in enumerate("abc"):
+        queue.put(text, priority=priority)
+    while queue.size():
+        with suppress(InterruptedError), queue.job(attempts=3) as job:
+            order.append(f"{job.item.text}{job.attempt}")
+            keys.add(job.item.key)
+            if order[-1] == "a2":
+                queue.put("d", priority=2**31 - 1)
+            if job.item.text in "ab":
+                raise InterruptedError
+    assert order == ["a1", "b1", "c1", "a2", "d1", "b2", "a3", "b3"]
+    assert len(keys) == 4
+
+
+@with_clients(1)
+async def test_a_worker_that_dies_during_a_retry_loses_no_count(client: AsyncClient) -> None:
+    queue = client.queue("recount")
+    await queue.put("bad")
+    for attempt, dies in enumerate((False, True, False, True), 1):
+        job = await queue.job(attempts=9).__aenter__()
+        assert job.attempt == attempt
+        if dies:
+            await expire(client, "recount/taken/")
+        await job.__aexit__(InterruptedError)
+    assert await queue.get()
+    assert await client.count(prefix("recount/")) == 0
+
+
+@pytest.mark.long
+def test_delays_may_end_in_any_order(client: Client) -> None:
+    queue = client.queue("skew")
+    for number in range(12):
+        queue.put_json(number)
+        with suppress(InterruptedError), queue.job(retry_seconds=600):
+            raise InterruptedError
+    claims = client.range(prefix("skew/taken/"))
+    client.delete(client.range(prefix("skew/items/"))[0].key)  # its claim stays
+    for number in random.Random(1).sample(range(1, 12), 11):
+        assert queue.get(wait_seconds=0) is None
+        client.leases.revoke(claims[number].lease)
+        assert queue.get_json(wait_seconds=0) == number
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("room", [100, 420, 530])
+def test_an_item_that_is_too_large_to_move_is_retried(client: Client, room: int) -> None:
+    queue = client.queue("vast")
+    queue.put(bytes(1536 * 1024 - room))
+    with suppress(InterruptedError), queue.job(retry_seconds=600):
+        raise InterruptedError
+    assert (queue.get(wait_seconds=0), queue.size()) == (None, 1)
+    client.leases.revoke(client.range(prefix("vast/taken/"))[0].lease)
+    with queue.job(retry_seconds=600) as job:
+        assert job.attempt == 2
+    assert client.count(prefix("vast/")) == 0
+
+
+def test_an_item_keeps_its_last_error_until_it_is_discarded(client: Client) -> None:
+    queue = client.queue("errors")
+    queue.put("bad")
+    for text in ("first", "\udc80." + "é" * 1000):
+        with suppress(ValueError), queue.job(attempts=2):
+            raise ValueError(text)
+    (failed,) = queue.failed()
+    assert queue.last_error(failed) == "ValueError: \\udc80." + "é" * 490
+    client.delete(failed.key)
+    assert queue.failed() == []
+    assert client.count(prefix("errors/")) == 0
+
+
+def test_items_may_be_json(client: Client) -> None:
+    queue = client.queue("json items")
+    queue.put_json(None)
+    queue.put_json({"to": "ada"}, priority=-1)
+    with pytest.raises(ValueError, match="JSON"):
+        queue.put_json(float("nan"))
+    assert [queue.get_json("empty", wait_seconds=0) for _ in range(3)] == [{"to": "ada"}, None, "empty"]

@@ -1,16 +1,25 @@
 """A queue of work for any number of processes."""
 
 import asyncio
+import json
 import logging
 import math
+import traceback
 from collections.abc import Awaitable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import forks, limits
-from kvorum.client.errors import DeadlineExceededError, EtcdError, LeaseNotFoundError, UnavailableError
+from kvorum.client.errors import (
+    DeadlineExceededError,
+    EtcdError,
+    LeaseNotFoundError,
+    UnavailableError,
+    WaitTimeoutError,
+)
 from kvorum.client.expiry import write_expiring
 from kvorum.client.keys import Text, prefix
-from kvorum.client.operations import Comparison, Delete, Get, Put, Txn, exists, lease_of, version
+from kvorum.client.operations import Comparison, Get, Put, Txn, lease_of, version
+from kvorum.client.recipes.idle import IdleWorker
 from kvorum.client.recipes.items import Items
 from kvorum.client.recipes.leases import lost, revoke, revoke_now
 from kvorum.client.recipes.waiting import Wait, shown
@@ -22,6 +31,7 @@ if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
+_NO_EXCEPTION: Final = "no exception was recorded: the worker may have died, lost the item or been cancelled"
 
 
 @final
@@ -41,7 +51,8 @@ class AsyncQueue:
 
     - ``job`` processes each item **at least once**. The item is deleted when the block has ended without an
       exception. If the block ends with one, or the worker dies, another worker gets the item. With
-      ``attempts`` and ``retry_seconds``, an item that keeps failing does not block the others.
+      ``attempts`` or ``retry_seconds``, an item whose block has raised an exception comes after all items
+      that have not failed, whatever their priority.
     - ``get`` returns each item **at most once**. It deletes the item with one write, which also works while
       the store is out of space. The item is lost if the worker dies then, or the response does not arrive. A
       call that is cancelled puts its item back.
@@ -49,8 +60,8 @@ class AsyncQueue:
     A worker that was paused can lose its job without noticing it. ``AsyncJob`` says how to protect its
     writes.
 
-    Each new item wakes all waiting workers, and one of them gets it. This works well for several hundred
-    workers. The members need a ``--max-txn-ops`` of at least 32.
+    A new item wakes only one of the waiting workers. If that worker has died, the next one takes over after
+    about 5 seconds. The members need a ``--max-txn-ops`` of at least 32.
     """
 
     def __init__(self, client: "AsyncClient", name: Text) -> None:
@@ -73,6 +84,10 @@ class AsyncQueue:
         """
         await self._items.put(value, priority)
 
+    async def put_json(self, value: Any, *, priority: int = 0) -> None:
+        """Add an item as JSON. Raises TypeError or ValueError if JSON cannot express it."""
+        await self.put(json.dumps(value, allow_nan=False), priority=priority)
+
     async def get(self, *, wait_seconds: float | None = None) -> KeyValue | None:
         """Take an item, at most once.
 
@@ -88,17 +103,30 @@ class AsyncQueue:
                 may be lost. Other outages only prolong the wait.
         """
         wait = Wait(self._client, self._items.subject, wait_seconds)
-        while items := await self._items.free(wait):
-            try:
-                if (item := await self._delete(items)) is not None:
-                    return item
-            except (UnavailableError, DeadlineExceededError) as error:
-                if not (isinstance(error, UnavailableError) and error.unprocessed):
-                    error.add_note("An item may have been deleted. Use `job` if no item may be lost.")
-                    raise
-                if wait.is_over:
-                    raise
-        return None
+        worker = IdleWorker(self._client, self._items, wait)
+        item = None
+        try:
+            while item is None and (items := await worker.free_items()):
+                try:
+                    item = await self._delete(items, worker)
+                except (UnavailableError, DeadlineExceededError) as error:
+                    if not (isinstance(error, UnavailableError) and error.unprocessed):
+                        error.add_note("An item may have been deleted. Use `job` if no item may be lost.")
+                        raise
+                    if wait.is_over:
+                        raise
+        finally:
+            await worker.leave(wait.cleanup_seconds if item is None else 0)
+        return None if item is None else item._replace(key=self._items.first_key(item.key))
+
+    async def get_json(self, default: Any = None, *, wait_seconds: float | None = None) -> Any:
+        """Take an item like ``get``, and return it parsed as JSON, or ``default`` if there was none in time.
+
+        Raises:
+            ValueError: The item is not JSON. It is deleted nevertheless; ``job`` would keep it.
+        """
+        item = await self.get(wait_seconds=wait_seconds)
+        return default if item is None else item.json()
 
     def job(
         self,
@@ -133,7 +161,15 @@ class AsyncQueue:
 
     async def failed(self) -> list[KeyValue]:
         """Return the items that have used up their ``attempts``. To discard one, delete its ``key``."""
-        return [item async for item in self._client.scan(prefix(self._items.aside))]
+        return await self._items.failed()
+
+    async def last_error(self, item: KeyValue) -> str | None:
+        """Return why the last attempt at an item of ``failed`` has failed, such as ``KeyError: 'guest'``.
+
+        Returns:
+            Up to 1,000 bytes of text, or None if the item was put back, or set aside by an older release.
+        """
+        return await self._items.last_error(item)
 
     async def retry(self, item: KeyValue) -> bool:
         """Put an item of ``failed`` back in its former place, with no attempts counted.
@@ -147,9 +183,11 @@ class AsyncQueue:
         """Return the number of items, with those being processed or delayed, but without the ``failed``."""
         return await self._client.count(prefix(self._items.prefix))
 
-    async def _delete(self, items: Sequence[bytes]) -> KeyValue | None:
+    async def _delete(self, items: Sequence[bytes], worker: IdleWorker) -> KeyValue | None:
         """Delete the first of some items that is still free. After a cancellation, put it back."""
-        deleting = asyncio.create_task(self._items.take(self._client, items, Delete))
+        deleting = asyncio.create_task(
+            self._items.take(self._client, items, lambda item: [*self._items.deletion(item), *worker.leaving])
+        )
         try:
             await asyncio.wait([deleting])
         except asyncio.CancelledError:
@@ -182,7 +220,7 @@ class AsyncJob:
     The errors below are raised at the beginning of the block.
 
     Raises:
-        DeadlineExceededError: There was no item in time.
+        WaitTimeoutError: The cluster has confirmed that no item was free at the end of ``wait_seconds``.
         EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``. No
             item is lost.
     """
@@ -206,6 +244,7 @@ class AsyncJob:
         self._retry_seconds: Final = retry_seconds
         self._counts: Final = attempts is not None or retry_seconds > 0
         self._item: KeyValue | None = None
+        self._attempt = 0
         self._in_use = False
 
     def __repr__(self) -> str:
@@ -225,7 +264,8 @@ class AsyncJob:
         """The number of this attempt, from 1. Only jobs with ``attempts`` or ``retry_seconds`` count."""
         if not self._counts:
             raise RuntimeError("the job does not count its attempts: give it `attempts` or `retry_seconds`")
-        return self.item.version - 1
+        _ = self.item  # raises an error if there is none
+        return self._attempt
 
     @property
     def held(self) -> Comparison:
@@ -245,19 +285,20 @@ class AsyncJob:
         self._in_use = True
         try:
             if not await self._take(Wait(self._client, self._items.subject, self._wait_seconds)):
-                raise DeadlineExceededError(DEADLINE_EXCEEDED, "the queue is empty")
+                raise WaitTimeoutError(DEADLINE_EXCEEDED, "the queue is empty")
         except BaseException:
             self._in_use = False
             raise
         return self
 
     async def __aexit__(self, error: type[BaseException] | None = None, *_: object) -> None:
+        exception = _[0] if _ else None
         wait = Wait(self._client, self._items.subject)
         try:
             if error is None and not self._lease._inherited and not await wait.outlast(self._finish):
                 raise lost()
             if error and issubclass(error, Exception) and self._counts and not self._lease._inherited:
-                await self._fail()
+                await self._fail(_describe(error, exception))
         finally:
             self._in_use = False
             await revoke(self._client, self._lease, wait.cleanup_seconds)
@@ -266,16 +307,24 @@ class AsyncJob:
         """Wait for an item, and claim it. Return False if there was none in time."""
         self._lease = self._client.lease(self._ttl)
         item = self._item = None
+        worker = IdleWorker(self._client, self._items, wait)
         try:
-            while item is None and (items := await self._items.free(wait)):
-                item = await wait.outlast(lambda client: self._claim(client, items, wait.in_outage))
+            while item is None and (items := await worker.free_items()):
+                item = await wait.outlast(lambda client: self._claim(client, items, worker, wait.in_outage))
         finally:
             if item is None:
-                await revoke(self._client, self._lease, wait.cleanup_seconds)
+                seconds = wait.cleanup_seconds
+                await asyncio.shield(
+                    asyncio.gather(worker.leave(seconds), revoke(self._client, self._lease, seconds))
+                )
+            else:
+                await worker.leave(0)
         self._item = item
         return item is not None
 
-    async def _claim(self, client: "AsyncClient", items: Sequence[bytes], again: bool) -> KeyValue | None:
+    async def _claim(
+        self, client: "AsyncClient", items: Sequence[bytes], worker: IdleWorker, again: bool
+    ) -> KeyValue | None:
         """Try to get one of some items. The lease begins with the first attempt, not with the wait.
 
         After an attempt with an unknown outcome, the lease is replaced. That frees an item which the attempt
@@ -288,51 +337,74 @@ class AsyncJob:
                 await self._lease.grant()
             try:
                 item = await self._items.take(
-                    client, items, lambda item: Put(self._items.claim(item), "", self._lease)
+                    client,
+                    items,
+                    lambda item: [Put(self._items.claim(item), "", self._lease), *worker.leaving],
                 )
+                if item is None:
+                    return None
+                item = await self._items.bring_back(client, item, self._lease.id)
             except LeaseNotFoundError:
                 again = True
             else:
-                return await self._count(client, item) if item is not None and self._counts else item
+                if item is not None and self._counts:
+                    item = await self._count(client, item)
+                if item is None:
+                    await revoke_now(client, self._lease)
+                return item
         raise lost()  # the endpoints may belong to different clusters
-
-    def _has(self, item: KeyValue) -> list[Comparison]:
-        return [lease_of(self._items.claim(item.key)) == self._lease.id, exists(item.key)]
 
     async def _count(self, client: "AsyncClient", item: KeyValue) -> KeyValue | None:
         """Count an attempt before it begins, since the worker may die. Return None if it must not begin."""
-        if item.version > self._attempts:
-            await self._set_aside(client, item)
-        else:
-            once = Txn([version(item.key) == item.version], [Put(item.key, None, keep_value=True)])
-            request = Txn(self._has(item), [once, Get(item.key)]).message()
-            done = await client.call("KV/Txn", request, pb.TxnResponse, repeatable=True)
-            if done.succeeded:
-                return key_value(done.responses[1].response_range.kvs[0])
-        await revoke_now(client, self._lease)
+        once = Txn([version(item.key) == item.version], [Put(item.key, None, keep_value=True)])
+        reads = [Get(item.key), Get(self._items.counter(item.key))]
+        request = Txn(self._items.held(item.key, self._lease.id), [once, *reads]).message()
+        done = await client.call("KV/Txn", request, pb.TxnResponse, repeatable=True)
+        if not done.succeeded:
+            return None
+        item, *counter = (key_value(kv) for read in done.responses[1:] for kv in read.response_range.kvs)
+        self._attempt = self._items.attempts(item, *counter)
+        if self._attempt <= self._attempts:
+            return item
+        await self._set_aside(client, item, self._attempt - 1, _NO_EXCEPTION)
         return None
 
-    async def _set_aside(self, client: "AsyncClient", item: KeyValue) -> None:
-        if await self._items.set_aside(client, item, [*self._has(item), version(item.key) == item.version]):
-            _LOGGER.warning("%s is set aside after %d attempts", shown(item.key), item.version - 1)
+    async def _set_aside(self, client: "AsyncClient", item: KeyValue, attempts: int, reason: str) -> None:
+        if await self._items.set_aside(client, item, self._lease.id, reason):
+            _LOGGER.warning("%s is set aside after %d attempts", shown(item.key), attempts)
 
-    async def _fail(self) -> None:
-        """Delay the item, or set it aside. If that fails, the next worker finds it as after a crash."""
+    async def _fail(self, reason: str) -> None:
+        """Postpone the item, or set it aside. If that fails, the next worker finds it as after a crash."""
         client = Wait(self._client, self._items.subject, 0).client
+        seconds = self._retry_seconds
 
-        async def delay(leases: Mapping[int, int]) -> bool:
-            claim = Put(self._items.claim(self.item.key), "", leases[self._retry_seconds])
-            return bool(await client.txn(self._has(self.item), [claim]))
+        async def postpone(leases: Mapping[int, int]) -> bool:
+            return await self._items.postpone(
+                client,
+                item,
+                self._lease.id,
+                attempts=self._attempt,
+                seconds=seconds,
+                delay=leases.get(seconds, 0),
+            )
 
         try:
-            if self.attempt >= self._attempts:
-                await self._set_aside(client, await client.get(self.item.key) or self.item)
-            elif self._retry_seconds:
-                await write_expiring(client._session, [self._retry_seconds], delay, client._timeout)
+            item = await client.get(self.item.key) or self.item  # the block may have changed it
+            if self._attempt >= self._attempts:
+                await self._set_aside(client, item, self._attempt, reason)
+            else:
+                await write_expiring(client._session, [seconds] if seconds else [], postpone, client._timeout)
         except EtcdError as error:  # it must not replace the exception of the block
             _LOGGER.warning("cannot delay or set aside %s: %s", shown(self.item.key), error)
 
     async def _finish(self, client: "AsyncClient") -> bool:
         """Delete the item if it is this worker's. The claim stays, so a repetition has the same result."""
-        request = Txn([self.held], [Delete(self.item.key)]).message()
+        request = Txn([self.held], self._items.deletion(self.item.key)).message()
         return (await client.call("KV/Txn", request, pb.TxnResponse, repeatable=True)).succeeded
+
+
+def _describe(error: type[BaseException], exception: object) -> str:
+    """Return an exception as the end of a traceback shows it."""
+    if not isinstance(exception, BaseException):
+        return error.__name__
+    return "".join(traceback.format_exception_only(exception)).strip()

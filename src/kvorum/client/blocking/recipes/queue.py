@@ -1,6 +1,6 @@
 """The blocking form of ``recipes/queue.py``. Written by ``scripts/blocking_client.py``."""
 
-from typing import final
+from typing import Any, final
 
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
@@ -26,7 +26,8 @@ class Queue(Blocking[AsyncQueue]):
 
     - ``job`` processes each item **at least once**. The item is deleted when the block has ended without an
       exception. If the block ends with one, or the worker dies, another worker gets the item. With
-      ``attempts`` and ``retry_seconds``, an item that keeps failing does not block the others.
+      ``attempts`` or ``retry_seconds``, an item whose block has raised an exception comes after all items
+      that have not failed, whatever their priority.
     - ``get`` returns each item **at most once**. It deletes the item with one write, which also works while
       the store is out of space. The item is lost if the worker dies then, or the response does not arrive. A
       call that is cancelled puts its item back.
@@ -34,8 +35,8 @@ class Queue(Blocking[AsyncQueue]):
     A worker that was paused can lose its job without noticing it. ``Job`` says how to protect its
     writes.
 
-    Each new item wakes all waiting workers, and one of them gets it. This works well for several hundred
-    workers. The members need a ``--max-txn-ops`` of at least 32.
+    A new item wakes only one of the waiting workers. If that worker has died, the next one takes over after
+    about 5 seconds. The members need a ``--max-txn-ops`` of at least 32.
     """
 
     def __repr__(self) -> str:
@@ -54,6 +55,10 @@ class Queue(Blocking[AsyncQueue]):
         """
         self._portal.run(self._inner.put(value, priority=priority))
 
+    def put_json(self, value: Any, *, priority: int = 0) -> None:
+        """Add an item as JSON. Raises TypeError or ValueError if JSON cannot express it."""
+        self._portal.run(self._inner.put_json(value, priority=priority))
+
     def get(self, *, wait_seconds: float | None = None) -> KeyValue | None:
         """Take an item, at most once.
 
@@ -69,6 +74,14 @@ class Queue(Blocking[AsyncQueue]):
                 may be lost. Other outages only prolong the wait.
         """
         return self._portal.run(self._inner.get(wait_seconds=wait_seconds))
+
+    def get_json(self, default: Any = None, *, wait_seconds: float | None = None) -> Any:
+        """Take an item like ``get``, and return it parsed as JSON, or ``default`` if there was none in time.
+
+        Raises:
+            ValueError: The item is not JSON. It is deleted nevertheless; ``job`` would keep it.
+        """
+        return self._portal.run(self._inner.get_json(default, wait_seconds=wait_seconds))
 
     def job(
         self,
@@ -99,6 +112,14 @@ class Queue(Blocking[AsyncQueue]):
         """Return the items that have used up their ``attempts``. To discard one, delete its ``key``."""
         return self._portal.run(self._inner.failed())
 
+    def last_error(self, item: KeyValue) -> str | None:
+        """Return why the last attempt at an item of ``failed`` has failed, such as ``KeyError: 'guest'``.
+
+        Returns:
+            Up to 1,000 bytes of text, or None if the item was put back, or set aside by an older release.
+        """
+        return self._portal.run(self._inner.last_error(item))
+
     def retry(self, item: KeyValue) -> bool:
         """Put an item of ``failed`` back in its former place, with no attempts counted.
 
@@ -127,7 +148,7 @@ class Job(Blocking[AsyncJob]):
     The errors below are raised at the beginning of the block.
 
     Raises:
-        DeadlineExceededError: There was no item in time.
+        WaitTimeoutError: The cluster has confirmed that no item was free at the end of ``wait_seconds``.
         EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``. No
             item is lost.
     """
@@ -160,4 +181,4 @@ class Job(Blocking[AsyncJob]):
         return self
 
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
-        self._portal.leave(self._inner, error)
+        self._portal.leave(self._inner, error, *_[:1])
