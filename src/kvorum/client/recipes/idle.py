@@ -40,7 +40,7 @@ class IdleWorker:
         return [Delete(self._key)] if self._key else []
 
     async def free_items(self) -> Sequence[bytes]:
-        """Wait for free items, and return their keys. There are none only if a last read has found none."""
+        """Wait for free items, and return their keys. A last read confirms an empty result."""
         wait, is_first = self._wait, False
         while True:
             items, revision = await wait.outlast(self._items.free)
