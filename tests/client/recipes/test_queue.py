@@ -300,3 +300,12 @@ def test_items_may_be_json(client: Client) -> None:
     with pytest.raises(ValueError, match="JSON"):
         queue.put_json(float("nan"))
     assert [queue.get_json("empty", wait_seconds=0) for _ in range(3)] == [{"to": "ada"}, None, "empty"]
+
+
+def test_a_delayed_item_can_be_deleted_after_its_block(client: Client) -> None:
+    queue = client.queue("hopeless")
+    queue.put("bad")
+    with suppress(ValueError), queue.job(retry_seconds=600) as job:
+        raise ValueError
+    client.delete(job.item.key)
+    assert queue.size() == 0

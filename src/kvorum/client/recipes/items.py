@@ -6,7 +6,7 @@
                                             or that is delayed, with a lease that expires
     <name>/aside/<id>                       the items that have used up their attempts
     <name>/.errors/<id>                     their last errors
-    <name>/.attempts/<id>                   the earlier attempts at an item that is being retried
+    <name>/taken/.attempts/<id>             the earlier attempts at an item that is being retried
     <name>/.idle/<lease>                    the workers that wait: see ``idle.py``
 
 An item is free if it has no claim. Only the worker that has the claim moves an item, and one transaction
@@ -71,6 +71,7 @@ class Items:
         self.aside: Final = self._all + b"aside/"
         self.idle: Final = self._all + b".idle/"
         self._errors: Final = self._all + b".errors/"
+        self._counters: Final = self._taken + b".attempts/"  # every worker has the permission for claims
         self.name: Final = shown(name)
         self.subject: Final = f"the queue {self.name}"
 
@@ -88,7 +89,7 @@ class Items:
 
     def counter(self, item: bytes) -> bytes:
         """Return the key that has the number of attempts before an item was brought back."""
-        return self._all + b".attempts/" + self._parse(item)[0]
+        return self._counters + self._parse(item)[0]
 
     def attempts(self, item: KeyValue, counter: KeyValue | None = None) -> int:
         """Return how many attempts at an item were counted."""
@@ -110,8 +111,8 @@ class Items:
 
     async def postpone(
         self, client: "AsyncClient", item: KeyValue, lease: int, *, attempts: int, seconds: int, delay: int
-    ) -> bool:
-        """Move an item behind the others, if the worker with ``lease`` has it.
+    ) -> bytes | None:
+        """Move an item behind the others, if the worker with ``lease`` has it. Return its key then.
 
         ``delay`` is a lease that expires after ``seconds``, or 0. An item that is too large for a transaction
         is delayed in its place, because two workers could get it while it is copied.
@@ -122,9 +123,9 @@ class Items:
         move = [*claim, Put(key, item.value), *self.deletion(item.key), Delete(self.claim(item.key))]
         with suppress(RequestTooLargeError):
             if await client.txn(self._unchanged(item, lease), move):
-                return True
+                return key
         in_place = [Put(self.claim(item.key), "", delay)]
-        return bool(delay and await client.txn(self.held(item.key, lease), in_place))
+        return item.key if delay and await client.txn(self.held(item.key, lease), in_place) else None
 
     async def bring_back(self, client: "AsyncClient", item: KeyValue, lease: int) -> KeyValue | None:
         """Give a claimed item its first key, if possible. Return None if it was changed or the claim lost."""
@@ -152,8 +153,10 @@ class Items:
         """Move an item out of the queue, if the worker with this lease has it."""
         key = self.aside + self._parse(item.key)[0]
         text = error.encode(errors="backslashreplace")[: limits.QUEUE_ERROR_BYTES]
-        also = [Put(self._error(key), text), Delete(self.counter(key))]
-        return await _move(client, item, key, self._unchanged(item, lease), also)
+        when, also = self._unchanged(item, lease), [Delete(self.counter(key))]
+        with suppress(PermissionDeniedError):  # a role may cover only the items, the claims and ``aside``
+            return await _move(client, item, key, when, [Put(self._error(key), text), *also])
+        return await _move(client, item, key, when, also)
 
     async def failed(self) -> list[KeyValue]:
         """Return the items that are set aside, and delete the errors of those that were discarded."""
@@ -180,7 +183,9 @@ class Items:
         """Move an item back into the queue, if it is still set aside."""
         also = [Delete(self._error(item.key))]
         when = [mod_revision(item.key) == item.mod_revision]
-        return await _move(self._client, item, self.first_key(item.key), when, also)
+        with suppress(PermissionDeniedError):
+            return await _move(self._client, item, self.first_key(item.key), when, also)
+        return await _move(self._client, item, self.first_key(item.key), when, ())
 
     async def free(self, client: "AsyncClient") -> tuple[Sequence[bytes], int]:
         """Return the first free items, and a revision. If there are none, only later changes can free one."""
@@ -246,7 +251,7 @@ class Items:
         """Return postponed items whose delay has ended.
 
         They are normally the first ones. Clocks differ and elections prolong leases, so the search continues
-        while the numbers of remaining items and claims differ.
+        until the items are not yet due, and the numbers of remaining items and claims are equal.
         """
         start, end = self.prefix + b"~", prefix(self.prefix).end
         limit = 1
@@ -263,7 +268,9 @@ class Items:
             known = [kv.key for kv in items if not claims.more or self.claim(kv.key) <= claims[-1].key]
             if free := [key for key in known if self.claim(key) not in taken]:
                 return free
-            if len(known) == items.total or (items.total == claims.total and len(known) == len(claims)):
+            are_paired = items.total == claims.total and len(known) == len(claims)
+            now = self.prefix + b"~%016x" % int(time.time() * 1e6)
+            if len(known) == items.total or (are_paired and known[-1] > now):
                 return []
             start = known[-1] + b"\0" if known else items[0].key
             limit *= 4
@@ -278,6 +285,8 @@ class Items:
 
         def is_freed(event: Event) -> bool:
             nonlocal finished, claimed
+            if event.key.startswith(self._counters):
+                return False
             if event.key.startswith(self._taken):
                 claimed = b"" if event.deleted else event.key
                 if claimed == finished:
@@ -288,6 +297,7 @@ class Items:
             if event.deleted:
                 finished = self.claim(event.key)
                 return False
+            finished = b""  # it may be the same item again, which the end of its claim will free
             return event.kv.version == 1 and self.claim(event.key) != claimed  # others count an attempt
 
         return is_freed

@@ -21,7 +21,7 @@ from kvorum.client.keys import Text, prefix
 from kvorum.client.operations import Comparison, Get, Put, Txn, lease_of, version
 from kvorum.client.recipes.idle import IdleWorker
 from kvorum.client.recipes.items import Items
-from kvorum.client.recipes.leases import lost, revoke, revoke_now
+from kvorum.client.recipes.leases import lost, lost_at_once, revoke, revoke_now
 from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.results import KeyValue, key_value
 from kvorum.errors import DEADLINE_EXCEEDED
@@ -296,7 +296,7 @@ class AsyncJob:
         wait = Wait(self._client, self._items.subject)
         try:
             if error is None and not self._lease._inherited and not await wait.outlast(self._finish):
-                raise lost()
+                raise lost("The job's lease has ended, so another worker may have the item.")
             if error and issubclass(error, Exception) and self._counts and not self._lease._inherited:
                 await self._fail(_describe(error, exception))
         finally:
@@ -352,7 +352,7 @@ class AsyncJob:
                 if item is None:
                     await revoke_now(client, self._lease)
                 return item
-        raise lost()  # the endpoints may belong to different clusters
+        raise lost_at_once(self._items.subject)
 
     async def _count(self, client: "AsyncClient", item: KeyValue) -> KeyValue | None:
         """Count an attempt before it begins, since the worker may die. Return None if it must not begin."""
@@ -379,7 +379,7 @@ class AsyncJob:
         seconds = self._retry_seconds
 
         async def postpone(leases: Mapping[int, int]) -> bool:
-            return await self._items.postpone(
+            key = await self._items.postpone(
                 client,
                 item,
                 self._lease.id,
@@ -387,6 +387,9 @@ class AsyncJob:
                 seconds=seconds,
                 delay=leases.get(seconds, 0),
             )
+            if key is not None:  # the program's error handler may delete or correct the item
+                self._item = self.item._replace(key=key)
+            return key is not None
 
         try:
             item = await client.get(self.item.key) or self.item  # the block may have changed it
@@ -407,4 +410,6 @@ def _describe(error: type[BaseException], exception: object) -> str:
     """Return an exception as the end of a traceback shows it."""
     if not isinstance(exception, BaseException):
         return error.__name__
+    if isinstance(exception, BaseExceptionGroup):
+        return "; ".join(_describe(type(inner), inner) for inner in exception.exceptions)
     return "".join(traceback.format_exception_only(exception)).strip()
