@@ -245,7 +245,7 @@ async def test_a_worker_that_dies_during_a_retry_loses_no_count(client: AsyncCli
         job = await queue.job(attempts=9).__aenter__()
         assert job.attempt == attempt
         if dies:
-            await expire(client, "recount/taken/")
+            await expire(client, job.item.key.decode().replace("/items/", "/taken/"))
         await job.__aexit__(InterruptedError)
     assert await queue.get()
     assert await client.count(prefix("recount/")) == 0

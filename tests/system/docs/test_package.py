@@ -57,7 +57,7 @@ def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_a_clone_can_install_itself(clone: Path) -> None:
     assert not (clone / ".venv").exists()
     steps = run("make", "-n", "install", cwd=clone)
-    assert "-m venv .venv" in steps
+    assert "scripts/environment.sh 'python3' .venv" in steps
     assert "--require-hashes -r requirements/run.lock" in steps
     assert "-e ." in steps
     targets = run("make", "help", cwd=clone)
