@@ -106,7 +106,7 @@ EXAMPLES = [
     example("copies wait for a silent voter", "UNCONFIRMED Wait",
             starts("c", "copy"), starts("b", "copy"), silent="a", says="First bring back a"),
     example("a copy waits for the election of intact members", "UNCONFIRMED Wait",
-            starts("c", "copy"), runs("a"), runs("b"), says="electing"),
+            starts("c", "copy"), runs("a"), runs("b"), says="no leader does"),
     example("a copy waits beside a damaged majority", "UNCONFIRMED Wait",
             starts("c", "copy"), starts("a", "damaged"), starts("b", "damaged")),
     example("copies do not outvote a longer damaged log", "UNCONFIRMED Wait",
