@@ -4,7 +4,8 @@ etcd keeps a tree of objects (``server/mvcc/index.go``, ``key_index.go``). Here 
 structures:
 
 - ``_head``: key -> state, for keys that exist now. The state of a key put once is its packed revision (12
-  bytes). The state of a key put again is its revision, create revision and version (28 bytes).
+  bytes). The state of a key put again is its revision, create revision and version (28 bytes). If the key
+  has a lease, that field of its KeyValue follows (up to 11 bytes), so a range without values needs no records.
 - ``_past``: key -> the packed revisions before the head's, oldest first, concatenated. For a deleted key it
   holds all revisions, and the last one is a tombstone. Most keys have no past and no entry here.
 - ``_live``: the keys of ``_head`` in order. It can tell the rank of a key, so a count at the head costs two
@@ -33,16 +34,17 @@ from typing import Final, final
 from kvorum.base.keyset import KeySet
 from kvorum.base.large_dict import MASK, LargeDict
 from kvorum.base.steps import interruptible
-from kvorum.storage.mvcc.keyvalue import key_end, key_of, parse
+from kvorum.storage.mvcc.keyvalue import key_end, key_of, lease_field, parse
 from kvorum.storage.mvcc.revision import REVISION_BYTES, after_main, is_tombstone, main_of
 
 _PACKED_PAST_BYTES: Final = 16 * REVISION_BYTES
 """A past up to this size is ``bytes``: small, but copied to grow. A longer one is a ``bytearray``."""
 _SORTED_BYTES: Final = 16 * 1024 * 1024
 """Bytes of keys that one step sorts. Keys with a common start of a megabyte take 0.1 ms to compare."""
-unpack_origin: Final = Struct(">12xQQ").unpack
+UPDATED_BYTES: Final = 28
+"""The state of a key that was put again has at least this size, and all other states are shorter."""
+unpack_origin: Final = Struct(">12xQQ").unpack_from
 """Return the create revision and the version from the state of a key that was put again."""
-_VERSION_1: Final = (1).to_bytes(8, "big")
 _VERSION_2: Final = (2).to_bytes(8, "big")
 
 
@@ -63,12 +65,12 @@ def _bisect(past: bytes | bytearray, bound: bytes) -> int:
 
 def create_revision_in(state: bytes) -> int:
     """Return the create revision from a key's state."""
-    return int.from_bytes(state[12:20] or state[:8], "big")
+    return int.from_bytes(state[:8] if len(state) < UPDATED_BYTES else state[12:20], "big")
 
 
 def version_in(state: bytes) -> int:
     """Return the version from a key's state."""
-    return int.from_bytes(state[20:], "big") or 1
+    return 1 if len(state) < UPDATED_BYTES else int.from_bytes(state[20:28], "big")
 
 
 def _loaded_state(revision: bytes, kv: bytes, at: int) -> tuple[bytes, int]:
@@ -88,10 +90,11 @@ def _loaded_state(revision: bytes, kv: bytes, at: int) -> tuple[bytes, int]:
         if kv[at] == 0x2A and length + behind == rest:
             return revision, 0
     view = parse(kv)
+    lease = lease_field(view.lease) if view.lease else b""
     if view.version == 1 and view.create_revision == view.mod_revision:
-        return revision, view.lease
+        return revision + lease, view.lease
     create = view.create_revision.to_bytes(8, "big")
-    return b"".join((revision, create, view.version.to_bytes(8, "big"))), view.lease
+    return b"".join((revision, create, view.version.to_bytes(8, "big"), lease)), view.lease
 
 
 @final
@@ -108,24 +111,24 @@ class KeyIndex:
 
     # --- writing ----------------------------------------------------------------------------------------
 
-    def put(self, key: bytes, revision: bytes) -> bytes:
-        """Record a put; return the key's new state, which has 12 bytes if this put created the key."""
+    def put(self, key: bytes, revision: bytes, lease: bytes = b"") -> bytes:
+        """Record a put, and return the key's new state. ``lease`` is empty or comes from ``lease_field``."""
         part = hash(key) & MASK
         head = self._head.parts[part]
         state = head.get(key)
         if state is None:
-            head[key] = revision
+            head[key] = state = revision + lease if lease else revision
             if key in self._past.parts[part]:
                 self._dead.remove(key)
             self._live.add(key)
-            return revision
-        if len(state) == REVISION_BYTES:
-            self._append_past(key, state)
-            state = b"".join((revision, state[:8], _VERSION_2))
+            return state
+        if len(state) < UPDATED_BYTES:
+            self._append_past(key, state if len(state) == REVISION_BYTES else state[:12])
+            state = b"".join((revision, state[:8], _VERSION_2, lease))
         else:
             self._append_past(key, state[:12])
             version: int = unpack_origin(state)[1] + 1
-            state = b"".join((revision, state[12:20], version.to_bytes(8, "big")))
+            state = b"".join((revision, state[12:20], version.to_bytes(8, "big"), lease))
         head[key] = state
         return state
 
@@ -410,6 +413,7 @@ class KeyIndex:
             else:
                 assert records[-1] < state[:REVISION_BYTES], f"a past after its head: {key!r}"
         for key, state in self._head.items():
-            assert len(state) in (REVISION_BYTES, 28), f"a state of {len(state)} bytes: {key!r}"
+            size = REVISION_BYTES if len(state) < UPDATED_BYTES else UPDATED_BYTES
+            assert len(state) == size or state[size] == 0x30, f"a state of {len(state)} bytes: {key!r}"
             assert not is_tombstone(state), f"a live key with a tombstone: {key!r}"
-            assert len(state) == 12 or state[20:] >= _VERSION_1, f"a version of zero: {key!r}"
+            assert version_in(state), f"a version of zero: {key!r}"

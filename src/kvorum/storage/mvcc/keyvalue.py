@@ -34,22 +34,29 @@ def revisions_field(create: int, mod: int, version: int) -> bytes:
     )
 
 
+def lease_field(lease: int) -> bytes:
+    """Serialize a lease other than 0, which is the last field."""
+    return b"\x30" + varint(lease)
+
+
 def encode(key: bytes, create: int, mod: int, version: int, value: bytes, lease: int) -> bytes:
     """Serialize a KeyValue."""
-    kv = encode_around(key, revisions_field(create, mod, version), value, lease)
+    kv = encode_around(
+        key, revisions_field(create, mod, version), value, lease_field(lease) if lease else b""
+    )
     return kv if key else kv[2:]
 
 
-def encode_around(key: bytes, revisions: bytes, value: bytes, lease: int) -> bytes:
-    """Serialize a KeyValue whose key is not empty; ``revisions`` comes from ``revisions_field``."""
+def encode_around(key: bytes, revisions: bytes, value: bytes, lease: bytes) -> bytes:
+    """Serialize a KeyValue whose key is not empty. ``revisions`` and ``lease`` are serialized already."""
     size = len(key)
     key_size = SHORT_VARINTS[size] if size < SHORT else varint(size)
     if not value:
-        return b"".join((b"\n", key_size, key, revisions, b"\x30" + varint(lease) if lease else b""))
+        return b"".join((b"\n", key_size, key, revisions, lease))
     size = len(value)
     value_size = SHORT_VARINTS[size] if size < SHORT else varint(size)
     if lease:
-        return b"".join((b"\n", key_size, key, revisions, b"*", value_size, value, b"\x30", varint(lease)))
+        return b"".join((b"\n", key_size, key, revisions, b"*", value_size, value, lease))
     return b"\n%b%b%b*%b" % (key_size, key, revisions, value_size) + value
 
 

@@ -10,8 +10,8 @@ from kvorum.base.keyset import count_fitting
 from kvorum.base.steps import Steps, finish
 from kvorum.proto.wire import SHORT, SHORT_VARINTS
 from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.index import unpack_origin
-from kvorum.storage.mvcc.keyvalue import encode_around, encode_key, is_delete, key_of, varint
+from kvorum.storage.mvcc.index import UPDATED_BYTES, unpack_origin
+from kvorum.storage.mvcc.keyvalue import encode_around, encode_key, is_delete, key_of, lease_field, varint
 from kvorum.storage.mvcc.revision import pack_revision
 from kvorum.storage.mvcc.scan import STEP_BYTES, STEP_KEYS, Scan, fetch_batch
 from kvorum.storage.mvcc.view import RangeOptions, RangeResult, read_key, read_range, read_small_range
@@ -89,8 +89,9 @@ class WriteTxn:
         changes = self.changes
         main = self.main
         packed = pack_revision(main, len(changes) << 1)
-        state = self._index.put(key, packed)
-        if len(state) == 12:
+        attached = lease_field(lease) if lease else b""
+        state = self._index.put(key, packed, attached)
+        if len(state) < UPDATED_BYTES:
             revisions = self._fresh
             if not revisions:
                 number = varint(main)
@@ -100,7 +101,7 @@ class WriteTxn:
             created, version = origin
             count = SHORT_VARINTS[version] if version < SHORT else varint(version)
             revisions = b"\x10%b\x18%b\x20%b" % (varint(created), varint(main), count)
-        kv = encode_around(key, revisions, value, lease)
+        kv = encode_around(key, revisions, value, attached)
         self._append(packed, kv)
         changes.append(kv)
         self.puts += 1
