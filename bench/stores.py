@@ -73,7 +73,7 @@ def _records(keys: int, value: bytes) -> Iterator[tuple[bytes, bytes]]:
         for sub, number in enumerate(numbers[first : first + large.KEYS_IN_TXN]):
             yield (
                 pack_revision(main, sub << 1),
-                keyvalue.encode_around(messages.key(number), revisions, value, 0),
+                keyvalue.encode_around(messages.key(number), revisions, value, b""),
             )
 
 
