@@ -438,15 +438,14 @@ class Gate:
             The reason. That lease and all after it are removed from ``lease_ids``.
         """
         user = self.user_of(call)
-        refused = self.users.refuses_admin(user)
-        if refused is None:
-            return None
         if not user.revision:
-            raise refused
+            _raise_if_refused(self.users.refuses_admin(user))
         lessor = self._lessor
-        for lease_id in dict.fromkeys(lease_ids):
+        for lease_id in lease_ids if len(lease_ids) == 1 else list(dict.fromkeys(lease_ids)):
             refused = self.users.refuses_keys(user, lessor.attached(lease_id), write=True)
             if refused is not None:
+                if self.users.refuses_admin(user) is None:  # root, whose token may be of an old revision
+                    return None
                 del lease_ids[lease_ids.index(lease_id) :]
                 return refused
         return None

@@ -11,6 +11,7 @@ from kvorum.api.v3.concurrency.election_observer import KeptValues
 from kvorum.api.v3.concurrency.local_client import LocalClient
 from kvorum.api.v3.concurrency.lock import LockService
 from kvorum.api.v3.concurrency.queues import Queues
+from kvorum.api.v3.keep_alive import KeepAliveService
 from kvorum.api.v3.kv import KvService
 from kvorum.api.v3.lease import LeaseService
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
@@ -75,13 +76,15 @@ class V3Api:
             gate=gate, hub=node.watch_hub, streams=streams, timers=node.timers, times=node.times.watches
         ).register(methods)
         SpaceService(gate=gate, reader=reader, streams=streams).register(methods)
+        KeepAliveService(gate=gate, responder=responder, leases=node.leases, streams=streams).register(
+            methods
+        )
         LeaseService(
             gate=gate,
             responder=responder,
             writes=writes,
             reader=reader,
             leases=node.leases,
-            streams=streams,
             blocking_calls=blocking,
         ).register(methods)
         queues = Queues(local_client(node, gate, max_txn_ops))

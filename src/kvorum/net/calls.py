@@ -137,7 +137,7 @@ class Interceptor:
         return True
 
     def received(self, call: CallRecord, message: bytes, weight: int) -> None:
-        """See a sampled request on a stream."""
+        """See a sampled request on a stream, or its first one, whose weight may be 0."""
 
     def authorized(self, call: CallRecord, key: bytes, range_end: bytes, refusal: EtcdError | None) -> bool:
         """See a handler's decision about keys that the status of the call does not show.

@@ -33,10 +33,7 @@ def test_a_leader_without_a_majority_does_not_start_a_task_for_each_keepalive(tm
             for stream_id in range(1, 40, 2):
                 bare.sendall(frames.frame(frames.HEADERS, frames.END_HEADERS, stream_id, headers))
                 bare.sendall(frames.frame(frames.DATA, 0, stream_id, requests))
-            wait_until(
-                lambda: inside.call(lambda: inside.node.memory.reads.used) >= 20 * 2048,
-                "all streams wait",
-            )
+            wait_until(lambda: inside.call(lambda: inside.node.leases.batches.used) > 980, "the streams wait")
             assert inside.run(tasks_after_timeout()) < 1500
             # Single renewals can wait long, so they must not make the batches of other streams smaller.
             wait_until(lambda: inside.node.leases.batches.used == 0, "the end of the batches")

@@ -137,7 +137,8 @@ class Service:
 
     async def batches(self, call: StreamCall) -> None:
         """Echo the messages that have arrived in batches."""
-        while messages := await call.read_some(lambda: 300):
+        while (first := await call.read()) is not None:
+            messages = [first, *call.take_some(299)]
             while not call.write_batch(messages):
                 await call.drained()
 

@@ -249,7 +249,8 @@ def test_batches_of_messages_are_not_handled_all_at_once(server: Running) -> Non
     sizes: list[int] = []
 
     async def read(call: StreamCall) -> None:
-        while messages := await call.read_some(lambda: 300):
+        while (first := await call.read()) is not None:
+            messages = [first, *call.take_some(299)]
             work.run()
             sizes.append(len(messages))
 

@@ -16,7 +16,7 @@ from kvorum.proto.lease_pb2 import Lease
 from kvorum.state.lease.codec import encode
 from kvorum.state.lease.deadlines import MAX_RENEWED_LEASES_PER_SEARCH, Deadlines, Spread
 from kvorum.state.lease.lessor import LEASE_REVOKE_BURST, MAX_LEASE_CHECKPOINTS_PER_ENTRY, Lessor
-from kvorum.state.lease.types import LeaseExpiringError, NotPrimaryError, TimeToLive, choose_id, minimum_ttl
+from kvorum.state.lease.types import NotPrimaryError, TimeToLive, choose_id, minimum_ttl
 from tests.support.colliding import colliding_numbers, cost_of_collisions
 from tests.support.tables import MemoryTable
 from tests.support.turns import fixed_work
@@ -96,8 +96,7 @@ def test_an_expired_lease_is_revoked_and_not_renewed() -> None:
     leases.grant(1, 10, 0.0)
     assert leases.renew(1, 9.0) == 10
     assert leases.expired(18.9) == []
-    with pytest.raises(LeaseExpiringError):
-        leases.renew(1, 19.0)
+    assert leases.renew(1, 19.0) is None
     ended: list[bool] = []
     leases.when_ended(1, ended.append)
     leases.when_ended(1, ended.extend)  # type: ignore[arg-type]
@@ -108,8 +107,7 @@ def test_an_expired_lease_is_revoked_and_not_renewed() -> None:
     assert ended == []
     leases.revoke(1)
     assert ended == [True]
-    with pytest.raises(errors.EtcdError, match="requested lease not found"):
-        leases.renew(1, 19.0)
+    assert leases.renew(1, 19.0) == 0
 
 
 def test_only_a_primary_renews_leases_and_returns_their_ttls() -> None:
@@ -122,8 +120,7 @@ def test_only_a_primary_renews_leases_and_returns_their_ttls() -> None:
     assert ended == [False]
     assert leases.expired(1000.0) == []
     assert leases.next_expiry_at is None
-    with pytest.raises(NotPrimaryError):
-        leases.renew(1, 0.0)
+    assert leases.renew(1, 0.0) is None
     with pytest.raises(NotPrimaryError):
         leases.time_to_live(1, 0.0)
     leases.grant(2, 5, 1.0)

@@ -13,7 +13,6 @@ from kvorum.base.large_dict import LargeDict
 from kvorum.state.lease import lessor
 from kvorum.state.lease.deadlines import Deadlines
 from kvorum.state.lease.lessor import Lessor
-from kvorum.state.lease.types import LeaseExpiringError, NotPrimaryError
 from tests.support.examples import examples
 from tests.support.tables import MemoryTable
 
@@ -86,14 +85,11 @@ class LessorMachine(RuleBasedStateMachine):
     def keep_alive(self, lease_id: int) -> None:
         lease = self.model.get(lease_id)
         if not self.lessor.primary:
-            with pytest.raises(NotPrimaryError):
-                self.lessor.renew(lease_id, self.now)
+            assert self.lessor.renew(lease_id, self.now) is None
         elif lease is None:
-            with pytest.raises(errors.EtcdError, match="not found"):
-                self.lessor.renew(lease_id, self.now)
+            assert self.lessor.renew(lease_id, self.now) == 0
         elif lease.expiry is not None and lease.expiry <= self.now:
-            with pytest.raises(LeaseExpiringError):
-                self.lessor.renew(lease_id, self.now)
+            assert self.lessor.renew(lease_id, self.now) is None
         else:
             if self.lessor.needs_reset(lease_id):
                 self.in_log.append((lease_id, 0))

@@ -128,7 +128,8 @@ class LoadCounter(Interceptor):
         """Count a request on a stream."""
         assert isinstance(call, StreamCall)
         prefix = prefix_of_request(call.method, message)
-        self._count(call, prefix, len(message), weight, True)
+        if weight:
+            self._count(call, prefix, len(message), weight, True)
         if not call.has_watches:
             call.prefix = prefix
 

@@ -1,6 +1,6 @@
-"""The Lease service. Grants and revocations go through Raft; the leader renews leases without a log entry.
+"""The Lease service. Grants and revocations go through Raft; renewals are in ``keep_alive.py``.
 
-A follower forwards renewals and TimeToLive requests to the leader. Source: etcd
+A follower forwards TimeToLive requests to the leader. Source: etcd
 ``server/etcdserver/api/v3rpc/lease.go``, ``quota.go``, ``server/etcdserver/v3_server.go``.
 """
 
@@ -12,18 +12,16 @@ from typing import Final, final
 from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
-from kvorum.api.v3.long_lived_streams import LongLivedStreams
-from kvorum.api.v3.service import Methods, Responder, Writes, parse, parse_streamed
+from kvorum.api.v3.service import Methods, Responder, Writes, parse
 from kvorum.api.v3.stepped_response import SteppedResponse
 from kvorum.base.keyset import number_of
 from kvorum.base.pieces import Piece, PieceWriter
 from kvorum.base.steps import Steps
 from kvorum.cluster.remote_lease_renewal import LEASE_NOT_FOUND_TTL
 from kvorum.errors import EtcdError
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import (
     LeaseGrantRequest,
-    LeaseKeepAliveRequest,
     LeaseLeasesRequest,
     LeaseRevokeRequest,
     LeaseTimeToLiveRequest,
@@ -36,11 +34,9 @@ from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import LEASE_COST_BYTES
 from kvorum.state.apply.range import STEP_KEYS, Sorter
 
-# LeaseKeepAliveResponse: ID = 2, TTL = 3. LeaseLeasesResponse: leases = 2; LeaseStatus: ID = 1.
-_ID_TAG: Final = b"\x10"
-_TTL_TAG: Final = b"\x18"
 _CHECKED_LEASES_PER_STEP: Final = 32
 """A check looks up a key of the lease for each range that the user may read."""
+# LeaseLeasesResponse: leases = 2; LeaseStatus: ID = 1.
 _LEASES_TAG: Final = b"\x12"
 _STATUS_ID_TAG: Final = b"\x08"
 
@@ -48,21 +44,19 @@ _STATUS_ID_TAG: Final = b"\x08"
 @final
 @dataclass(kw_only=True, eq=False)
 class LeaseService:
-    """Handles LeaseGrant, LeaseRevoke, LeaseKeepAlive, LeaseTimeToLive, LeaseLeases."""
+    """Handles LeaseGrant, LeaseRevoke, LeaseTimeToLive, LeaseLeases."""
 
     gate: Gate
     responder: Responder
     writes: Writes
     reader: Reader
     leases: Leases
-    streams: LongLivedStreams
     blocking_calls: BlockingCalls
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
         server.unary("/etcdserverpb.Lease/LeaseGrant", self.grant)
         server.unary("/etcdserverpb.Lease/LeaseRevoke", self.revoke)
-        server.stream("/etcdserverpb.Lease/LeaseKeepAlive", self.keep_alive)
         server.unary("/etcdserverpb.Lease/LeaseTimeToLive", self.time_to_live)
         server.unary("/etcdserverpb.Lease/LeaseLeases", self.list_leases)
 
@@ -79,56 +73,6 @@ class LeaseService:
     def revoke(self, call: UnaryCall, body: bytes) -> None:
         """Revoke a lease and delete its keys."""
         self.writes.propose(call, request_numbers.LEASE_REVOKE, parse(LeaseRevokeRequest, body))
-
-    # --- keepalives ---------------------------------------------------------------------------------------
-
-    async def keep_alive(self, call: StreamCall) -> None:
-        """Renew leases in the order of the client's requests.
-
-        Requests that arrived together are answered together, some hundred at a time.
-
-        Raises:
-            EtcdError: ERR_NO_LEADER, ERR_TIMEOUT, ERR_STOPPED, or a message cannot be parsed.
-        """
-        with self.streams.track(call):
-            while await self._renew_next(call):
-                pass
-
-    async def _renew_next(self, call: StreamCall) -> int:
-        """Answer the next requests in order. Returns their number, 0 once the client has half-closed.
-
-        Renewals that must wait (on a follower, all of them) wait together. Requests with long unknown fields
-        are not kept meanwhile.
-        """
-        batch_size = partial(self.leases.batches.batch_size, call.connection)
-        lease_ids, refused = _parse_all(await call.read_some(batch_size))
-        count = len(lease_ids)
-        if count:
-            await self._renew_some(call, lease_ids)
-        if refused is not None:
-            raise refused
-        return count
-
-    async def _renew_some(self, call: StreamCall, lease_ids: list[int]) -> None:
-        leases = self.leases
-        # Made before the renewals: a lease that is answered as alive must have existed at the header's
-        # revision.
-        header = self.responder.header(self.reader.revision)
-        refused = self.gate.check_renewal(call, lease_ids) if self.gate.users.enabled else None
-        ttls = await leases.renew_if_leader(lease_ids, call.connection)
-        if None in ttls:
-            first = ttls.index(None)
-            await _write(call, [*map(partial(_keep_alive_response, header), lease_ids[:first], ttls[:first])])
-            del lease_ids[:first], ttls[:first]
-            if self.gate.users.enabled and await leases.wait_for_changes(lease_ids):
-                refused = self.gate.check_renewal(call, lease_ids) or refused  # a new lease has its keys now
-                del ttls[len(lease_ids) :]
-            left = [lease_id for lease_id, ttl in zip(lease_ids, ttls, strict=True) if ttl is None]
-            renewed = iter(await leases.renew_all(left, call.connection))
-            ttls = [next(renewed) if ttl is None else ttl for ttl in ttls]
-        await _write(call, [*map(partial(_keep_alive_response, header), lease_ids, ttls)])
-        if refused is not None:
-            raise refused
 
     # --- queries ------------------------------------------------------------------------------------------
 
@@ -242,24 +186,3 @@ class LeaseService:
             statuses = [delimited(_LEASES_TAG, _STATUS_ID_TAG + varint(lease_id)) for _, lease_id in part]
             writer.add(b"".join(statuses))
         return revision, writer.finish()
-
-
-async def _write(call: StreamCall, answers: list[bytes]) -> None:
-    while answers and not call.write_batch(answers):
-        await call.drained()
-
-
-def _parse_all(bodies: list[bytes]) -> tuple[list[int], EtcdError | None]:
-    """Return the lease IDs of the requests before the first unreadable one, and the error for that one."""
-    lease_ids: list[int] = []
-    try:
-        lease_ids.extend(parse_streamed(LeaseKeepAliveRequest, body).ID for body in bodies)
-    except EtcdError as error:
-        return lease_ids, error.with_traceback(None)  # its frames refer to the requests
-    return lease_ids, None
-
-
-def _keep_alive_response(header: bytes, lease_id: int, ttl: int | None) -> bytes:
-    """Encode a LeaseKeepAliveResponse. Fields that are 0 are left out."""
-    id_field = _ID_TAG + varint(lease_id) if lease_id else b""
-    return header + id_field + (_TTL_TAG + varint(ttl) if ttl else b"")

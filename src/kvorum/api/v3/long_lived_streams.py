@@ -11,11 +11,11 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Final, final
 
+from kvorum.cluster.forward import Follower
 from kvorum.errors import ERR_NO_LEADER, ERR_STOPPED, EtcdError
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.runtime.tasks import lanes
 from kvorum.runtime.timers import Timers
-from kvorum.server.position import MemberPosition
 
 MAX_NO_LEADER_ELECTIONS: Final = 3
 """Election timeouts without a leader after which streams that require a leader end (etcd:
@@ -31,7 +31,7 @@ class LongLivedStreams:
 
     def __init__(
         self,
-        position: MemberPosition,
+        position: Follower,
         timers: Timers,
         election_seconds: float,
         stalled_seconds: Callable[[], float],
@@ -55,7 +55,15 @@ class LongLivedStreams:
 
     @contextmanager
     def track(self, call: StreamCall) -> Iterator[None]:
-        """Track a call while the ``with`` block runs.
+        """Track a call while the ``with`` block runs. Raises as ``add``."""
+        self.add(call)
+        try:
+            yield
+        finally:
+            self.remove(call)
+
+    def add(self, call: StreamCall) -> None:
+        """Track a call until ``remove``.
 
         Raises:
             EtcdError: ERR_NO_LEADER, ERR_STOPPED.
@@ -68,10 +76,10 @@ class LongLivedStreams:
                 raise ERR_NO_LEADER
             self._schedule_leader_check()
         self._open[call] = needs_leader
-        try:
-            yield
-        finally:
-            del self._open[call]
+
+    def remove(self, call: StreamCall) -> None:
+        """Stop tracking a call."""
+        del self._open[call]
 
     def stop(self) -> None:
         """End all streams and refuse new ones."""
@@ -115,4 +123,7 @@ class LongLivedStreams:
 
 def requires_leader(call: UnaryCall | StreamCall) -> bool:
     """Return whether the client requires a member that has a leader."""
-    return call.metadata().get(LEADER_METADATA, ())[:1] == [LEADER_REQUIRED]
+    for name, value in call.request.fields:
+        if name == LEADER_METADATA:
+            return value == LEADER_REQUIRED
+    return False

@@ -1,8 +1,8 @@
 """The Watch service connects each client's stream to the watch hub.
 
-Each client's stream has a task that reads the client's requests. Responses need no task. When the hub has
-queued responses, it calls ``WatchHub.on_ready``. This schedules one ``_flush``, which writes the responses of
-all streams. It skips a client that does not read, until that client has read some data.
+A stream has no task. It handles the client's requests as they arrive, and mostly responds at once. When the
+hub has queued other responses, it calls ``WatchHub.on_ready``. This schedules one ``_flush``, which writes
+the responses of all streams. It skips a client that does not read, until that client has read some data.
 
 The hub limits the length of the queues. While a client doesn't read its responses, the member doesn't read
 the client's requests. If all queues together are too long, the streams that stay behind are ended.
@@ -11,7 +11,6 @@ If the client half-closes the stream, its watches go on, as in etcd. Source: etc
 ``server/etcdserver/api/v3rpc/watch.go``.
 """
 
-import asyncio
 import time
 from collections import deque
 from functools import partial
@@ -22,7 +21,7 @@ from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods, parse_streamed
 from kvorum.base import limits
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, INTERNAL, UNAVAILABLE
-from kvorum.net.grpc.server import StreamCall
+from kvorum.net.grpc.stream_call import StreamCall, StreamListener
 from kvorum.proto.rpc_pb2 import WatchRequest
 from kvorum.runtime import failpoint
 from kvorum.runtime.scheduler import scheduler_of
@@ -47,21 +46,30 @@ _CHECK_SECONDS: Final = 0.5
 
 
 @final
-class _Feed:
+class _Feed(StreamListener):
     """One client's gRPC call, with the stream of the watch hub whose responses are written to the call.
 
     ``blocked`` is True while the call accepts no more data, because the client does not read.
-    ``backlog_cleared`` is None, except while the member has stopped reading the client's requests. Then it is
-    a future that ends this pause when the stream's queue has become shorter.
+    ``is_paused`` is True while the member reads no requests, because the stream's queue is too long.
     """
 
-    __slots__ = ("backlog_cleared", "blocked", "call", "stream")
+    __slots__ = ("_service", "blocked", "call", "is_paused", "stream")
 
-    def __init__(self, call: StreamCall, stream: WatchStream) -> None:
+    def __init__(self, service: "WatchService", call: StreamCall, stream: WatchStream) -> None:
+        self._service: Final = service
         self.call: Final = call
         self.stream: Final = stream
         self.blocked = False
-        self.backlog_cleared: asyncio.Future[None] | None = None
+        self.is_paused = False
+
+    def readable(self) -> None:
+        """Carry out the next request."""
+        if self.call.unread:
+            self._service.read_request(self)
+
+    def ended(self) -> None:
+        """End the stream's watches."""
+        self._service.close(self)
 
     def end_unread(self) -> None:
         """End the call, because its client does not read."""
@@ -97,26 +105,24 @@ class WatchService:
         """Register the service's method."""
         server.stream("/etcdserverpb.Watch/Watch", self.watch)
 
-    async def watch(self, call: StreamCall) -> None:
+    def watch(self, call: StreamCall) -> None:
         """Serve a stream of watches until its client ends it.
 
         Raises:
-            EtcdError: the client requires a leader and there is none, or a message cannot be parsed.
+            EtcdError: the client requires a leader and there is none.
         """
-        with self._streams.track(call):
-            stream = self._hub.open_stream(self._timers.time(), call.connection)
-            stream.caller = call
-            feed = self._feeds[stream] = _Feed(call, stream)
-            try:
-                await self._read(feed)
-                await asyncio.get_running_loop().create_future()  # wait until the call is cancelled
-            finally:
-                del self._feeds[stream]
-                self._behind.pop(feed, None)
-                self._close(stream)
+        self._streams.add(call)
+        stream = self._hub.open_stream(self._timers.time(), call.connection)
+        stream.caller = call
+        feed = self._feeds[stream] = _Feed(self, call, stream)
+        call.listen(feed)
 
-    def _close(self, stream: WatchStream) -> None:
+    def close(self, feed: _Feed) -> None:
         """Close a stream. Its watches end in steps, and its queue is no longer read meanwhile."""
+        stream = feed.stream
+        self._streams.remove(feed.call)
+        del self._feeds[stream]
+        self._behind.pop(feed, None)
         if len(stream.watchers) <= 1:
             stream.close()
         else:
@@ -131,16 +137,22 @@ class WatchService:
 
     # --- requests -----------------------------------------------------------------------------------------
 
-    async def _read(self, feed: _Feed) -> None:
+    def read_request(self, feed: _Feed) -> None:
+        """Carry out a stream's next request. Raises EtcdError if it cannot be parsed."""
         call, stream = feed.call, feed.stream
-        while (body := await call.read()) is not None:
-            began = time.perf_counter()
-            self._handle(call, stream, parse_streamed(WatchRequest, body))
-            self._times.control.observe(time.perf_counter() - began)
-            del body  # it may be long, and the next request may never come
-            while stream.backlogged:
-                feed.backlog_cleared = asyncio.get_running_loop().create_future()
-                await feed.backlog_cleared
+        began = time.perf_counter()
+        request = parse_streamed(WatchRequest, call.take_some(1)[0])
+        responds_now = not (stream.ready or call.unread or stream.queued_bytes)
+        if responds_now:
+            stream.ready = True  # so that the hub schedules no flush
+        self._handle(call, stream, request)
+        self._times.control.observe(time.perf_counter() - began)
+        if responds_now:
+            stream.ready = False
+            self._drain(feed)
+        if stream.backlogged:
+            feed.is_paused = True
+            call.pause()
 
     def _handle(self, call: StreamCall, stream: WatchStream, request: WatchRequest) -> None:
         """Carry out a request. Ignore one of an unknown kind."""
@@ -219,10 +231,9 @@ class WatchService:
                 break
             stream.advance(written)
             writes += written
-        if feed.backlog_cleared is not None and not stream.backlogged:
-            backlog_cleared, feed.backlog_cleared = feed.backlog_cleared, None
-            if not backlog_cleared.done():
-                backlog_cleared.set_result(None)
+        if feed.is_paused and not stream.backlogged:
+            feed.is_paused = False
+            call.resume()
         if feed.blocked or self._behind:
             self._note_room(feed)
         if writes:

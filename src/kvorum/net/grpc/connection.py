@@ -47,7 +47,8 @@ _GRANT_SHARES: Final = 8
 TOO_MANY_WAITING: Final = "grpc: too many requests waiting on this connection"
 
 UnaryHandler = Callable[["UnaryCall", bytes], None]
-StreamHandler = Callable[["StreamCall"], Coroutine[Any, Any, None]]
+StreamHandler = Callable[["StreamCall"], Coroutine[Any, Any, None] | None]
+"""A coroutine function, or a function that calls ``StreamCall.listen``."""
 
 
 @functools.lru_cache(maxsize=256)
@@ -152,7 +153,7 @@ class CallConnection(asyncio.Protocol):
     larger stream windows that have to wait. ``granted`` counts the bytes that were granted to clients beyond
     their normal windows. When a congested client has read again, ``waiting`` is what to run for each call,
     with the size of its request, and ``writers`` are the streams to resume. Calls have last waited so from
-    ``blocked_since`` to ``blocked_until``.
+    ``blocked_since`` to ``blocked_until``. ``handlers`` counts the tasks and listeners of streaming calls.
     """
 
     __slots__ = (
@@ -164,6 +165,7 @@ class CallConnection(asyncio.Protocol):
         "flush_pending",
         "granted",
         "grants",
+        "handlers",
         "held",
         "max_held",
         "max_message_bytes",
@@ -188,6 +190,7 @@ class CallConnection(asyncio.Protocol):
         self.flush_pending = False
         self.blocked_since = self.blocked_until = 0.0
         self.held = 0
+        self.handlers = 0
         self.granted = 0
         self.windows: RequestWindows | None = None
         self.grants: OrderedDict[IncompleteMessage, tuple[Stream, int]] = OrderedDict()
@@ -204,6 +207,14 @@ class CallConnection(asyncio.Protocol):
 
     def start(self, call: "StreamCall", coroutine: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
         """Run a stream's handler as a task."""
+        raise AssertionError(_ABSTRACT)
+
+    def serve_soon(self, call: "StreamCall") -> None:
+        """Call ``call.serve`` after the frames that are being handled, or in a later turn."""
+        raise AssertionError(_ABSTRACT)
+
+    def do_not_serve(self, call: "StreamCall") -> None:
+        """Undo ``serve_soon``."""
         raise AssertionError(_ABSTRACT)
 
     def extra_info(self, name: str) -> Any:

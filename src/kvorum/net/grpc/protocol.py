@@ -14,6 +14,7 @@ requests then wait in ``waiting``, and streams that want to write wait in ``writ
 import asyncio
 import socket
 import sys
+from collections import OrderedDict
 from collections.abc import Callable, Coroutine
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, cast, final
@@ -91,7 +92,6 @@ class GrpcProtocol(CallConnection):
         "_close_at",
         "_engine",
         "_goaway_at",
-        "_handlers",
         "_is_tls",
         "_lanes",
         "_last_read",
@@ -111,10 +111,12 @@ class GrpcProtocol(CallConnection):
         "_sweep_progress",
         "_timer",
         "_timer_at",
+        "_to_serve",
         "_transport",
         "_unhandled",
         "_unhandled_at",
         "_until",
+        "_will_serve",
         "open_http",
     )
 
@@ -137,8 +139,10 @@ class GrpcProtocol(CallConnection):
         self._scheduled = False
         """Whether ``receive_piece`` is submitted to the scheduler."""
         self._noted = self._noted_unsent = self._noted_calls = 0
-        self._handlers = 0
-        """The tasks of streaming calls."""
+        self._to_serve: Final[OrderedDict[StreamCall, None]] = OrderedDict()
+        """Streams with a step to do. If there are any, ``_serve_next`` is submitted or ``_will_serve``."""
+        self._will_serve = False
+        """Whether the method that runs will look at ``_to_serve`` before it returns."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = NO_DEADLINE
         self._next_deadline = NO_DEADLINE
@@ -192,7 +196,13 @@ class GrpcProtocol(CallConnection):
         self._until = self._lanes.requests.end()
         at = 0
         if len(data) <= RECEIVE_PIECE_BYTES and now < self._until:
-            at = self._engine.receive(data, now, self._has_time)
+            self._will_serve = True
+            try:
+                at = self._engine.receive(data, now, self._has_time)
+            finally:
+                self._will_serve = False
+                if self._to_serve:  # now, so that the responses are part of the write below
+                    self._lanes.requests.submit(self, self._serve_next)
         if at < len(data):
             self._unhandled, self._unhandled_at = data, at
             self._submit()
@@ -360,16 +370,36 @@ class GrpcProtocol(CallConnection):
         """Run a stream's handler as a task."""
         task = self._loop.create_task(coroutine)
         task.add_done_callback(self._handler_ended)
-        self._handlers += 1
+        self.handlers += 1
         return task
 
+    def serve_soon(self, call: StreamCall) -> None:
+        """Call ``call.serve`` after the frames that are being handled, or in a later turn."""
+        if not self._will_serve and not self._to_serve:
+            self._lanes.requests.later(self, self._serve_next)
+        self._to_serve[call] = None
+
+    def do_not_serve(self, call: StreamCall) -> None:
+        """Undo ``serve_soon``."""
+        self._to_serve.pop(call, None)
+
+    def _serve_next(self) -> bool:
+        """Do a step of the stream that has waited longest. Returns whether more steps are left."""
+        if self._to_serve:
+            call = self._to_serve.popitem(False)[0]
+            self._will_serve = True
+            if call.serve():
+                self._to_serve[call] = None
+            self._will_serve = False
+        return bool(self._to_serve)
+
     def _handler_ended(self, _task: "asyncio.Task[None]") -> None:
-        self._handlers -= 1
+        self.handlers -= 1
         self._note_calls()
 
     def _note_calls(self) -> None:
         """Report the memory of the open calls to the server, also of those whose answers are not sent."""
-        size = len(self._engine.streams) * _CALL_BYTES + self._handlers * _HANDLER_BYTES
+        size = len(self._engine.streams) * _CALL_BYTES + self.handlers * _HANDLER_BYTES
         if size != self._noted_calls and self._transport is not None and not self._transport.is_closing():
             self._noted_calls = size
             self._memory.calls.note(self, size)

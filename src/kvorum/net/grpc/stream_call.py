@@ -1,18 +1,21 @@
-"""A streaming call (of any of gRPC's three kinds): a coroutine that reads and writes messages.
+"""A streaming call (of any of gRPC's three kinds), whose handler reads and writes messages.
+
+Most handlers are coroutines. But a task costs more than a lease renewal or a new watch, so the handlers of
+those methods give the call a ``StreamListener`` instead.
 
 Flow control includes the handler. Until the handler reads a message, the message occupies a part of the
 client's window. While the client does not read, the handler's writes wait.
 """
 
 import asyncio
-from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Final, final
+from typing import Any, Final, final
 
 from kvorum.base import limits
 from kvorum.base.pieces import Piece
+from kvorum.base.subclasses import mypyc_attr
 from kvorum.errors import CANCELLED as CODE_CANCELLED
 from kvorum.errors import (
     DEADLINE_EXCEEDED,
@@ -38,7 +41,7 @@ from kvorum.net.grpc.connection import (
     StreamHandler,
     status_block,
 )
-from kvorum.net.grpc.messages import StatusError
+from kvorum.net.grpc.messages import PREFIX_BYTES, StatusError
 from kvorum.net.http2.frames import DEFAULT_WINDOW
 from kvorum.net.http2.requests import Request
 from kvorum.net.metering import LARGE_BYTES
@@ -47,26 +50,46 @@ from kvorum.runtime.scheduler import Lane
 from kvorum.runtime.tasks import checkpoint
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
+class StreamListener:
+    """Handles a stream without a task. Each method runs as a step of the scheduler, never within a write."""
+
+    __slots__ = ()
+
+    def readable(self) -> None:
+        """Take some of the unread messages, or pause. An EtcdError ends the call.
+
+        It is called while there are unread messages, after the client has half-closed, and after a pause.
+        """
+
+    def ended(self) -> None:
+        """Clean up after the call has ended, for whatever reason. It is called once."""
+
+
 @final
 class StreamCall(GrpcCall):
-    """A streaming call; its handler is a coroutine that runs as a task.
+    """A streaming call.
 
-    When the coroutine returns, the call ends with OK, or with the status given to ``fail``. When the call is
+    When its coroutine returns, the call ends with OK, or with the status given to ``fail``. When the call is
     cancelled, so is the task. Only one task may wait in ``read``; several may wait in ``write``.
     """
 
     __slots__ = (
-        "_ended",
+        "_handler",
         "_has_received",
+        "_is_paused",
         "_lane",
+        "_listener",
         "_messages",
         "_on_writable",
         "_reader",
+        "_sizes",
         "_started",
         "_writers",
         "chain",
         "has_watches",
         "incomplete",
+        "is_half_closed",
         "task",
     )
 
@@ -83,9 +106,15 @@ class StreamCall(GrpcCall):
         self.incomplete = IncompleteMessage()
         self.task: asyncio.Task[None] | None = None
         self.started = connection.engine.now
-        self._messages: deque[tuple[bytes, int]] = deque()
+        self._messages: list[bytes] = []
+        self._sizes: list[int] = []
+        """How much of the client's window each of these unread messages occupies."""
+        self._handler: StreamHandler | None = None
+        """The handler, until it is called."""
+        self._listener: StreamListener | None = None
+        self._is_paused = False
         self._has_received = False
-        self._ended = False
+        self.is_half_closed = False
         self._started = False
         self._lane = lane
         self._reader: asyncio.Future[None] | None = None
@@ -101,37 +130,58 @@ class StreamCall(GrpcCall):
             await checkpoint(self._lane, self.connection)
         if not self._messages and not await self._arrived():  # the end of the call drops its messages
             return None
-        message, size = self._messages.popleft()
-        self.connection.release(len(message) + MESSAGE_OVERHEAD)
-        self.connection.engine.consumed(self, size)
-        if not self.connection.flush_pending:
-            self.connection.flush_soon()
-        return message
+        return self.take_some(1)[0]
 
-    async def read_some(self, most: Callable[[], int]) -> list[bytes]:
-        """Read a message, and return it with those that have arrived after it: ``most()`` at most.
+    @property
+    def unread(self) -> int:
+        """The number of messages that can be taken now."""
+        return len(self._messages)
 
-        Long messages make the list shorter. It is empty once the client has half-closed.
-        """
-        first = await self.read()
-        if first is None:
-            return []
-        messages, count = [first], most()
-        length = consumed = 0
-        while self._messages and len(messages) < count and length < limits.STREAM_BATCH_BYTES:
-            message, size = self._messages.popleft()
-            messages.append(message)
-            length += len(message)
-            consumed += size
-        if len(messages) > 1:
-            self.connection.release(length + MESSAGE_OVERHEAD * (len(messages) - 1))
-            self.connection.engine.consumed(self, consumed)
+    def take_some(self, most: int) -> list[bytes]:
+        """Remove and return up to ``most`` unread messages. Long messages make the list shorter."""
+        messages, sizes, connection = self._messages, self._sizes, self.connection
+        most = min(most, len(messages))
+        count = length = consumed = 0
+        while count < most and length < limits.STREAM_BATCH_BYTES:
+            length += len(messages[count])
+            consumed += sizes[count]
+            count += 1
+        if count == len(messages):
+            self._messages, self._sizes = [], []
+        else:
+            messages = messages[:count]
+            del self._messages[:count]
+            del sizes[:count]
+        connection.held -= length + MESSAGE_OVERHEAD * count
+        connection.engine.consumed(self, consumed)
+        if not connection.flush_pending:
+            connection.flush_soon()
         return messages
+
+    def listen(self, listener: StreamListener) -> None:
+        """Pass the rest of the call to a listener. Only the handler may do that, before it returns."""
+        self._listener = listener
+        self.connection.handlers += 1
+
+    def pause(self) -> None:
+        """Stop calling the listener's ``readable``."""
+        self._is_paused = True
+
+    def resume(self) -> None:
+        """End a pause."""
+        self._is_paused = False
+        self.connection.serve_soon(self)
+
+    def pause_for(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run a coroutine as the task of this call. Then the listener resumes; without one, the call ends."""
+        self._is_paused = True
+        self.task = task = self.connection.start(self, self._run(work))
+        task.add_done_callback(partial(_close, work))
 
     async def _arrived(self) -> bool:
         """Wait for a message. Returns False once the client has half-closed."""
         while not self._messages:
-            if self._ended:
+            if self.is_half_closed:
                 return False
             assert self._reader is None, "two readers of one stream"
             self._reader = asyncio.get_running_loop().create_future()
@@ -163,7 +213,10 @@ class StreamCall(GrpcCall):
             return True
         if not self._has_room():
             return False
-        self._sending(len(messages), sum(map(len, messages)))
+        size = 0
+        for message in messages:
+            size += len(message)
+        self._sending(len(messages), size)
         self.connection.engine.send_messages(self, messages)
         return True
 
@@ -219,6 +272,11 @@ class StreamCall(GrpcCall):
         self._writers.append(waiter)
         self.connection.writers[self] = None
         await waiter
+
+    async def wait_for_room(self) -> None:
+        """Wait as ``drained`` does, unless there is room already."""
+        if not self._has_room():
+            await self.drained()
 
     async def caught_up(self) -> None:
         """Wait until the client has read its earlier answers, so that it may get another large one."""
@@ -291,18 +349,44 @@ class StreamCall(GrpcCall):
             self.start(plan.stream_handler)
 
     def start(self, handler: StreamHandler) -> None:
-        """Run a handler as the task of this call."""
-        self.task = self.connection.start(self, self._run(handler))
+        """Call a handler soon, unless the call has ended by then."""
+        if self.phase == RUNNING:
+            self._handler = handler
+            self.connection.serve_soon(self)
+
+    def serve(self) -> bool:
+        """Call the handler, or a method of the listener. Returns whether the listener has more to read."""
+        try:
+            handler, self._handler = self._handler, None
+            if handler is not None and (work := handler(self)) is not None:
+                self.pause_for(work)
+            listener = self._listener
+            if listener is None:
+                return False
+            if self.phase == RUNNING and not self._is_paused:
+                listener.readable()
+            if self.phase != RUNNING:
+                self._listener = None
+                self.connection.handlers -= 1
+                self.connection.do_not_serve(self)
+                self.connection.flush_soon()  # which reports the memory
+                listener.ended()
+        except Exception as error:
+            self._fail_with(error)
+        return bool(self._messages) and not self._is_paused
 
     def data(self, buffer: bytes, start: int, stop: int, ended: bool) -> None:
         """Handle content: queue the messages that are complete. An invalid message ends the call."""
         if self.phase != RUNNING:
             return
         connection = self.connection
-        self.incomplete.body += memoryview(buffer)[start:stop]
-        connection.held += stop - start
         try:
-            self._queue_messages(self.incomplete)
+            if not self.incomplete.body:
+                start = self._queue_whole_messages(buffer, start, stop)
+            if start < stop:
+                self.incomplete.body += memoryview(buffer)[start:stop]
+                connection.held += stop - start
+                self._queue_messages(self.incomplete)
             if connection.held > limits.MAX_UNFINISHED_BYTES + connection.granted:
                 raise StatusError(RESOURCE_EXHAUSTED, "grpc: too many unread messages on this connection")
             if ended and self.incomplete.body:
@@ -310,12 +394,18 @@ class StreamCall(GrpcCall):
         except StatusError as error:
             self.close(error.code, error.message)
             return
-        self._ended = ended
-        if self._reader is not None and not self._reader.done() and (self._messages or ended):
+        self.is_half_closed = ended
+        if not self._messages and not ended:
+            return
+        if self._listener is not None and not self._is_paused:
+            connection.serve_soon(self)
+        elif self._reader is not None and not self._reader.done():
             self._reader.set_result(None)
 
     def writable(self) -> None:
         """Resume the writers, because the queued data has shrunk."""
+        if not self._writers and self._on_writable is None:
+            return
         writers, self._writers = self._writers, []
         self.connection.writers.pop(self, None)
         for writer in writers:
@@ -335,7 +425,7 @@ class StreamCall(GrpcCall):
     def aborted(self, code: int) -> None:
         """Cancel the call after a reset, an error or the loss of the connection."""
         if self.phase == RUNNING:
-            self._count_end(CODE_CANCELLED, "context canceled")
+            self._note_end(CODE_CANCELLED, "context canceled")
             self.phase = CANCELLED
         self._cancel_handler()
 
@@ -351,7 +441,7 @@ class StreamCall(GrpcCall):
         if self.phase != RUNNING:
             return
         self.phase = ANSWERED
-        self._count_end(code, message)
+        self._note_end(code, message)
         connection = self.connection
         block = status_block(code, message, not self._started)
         if len(block) + 128 > connection.engine.peer_header_list:
@@ -364,23 +454,50 @@ class StreamCall(GrpcCall):
 
     # -- inside --------------------------------------------------------------------------------------------
 
-    def _count_end(self, code: int, message: str) -> None:
-        self.request.plan.counters.handled[code] += 1
+    def _note_end(self, code: int, message: str) -> None:
+        plan: CallPlan = self.request.plan
+        plan.counters.handled[code] += 1
         self.pass_end(self.chain.all, code, message, NO_RESPONSE, 0)
+        self._handler = None
+        if self._listener is None:
+            self.connection.do_not_serve(self)
+        else:
+            self.connection.serve_soon(self)
 
-    async def _run(self, handler: StreamHandler) -> None:
+    async def _run(self, work: Coroutine[Any, Any, None]) -> None:
         try:
-            await handler(self)
-            self.finish(OK, "")
-        except (EtcdError, StatusError) as refusal:
-            self.fail(refusal.code, refusal.message)
-            drop_frames(refusal)
+            await work
+            if self._listener is None:
+                self.finish(OK, "")
+            else:
+                self.resume()
         except Exception as error:
-            self.connection.handler_failed(self, error)
-            self.fail(INTERNAL, "internal error")
+            self._fail_with(error)
         finally:
             self.task = None  # a cycle: the traceback of a task's exception refers to this call
-            self.finish(CODE_CANCELLED, "context canceled")
+            if self._is_paused:
+                self.finish(CODE_CANCELLED, "context canceled")
+
+    def _fail_with(self, error: Exception) -> None:
+        if isinstance(error, (EtcdError, StatusError)):
+            self.fail(error.code, error.message)
+            drop_frames(error)
+        else:
+            self.connection.handler_failed(self, error)
+            self.fail(INTERNAL, "internal error")
+
+    def _queue_whole_messages(self, buffer: bytes, at: int, stop: int) -> int:
+        """Queue the uncompressed messages that lie within a frame, and return the position after them.
+
+        They need no check of their size, because the limit is at least that of a frame.
+        """
+        while at + PREFIX_BYTES <= stop and not (buffer[at] or buffer[at + 1] or buffer[at + 2]):
+            end = at + PREFIX_BYTES + (buffer[at + 3] << 8 | buffer[at + 4])
+            if end > stop:
+                break
+            self._queue(buffer[at + PREFIX_BYTES : end], end - at)
+            at = end
+        return at
 
     def _queue_messages(self, incomplete: IncompleteMessage) -> None:
         """Queue the messages that a frame completes.
@@ -406,21 +523,25 @@ class StreamCall(GrpcCall):
             granted = incomplete.granted
             message = incomplete.take(limit)
             connection.end_grant(incomplete)
-            connection.held += len(message) + MESSAGE_OVERHEAD - size
-            connection.call_counters.received_bytes += len(message)
-            plan.counters.received += 1
-            self._count_request(message)
-            self._messages.append((message, size - granted))
+            connection.held -= size
+            self._queue(message, size - granted)
             if not known:
                 grown += len(message) - size
                 if grown > limit:
                     text = f"grpc: messages of one frame after decompression larger than max {limit}"
                     raise StatusError(RESOURCE_EXHAUSTED, text)
 
-    def _count_request(self, message: bytes) -> None:
-        weight = self.chain.meter.weight(self.connection.tally, len(message)) if self._has_received else 1
-        self._has_received = True
-        if weight:
+    def _queue(self, message: bytes, window_bytes: int) -> None:
+        connection = self.connection
+        plan: CallPlan = self.request.plan
+        self._messages.append(message)
+        self._sizes.append(window_bytes)
+        connection.held += len(message) + MESSAGE_OVERHEAD
+        connection.call_counters.received_bytes += len(message)
+        plan.counters.received += 1
+        weight = self.chain.meter.weight(connection.tally, len(message))
+        if weight or not self._has_received:
+            self._has_received = True
             for interceptor in self.chain.all:
                 interceptor.received(self, message, weight)
 
@@ -428,11 +549,13 @@ class StreamCall(GrpcCall):
         """Free the buffers of unread messages."""
         connection = self.connection
         held = len(self.incomplete.body)
-        for message, _size in self._messages:
+        if not held and not self._messages:
+            return
+        for message in self._messages:
             held += len(message) + MESSAGE_OVERHEAD
         connection.release(held)
         connection.end_grant(self.incomplete)
-        self._messages.clear()
+        self._messages, self._sizes = [], []
         self.incomplete.body.clear()
 
     def _cancel_handler(self) -> None:
@@ -449,3 +572,7 @@ class StreamCall(GrpcCall):
         task, self.task = self.task, None
         if task is not None:
             task.cancel()
+
+
+def _close(work: Coroutine[Any, Any, None], _task: object) -> None:
+    work.close()  # it has not begun if the task was cancelled at once

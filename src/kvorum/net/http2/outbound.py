@@ -283,9 +283,9 @@ class Outbound:
         """Send ``size`` bytes without copying them: in one frame if they fit and nothing else waits."""
         if stream.state == CLOSED:
             return
-        outgoing = _queue_of(stream)
+        outgoing = stream.outgoing
         if (
-            not outgoing.size
+            (outgoing is None or not outgoing.size)
             and size <= stream.send_window
             and size <= self.send_window
             and size <= self.send_budget
@@ -298,6 +298,7 @@ class Outbound:
             self.out.append(_PACK_FRAME(size << 8, 0, stream.id))
             self.out += parts
         else:
+            outgoing = _queue_of(stream)
             outgoing.chunks.extend(parts)
             self._queue(stream, outgoing, size)
 

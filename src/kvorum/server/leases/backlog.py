@@ -68,6 +68,8 @@ class LeaseBacklog:
     def may_change(self, lease_id: int) -> bool:
         """Return whether committed entries may revoke a lease that exists, or grant a missing one."""
         committed, applied = self._committed, self._position.applied_index
+        if applied >= self._raft.commit:
+            return False
         if (start := max(applied, committed.read_index)) < self._raft.commit:
             committed.forget(applied)
             for change in _changes(self._raft.committed_after(start)):

@@ -43,8 +43,8 @@ from kvorum.server.propose import Done, Propose, ProposeAsLeader
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.state.lease.lessor import Lessor
-from kvorum.state.lease.types import LeaseExpiringError, choose_id
 from kvorum.state.lease.types import NotPrimaryError as NotPrimaryError
+from kvorum.state.lease.types import choose_id
 from kvorum.storage.mvcc.scan import STEP_BYTES, STEP_KEYS, StoreReplacedError
 
 LEASE_PAUSE_AFTER_SECONDS: Final = 0.5
@@ -255,15 +255,27 @@ class Leases:
 
     # --- renewing -----------------------------------------------------------------------------------------
 
-    async def renew_if_leader(self, lease_ids: Sequence[int], client: object = None) -> list[int | None]:
+    def renew_if_alone(self, lease_ids: list[int]) -> list[int | None] | None:
+        """Renew leases as ``renew_together`` if that needs no confirmation. Otherwise return None."""
+        if self.lessor.primary and self._position.is_leader and self.is_alone() and not failpoint.enabled:
+            return self.lessor.renew_many(lease_ids, self.clock.time(), self.may_change)
+        return None
+
+    async def try_to_renew(self, lease_ids: list[int]) -> list[int | None]:
+        """Make one attempt as ``renew_if_leader``, at whichever member leads. ``renew_all`` retries."""
+        remote = self.leader_leases
+        if self.lessor.primary or remote is None or not remote.has_leader:
+            return await self.renew_if_leader(lease_ids)
+        return [None if ttl == RENEW_SINGLY else ttl for ttl in await remote.renew_many(lease_ids)]
+
+    async def renew_if_leader(self, lease_ids: list[int]) -> list[int | None]:
         """Renew leases as ``renew_together``, but return None for each if this member is not the leader."""
         try:
-            with self.batches.spend(client, len(lease_ids)):
-                return await self.renew_together(lease_ids)
+            return await self.renew_together(lease_ids)
         except NotPrimaryError:
             return [None] * len(lease_ids)
 
-    async def renew_together(self, lease_ids: Sequence[int]) -> list[int | None]:
+    async def renew_together(self, lease_ids: list[int]) -> list[int | None]:
         """Restart the leases' TTLs after one confirmation by a majority.
 
         Returns:
@@ -274,8 +286,7 @@ class Leases:
         """
         await self._require_confirmed_leader(applies=False)
         await self._reach_failpoint()
-        may_change = self.may_change
-        return [None if may_change(lease_id) else self._renew(lease_id) for lease_id in lease_ids]
+        return self.lessor.renew_many(lease_ids, self.clock.time(), self.may_change)
 
     async def _reach_failpoint(self) -> None:
         """Let fault tests delay a renewal. As in etcd, other requests continue, and may revoke the lease."""
@@ -311,20 +322,6 @@ class Leases:
                 return self._position.is_leader
         await self._checkpoint()  # not after a success, because the wait would make it too old
         return False
-
-    def _renew(self, lease_id: int) -> int | None:
-        """Restart a TTL and return it; 0 if the lease does not exist, None if the renewal must wait."""
-        lessor = self.lessor
-        if not lessor.primary:
-            return None
-        if lease_id not in lessor:
-            return 0
-        if lessor.needs_reset(lease_id):
-            return None
-        try:
-            return lessor.renew(lease_id, self.clock.time())
-        except LeaseExpiringError:
-            return None
 
     async def renew(self, lease_id: int, client: object = None, *, is_single: bool = False) -> int:
         """Renew one lease, waiting as long as necessary for a leader, a log entry, or the lease's revocation.
@@ -413,7 +410,7 @@ class Leases:
             if self.may_change(lease_id):
                 with self._kept_alive([lease_id]):
                     await self._require_confirmed_leader()
-            ttl = self._renew(lease_id)
+            ttl = self.lessor.renew(lease_id, self.clock.time())
             if ttl is not None:
                 return ttl
             if not self.lessor.primary:

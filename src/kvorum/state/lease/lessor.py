@@ -39,7 +39,7 @@ from kvorum.base.tables import BackendTable
 from kvorum.state.lease import codec
 from kvorum.state.lease.deadlines import Deadlines, Spread
 from kvorum.state.lease.listing import KeyListing
-from kvorum.state.lease.types import NO_LEASE, LeaseExpiringError, NotPrimaryError, TimeToLive
+from kvorum.state.lease.types import NO_LEASE, NotPrimaryError, TimeToLive
 
 LEASE_REVOKE_BURST: Final = 100
 """Expired leases revoked on a tick: a tenth of a second's number, or more if ticks are longer."""
@@ -379,29 +379,31 @@ class Lessor:
         name = name_of(lease_id)
         return name in self._remaining or name in self._proposed
 
-    def renew(self, lease_id: int, now: float) -> int:
-        """Restart a lease's TTL and return it.
+    def renew(self, lease_id: int, now: float) -> int | None:
+        """Restart a lease's TTL and return it; 0 if the lease does not exist.
 
-        Raises:
-            EtcdError: ERR_LEASE_NOT_FOUND.
-            NotPrimaryError: only the leader's lessor renews leases.
-            LeaseExpiringError: the lease has already expired.
+        Returns None if this is not the primary, if the lease has expired, or if it ``needs_reset``.
         """
         if not self.primary:
-            raise NotPrimaryError
+            return None
         name = name_of(lease_id)
         ttl = self._ttl.get(name)
         if ttl is None:
-            raise errors.ERR_LEASE_NOT_FOUND
-        if self._expiry(name) <= now:
-            raise LeaseExpiringError
-        assert not self.needs_reset(lease_id), "the checkpoint must be reset before a renewal"
+            return 0
+        if name in self._remaining or name in self._proposed or self._expiry(name) <= now:
+            return None
         self._deadlines.set(name, now + ttl)
         self.renewed += 1
         return ttl
 
+    def renew_many(
+        self, lease_ids: list[int], now: float, must_wait: Callable[[int], bool]
+    ) -> list[int | None]:
+        """Return the result of ``renew`` for each lease, or None if its renewal must wait."""
+        return [None if must_wait(lease_id) else self.renew(lease_id, now) for lease_id in lease_ids]
+
     def prolong(self, lease_id: int, now: float) -> None:
-        """Restart a lease's TTL while its renewal waits. Does nothing where ``renew`` would raise."""
+        """Restart a lease's TTL while its renewal waits. Does nothing for an expired lease."""
         name = name_of(lease_id)
         ttl = self._ttl.get(name)
         if self.primary and ttl is not None and now < self._expiry(name) < now + ttl:

@@ -10,10 +10,6 @@ class NotPrimaryError(Exception):
     """This member is not the leader, so it does not know when leases expire."""
 
 
-class LeaseExpiringError(Exception):
-    """The lease has expired and is being revoked; ``when_ended`` reports the result."""
-
-
 class TimeToLive(NamedTuple):
     """The remaining time of a lease in seconds, negative after its expiry, and the TTL that was granted."""
 

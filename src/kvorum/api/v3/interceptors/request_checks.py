@@ -9,9 +9,9 @@ Source: etcd ``api/v3rpc/interceptor.go`` (newUnaryInterceptor, newStreamInterce
 (isRPCSupportedForLearner).
 """
 
-import asyncio
+from collections.abc import Coroutine
 from functools import partial
-from typing import ClassVar, Final, final
+from typing import Any, ClassVar, Final, final
 
 from kvorum.api.gate import (
     INNER_KEYS,
@@ -30,6 +30,7 @@ from kvorum.api.v3.long_lived_streams import requires_leader
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import DATA_LOSS, ERR_NO_LEADER, ERR_NOT_SUPPORTED_FOR_LEARNER, EtcdError
 from kvorum.net.calls import CallRecord, Interceptor
+from kvorum.net.grpc.connection import CallPlan
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto.parsed_request import ParsedRequest
 from kvorum.server.position import WRONG_DATA, MemberPosition
@@ -62,7 +63,7 @@ class RequestChecks(Interceptor):
         return RequestChecks(self._member, self._cluster, self._gate, rule)
 
     def begin(self, call: CallRecord, message: bytes) -> bool:
-        """Check a unary call now, and a stream in its task."""
+        """Check a unary call now, and a stream just before its handler."""
         if isinstance(call, StreamCall):
             call.start(self._run_stream)
             return False
@@ -93,7 +94,7 @@ class RequestChecks(Interceptor):
         except EtcdError as refused:
             raise (without_code(refused) if self._rule == INNER_KEYS else refused) from None
 
-    async def _run_stream(self, call: StreamCall) -> None:
+    def _run_stream(self, call: StreamCall) -> Coroutine[Any, Any, None] | None:
         if self._member.has_wrong_data and needs_right_data(call.method, self._member.has_wrong_users):
             raise EtcdError(DATA_LOSS, WRONG_DATA)
         if self._cluster.is_learner and call.method != SNAPSHOT and not call.method.startswith(OWN_SERVICES):
@@ -101,35 +102,26 @@ class RequestChecks(Interceptor):
         if not self._member.leader and requires_leader(call):
             raise ERR_NO_LEADER
         if self._users.enabled:
-            await self._check_stream(self._rule, call)
-        await call.request.plan.stream_handler(call)
+            try:
+                self._gate.check(self._rule, call)
+            except TokenNotAppliedError as early:
+                self._gate.when_applied(early.index, partial(call.start, self._check_stream_again))
+                return None
+            except EtcdError:
+                if self._rule != STREAM_KEYS:
+                    raise
+        return _call_handler(call)
 
-    async def _check_stream(self, rule: str, call: StreamCall) -> None:
-        """Return once the client's user is known, if the method's rule requires one.
+    def _check_stream_again(self, call: StreamCall) -> Coroutine[Any, Any, None] | None:
+        if self._rule != STREAM_KEYS:
+            self._gate.check(self._rule, call, final=True)
+        return _call_handler(call)
 
-        Raises:
-            EtcdError: the user lacks permission.
-        """
-        try:
-            self._gate.check(rule, call)
-        except TokenNotAppliedError as early:
-            await self._applied(early.index)
-            if rule != STREAM_KEYS:
-                self._gate.check(rule, call, final=True)
-        except EtcdError:
-            if rule != STREAM_KEYS:
-                raise
 
-    async def _applied(self, index: int) -> None:
-        """Wait until this member has applied the log entry at ``index``."""
-        applied: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-
-        def settle() -> None:
-            if not applied.done():
-                applied.set_result(None)
-
-        self._gate.when_applied(index, settle)
-        await applied
+def _call_handler(call: StreamCall) -> Coroutine[Any, Any, None] | None:
+    plan: CallPlan = call.request.plan
+    assert plan.stream_handler is not None
+    return plan.stream_handler(call)
 
 
 def _is_for_learners(call: UnaryCall, message: bytes) -> bool:
