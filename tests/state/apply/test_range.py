@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Iterator
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,7 @@ from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import RangeRequest, RangeResponse
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.decode import range_of
-from kvorum.storage.mvcc.scan import STEP_KEYS
+from kvorum.storage.mvcc.scan import STEP_BYTES, STEP_KEYS
 from kvorum.storage.mvcc.store import Store
 from tests.support.examples import examples
 
@@ -43,7 +44,7 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
     for puts in ("abc", "de", "a", "ab", "e", "d"):
         with store.write() as txn:
             for letter in puts:
-                txn.put(letter.encode(), b"%d" % (ord(letter) * 7 % 3))
+                txn.put(letter.encode(), b"%d" % (ord(letter) * 7 % 3), {"b": -1, "c": 2**62}.get(letter, 0))
     yield store
     store.close()
 
@@ -129,6 +130,41 @@ def test_the_first_of_many_values(large_store: Store, order: str, limit: int, lo
     )
     body = execute(large_store.read(), request)[1]
     assert RangeResponse.FromString(body) == expected(large_store, request)
+
+
+def test_keys_without_values_keep_their_leases_after_a_rollback_and_a_restart(tmp_path: Path) -> None:
+    """They are answered from the index, which is rebuilt from the records in both cases."""
+    request = RangeRequest(key=b"\0", range_end=b"\0", keys_only=True)
+    histories = [leases for puts in (1, 2, 3) for leases in product((0, 1, 2**62, -1), repeat=puts)]
+    store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
+    for number, leases in enumerate(histories, 1):
+        for lease in leases:
+            with store.write() as txn:
+                txn.put(b"ab" * number, b"v" * (number % 3 * 100), lease)
+    wanted = expected(store, request).SerializeToString()
+    assert execute(store.read(), request)[1] == wanted
+    writing = store.write()
+    writing.delete_range(b"\0", b"\0")
+    writing.rollback()
+    assert execute(store.read(), request)[1] == wanted
+    store.close()
+    store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
+    assert execute(store.read(), request)[1] == wanted
+    store.close()
+
+
+def test_a_step_reads_few_long_keys(tmp_path: Path) -> None:
+    store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
+    with store.write() as txn:
+        for key in KEYS:
+            txn.put(key * (STEP_BYTES // 2), b"")
+    with store.read().scan(b"\0", b"\0") as scan:
+        assert [(len(scan.read_without_values()), scan.done) for _ in range(3)] == [
+            (2, False),
+            (2, False),
+            (1, True),
+        ]
+    store.close()
 
 
 def test_a_count_continues_when_its_revision_is_compacted(tmp_path: Path) -> None:

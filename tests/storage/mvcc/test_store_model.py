@@ -242,6 +242,15 @@ class StoreMachine(RuleBasedStateMachine):
             self.scan.close()
             self.scan = None
 
+    @rule(limit=st.integers(1, 3), data=st.data())
+    def read_without_values(self, limit: int, data: st.DataObject) -> None:
+        revision = data.draw(st.integers(max(1, self.model.compact_revision), self.model.revision))
+        found = []
+        with self.store.read().scan(b"\0", b"\0", revision) as scan:
+            while not scan.done:
+                found += scan.read_without_values(limit)
+        assert found == [stripped(kv) for kv in self.model.range(b"\0", b"\0", revision)]
+
     @rule(key=keys)
     def get(self, key: bytes) -> None:
         found = self.store.get(key)

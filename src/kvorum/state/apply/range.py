@@ -72,7 +72,7 @@ def execute_if_small(view: Readable, r: RangeOp) -> bytes | None:
     """
     if not r.range_end:
         return _one(view, r)
-    if r.sort_target or r.sort_order or r.revision or r.keys_only or r.is_bounded:
+    if r.sort_target or r.sort_order == _DESCEND or r.revision or r.keys_only or r.is_bounded:
         return None
     if r.count_only:
         if not view.at_head:
@@ -161,14 +161,20 @@ class _Page:
         self.more = False
         """Whether there were more key-values than the limit."""
 
+    def read(self) -> None:
+        """Pass on the key-values of the scan's next step."""
+        limit = min(self.room + 1, STEP_KEYS)
+        self._pass_on(self._scan.read_without_values(limit) if self._keys_only else self._scan.read(limit))
+
     def add(self, kvs: list[bytes]) -> None:
         """Pass on the next key-values."""
+        self._pass_on([without_value(kv) for kv in kvs] if self._keys_only else kvs)
+
+    def _pass_on(self, kvs: list[bytes]) -> None:
         if len(kvs) > self.room:
             self.more = True
             del kvs[self.room :]
         self.room -= len(kvs)
-        if self._keys_only:
-            kvs = [without_value(kv) for kv in kvs]
         if kvs:
             self._scan.count_memory(self._take(kvs))
 
@@ -209,10 +215,10 @@ def _find_in(scan: Scan, r: RangeOp, limit: int, page: _Page) -> Steps[int]:
     elif r.is_bounded or not is_by_key(r):
         yield from _read_chosen(scan, r, limit, wanted, page)
     else:
-        page.add(scan.read(min(page.room + 1, STEP_KEYS)))
+        page.read()
         while not (scan.done or page.more):
             yield
-            page.add(scan.read(min(page.room + 1, STEP_KEYS)))
+            page.read()
     return scan.seen if count < 0 else count
 
 

@@ -5,7 +5,7 @@ structures:
 
 - ``_head``: key -> state, for keys that exist now. The state of a key put once is its packed revision (12
   bytes). The state of a key put again is its revision, create revision and version (28 bytes). If the key
-  has a lease, that field of its KeyValue follows (up to 11 bytes), so a range without values needs no records.
+  has a lease, that field of its KeyValue follows (up to 11 bytes), so ``keys_only`` needs no records.
 - ``_past``: key -> the packed revisions before the head's, oldest first, concatenated. For a deleted key it
   holds all revisions, and the last one is a tombstone. Most keys have no past and no entry here.
 - ``_live``: the keys of ``_head`` in order. It can tell the rank of a key, so a count at the head costs two
@@ -34,7 +34,9 @@ from typing import Final, final
 from kvorum.base.keyset import KeySet
 from kvorum.base.large_dict import MASK, LargeDict
 from kvorum.base.steps import interruptible
-from kvorum.storage.mvcc.keyvalue import key_end, key_of, lease_field, parse
+from kvorum.proto.wire import varint
+from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES
+from kvorum.storage.mvcc.keyvalue import key_end, key_of, lease_field, parse_after_key
 from kvorum.storage.mvcc.revision import REVISION_BYTES, after_main, is_tombstone, main_of
 
 _PACKED_PAST_BYTES: Final = 16 * REVISION_BYTES
@@ -68,20 +70,30 @@ def create_revision_in(state: bytes) -> int:
     return int.from_bytes(state[:8] if len(state) < UPDATED_BYTES else state[12:20], "big")
 
 
+def key_value_in(key: bytes, state: bytes) -> bytes:
+    """Return a key's KeyValue without its value. The state has all other fields."""
+    size, mod = varint(len(key)), varint(main_of(state))
+    if len(state) < UPDATED_BYTES:
+        return b"\n%b%b\x10%b\x18%b\x20\x01%b" % (size, key, mod, mod, state[REVISION_BYTES:])
+    origin: tuple[int, int] = unpack_origin(state)
+    create, version = varint(origin[0]), varint(origin[1])
+    return b"\n%b%b\x10%b\x18%b\x20%b%b" % (size, key, create, mod, version, state[UPDATED_BYTES:])
+
+
 def version_in(state: bytes) -> int:
     """Return the version from a key's state."""
     return 1 if len(state) < UPDATED_BYTES else int.from_bytes(state[20:28], "big")
 
 
-def _loaded_state(revision: bytes, kv: bytes, at: int) -> tuple[bytes, int]:
-    """Return a key's state and lease from its newest KeyValue; ``at`` is the offset after the key."""
+def _loaded_state(revision: bytes, kv: bytes, at: int, end: int) -> tuple[bytes, int]:
+    """Return a key's state and lease from its newest KeyValue, which has ``kv[at:end]`` after the key."""
     # The fast path covers nearly all keys: this put created the key, so create and mod revision are the same
     # varint and the version is 1; and no lease follows the value.
     mod = kv.find(b"\x18", at + 2)
     size = mod - at
     if kv[at + 1 : mod] == kv[mod + 1 : mod + size] and kv[mod + size : mod + size + 2] == b"\x20\x01":
         at = mod + size + 2
-        rest = len(kv) - at
+        rest = end - at
         if rest == 0:
             return revision, 0
         length, behind = kv[at + 1], 2
@@ -89,12 +101,13 @@ def _loaded_state(revision: bytes, kv: bytes, at: int) -> tuple[bytes, int]:
             length, behind = length & 0x7F | kv[at + 2] << 7, 3
         if kv[at] == 0x2A and length + behind == rest:
             return revision, 0
-    view = parse(kv)
-    lease = lease_field(view.lease) if view.lease else b""
-    if view.version == 1 and view.create_revision == view.mod_revision:
-        return revision + lease, view.lease
-    create = view.create_revision.to_bytes(8, "big")
-    return b"".join((revision, create, view.version.to_bytes(8, "big"), lease)), view.lease
+    if kv[0] != 0x0A:
+        raise ValueError("a KeyValue without a key")
+    create, modified, version, lease, _, _ = parse_after_key(kv, mod - size, end)
+    field = lease_field(lease) if lease else b""
+    if version == 1 and create == modified:
+        return revision + field, lease
+    return revision + create.to_bytes(8, "big") + version.to_bytes(8, "big") + field, lease
 
 
 @final
@@ -167,7 +180,7 @@ class KeyIndex:
         is_live = bool(before) and not is_tombstone(before)
         if is_live:
             kv = record(before)
-            self._head[key] = _loaded_state(before, kv, key_end(kv))[0]
+            self._head[key] = _loaded_state(before, kv, key_end(kv), len(kv))[0]
             past = past[:-REVISION_BYTES]
         if past:
             self._past[key] = past
@@ -276,7 +289,7 @@ class KeyIndex:
             elif found := self._existing(key, bound):
                 kv = record(found)
                 max_bytes -= len(kv)
-                states.append(_loaded_state(found, kv, key_end(kv))[0])
+                states.append(_loaded_state(found, kv, key_end(kv), len(kv))[0])
         return states, []
 
     def existing_at(self, keys: Iterable[bytes], bound: bytes) -> list[bytes]:
@@ -299,56 +312,63 @@ class KeyIndex:
 
     # --- compaction ---------------------------------------------------------------------------------------
 
-    def prune(self, key: bytes, bound: bytes, limit: int) -> bytes:
-        """Remove the revisions of a key that a compaction below the bound deletes, ``limit`` at most.
+    def prune(self, key: bytes, revision: bytes, compacted: bytes, bound: bytes) -> bytes:
+        """Remove a key's revisions before ``revision``, and that one too unless a compaction keeps it.
 
-        The oldest go first. As in etcd since 3.5.16 (``key_index.go``), the newest revision before the bound
-        is kept. A tombstone is kept only if it has the compacted revision itself, so that watchers that begin
-        there see the deletion. Returns the removed revisions, packed and concatenated; empty when there is
-        nothing left to remove.
+        The compacted main revision is [compacted, bound). As in etcd since 3.5.16 (``key_index.go``), the
+        newest revision before the bound is kept. A tombstone is kept only if it has the compacted revision
+        itself, so that watchers that begin there see the deletion. Returns the removed revisions,
+        concatenated.
         """
-        past = self._past.get(key)
+        part = hash(key) & MASK
+        pasts = self._past.parts[part]
+        past = pasts.get(key)
         if past is None:
             return b""
-        doomed = _bisect(past, bound)
-        state = self._head.get(key)
-        superseded = state is not None and state < bound
-        if doomed and not superseded:
-            newest = past[(doomed - 1) * REVISION_BYTES : doomed * REVISION_BYTES]
-            if not is_tombstone(newest) or main_of(newest) == main_of(bound) - 1:
-                doomed -= 1
-        if not doomed:
-            return b""
-        cut = min(doomed, limit) * REVISION_BYTES
-        gone = bytes(past[:cut])
+        gone, cut = b"", 0
+        rest = past if isinstance(past, bytes) else bytes(past[: 2 * REVISION_BYTES])
+        if not rest.startswith(revision):
+            cut = _bisect(past, revision) * REVISION_BYTES
+            gone, rest = bytes(past[:cut]), bytes(past[cut : cut + 2 * REVISION_BYTES])
+        if rest.startswith(revision):
+            rest = rest[REVISION_BYTES:]
+            following = rest or self._head.parts[part].get(key, bound)
+            if following < bound or (revision[11] & 1 and revision < compacted):
+                gone = gone + revision if cut else revision
+                cut += REVISION_BYTES
         if cut == len(past):
-            del self._past[key]
-            if state is None:
+            del pasts[key]
+            if key not in self._head.parts[part]:
                 self._dead.remove(key)
+        elif isinstance(past, bytes):
+            pasts[key] = past[cut:]
         elif len(past) - cut > _PACKED_PAST_BYTES:
-            assert isinstance(past, bytearray)
             del past[:cut]
         else:
-            self._past[key] = bytes(past[cut:])
+            pasts[key] = bytes(past[cut:])
         return gone
 
     # --- loading ------------------------------------------------------------------------------------------
 
-    def load(self, records: Iterable[tuple[bytes, bytes]], leases: LargeDict[int]) -> tuple[bytes, int]:
-        """Add records of the revision tree, in order, as (packed revision, KeyValue bytes).
+    def load(self, revisions: list[bytes], stored: list[bytes], leases: LargeDict[int]) -> int:
+        """Add the next batch of the revision tree (``TableRecords.batches``); return its KeyValues' size.
 
-        Call ``load_finished`` afterwards. ``leases`` receives key -> lease for the keys that exist and have
-        one. Returns the last revision, and the size of all KeyValues.
+        Call ``load_finished`` after the last one. ``leases`` receives key -> lease for the keys that exist
+        and have one.
         """
         heads = self._head.parts
-        revision, size, has_leases = b"", 0, False
-        for revision, kv in interruptible(records):
-            size += len(kv)
-            if not kv:  # the mark of ``Store.skip_revisions``
+        size = 0
+        for number, revision in enumerate(revisions):
+            kv = stored[number]
+            end = len(kv) - CHECKSUM_BYTES
+            size += end
+            if not end:  # the mark of ``Store.skip_revisions``
                 self.put(b"", revision)
                 continue
             at = 2 + kv[1] if kv[1] < 0x80 else key_end(kv)
             key = kv[2:at] if kv[1] < 0x80 else key_of(kv)
+            if at > end:
+                raise ValueError("a key is longer than its KeyValue")
             head = heads[hash(key) & MASK]
             state = head.get(key)
             if revision[11] & 1:
@@ -359,12 +379,12 @@ class KeyIndex:
                 continue
             if state is not None:
                 self._append_past(key, state[:12])
-                if has_leases:
+                if len(state) not in (REVISION_BYTES, UPDATED_BYTES):
                     leases.pop(key)
-            head[key], lease = _loaded_state(revision, kv, at)
+            head[key], lease = _loaded_state(revision, kv, at, end)
             if lease:
-                leases[key], has_leases = lease, True
-        return revision, size
+                leases[key] = lease
+        return size
 
     def load_finished(self) -> None:
         """Sort the loaded keys.

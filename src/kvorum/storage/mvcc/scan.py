@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Final, final
 
 from kvorum.base.steps import Steps
 from kvorum.storage.mvcc.backend import take_batch
-from kvorum.storage.mvcc.keyvalue import is_creation, key_of
+from kvorum.storage.mvcc.index import key_value_in
+from kvorum.storage.mvcc.keyvalue import is_creation, key_of, without_value
 from kvorum.storage.mvcc.revision import REVISION_BYTES, after_main, is_tombstone
 
 if TYPE_CHECKING:
@@ -144,6 +145,32 @@ class Scan:
         self._unread = revisions[len(kvs) :]
         return kvs
 
+    def read_without_values(self, limit: int = STEP_KEYS) -> list[bytes]:
+        """Do the same as ``read``, but leave out the values.
+
+        The index has all other fields, so only keys that have changed since the scan's revision need records.
+        """
+        self._check_replaced()
+        keys = self._unvisited or self._next_keys(limit)
+        index = self.store.index
+        kvs: list[bytes] = []
+        size = visited = 0
+        for key in keys:
+            state = index.state(key)
+            if state is not None and state < self._bound:
+                kvs.append(key_value_in(key, state))
+            elif found := index.get_at(key, self.main):
+                kv = self.store.record(found)
+                size += len(kv)
+                kvs.append(without_value(kv))
+            size += len(key)
+            visited += 1
+            if size >= STEP_BYTES:
+                break
+        self._unvisited = keys[visited:]
+        self.seen += len(kvs)
+        return kvs
+
     def step(self, limit: int = STEP_KEYS) -> list[bytes]:
         """Visit the next ``limit`` keys; return the packed revisions of those that existed.
 
@@ -258,11 +285,12 @@ class Scan:
         if total is not None:
             return total
         range_end = b"\0" if self._end is None else self._end
-        with Scan(self.store, self.main, self._start, range_end, 0, backwards=False) as scan:
-            while not scan.done:
-                scan.step(limit)
-                yield
-            return scan.seen
+        scan = Scan(self.store, self.main, self._start, range_end, 0, backwards=False)
+        scan.close()  # this scan holds the revision, so nothing is left if the steps are dropped
+        while not scan.done:
+            scan.step(limit)
+            yield
+        return scan.seen
 
     def _count_before_changes(self, total: int, limit: int) -> Steps[int | None]:
         """Derive the key count at ``main`` from the current ``total`` and the keys created and deleted since.
