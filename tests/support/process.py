@@ -25,6 +25,7 @@ from tests.support import peers, starter
 from tests.support.memory import FIXED_BUDGET
 from tests.support.ports import free_port
 from tests.support.replaying import check_replay
+from tests.support.waiting import wait_until
 
 READY: Final = ("ready to serve client requests", "serving client traffic insecurely")
 """The log messages of etcd that show that it serves clients. Both must have been logged."""
@@ -297,9 +298,15 @@ class Member:
         self._process.send_signal(number)
 
     def pause(self) -> None:
-        """Suspend the process (SIGSTOP). Its connections stay open, but nothing answers."""
+        """Suspend the process (SIGSTOP). Its connections stay open, but nothing answers.
+
+        One thread receives the signal and then stops the others, which keep serving until it gets a CPU.
+        """
         self.signal(signal.SIGSTOP)
         self._paused = True
+        process = psutil.Process(self.pid)
+        stopped = psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP
+        wait_until(lambda: process.status() in stopped, what="the suspension of the member")
 
     def resume(self) -> None:
         """Continue the process after ``pause``."""
