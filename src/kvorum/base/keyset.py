@@ -16,6 +16,7 @@ Invariants (``check_invariants``): no block is empty; keys ascend strictly withi
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Collection, Iterator
 from itertools import accumulate, islice
+from struct import unpack
 from typing import Final, final
 
 from kvorum.base.large_dict import LargeDict
@@ -325,6 +326,11 @@ def name_of(number: int) -> bytes:
 def number_of(name: bytes) -> int:
     """Return the number with this name."""
     return int.from_bytes(name, "big", signed=True)
+
+
+def numbers_of(names: list[bytes]) -> list[int]:
+    """Return the number with each name."""
+    return list(unpack(f">{len(names)}q", b"".join(names)))
 
 
 def group_keys(numbers: LargeDict[int]) -> dict[bytes, KeySet]:

@@ -96,15 +96,14 @@ def test_half_closing_does_not_end_the_watches(client: Client) -> None:
 @pytest.mark.long
 def test_watches_of_many_small_streams_do_not_end_in_one_turn(tmp_path: Path) -> None:
     async def end_calls() -> None:
-        for task in asyncio.all_tasks() - others - {asyncio.current_task()}:
-            task.cancel()
         hub = inside.node.watch_hub
+        for stream in hub.streams:
+            stream.caller.close(CANCELLED, "context canceled")
         while before := hub.watchers:
             await asyncio.sleep(0)
             assert before - hub.watchers <= 400
 
     with running_inside(tmp_path / "m") as inside, Client(inside.endpoint) as client, ExitStack() as stack:
-        others = inside.call(asyncio.all_tasks)
         for _ in range(4):
             watch = stack.enter_context(WatchCall(client))
             for _ in range(120):

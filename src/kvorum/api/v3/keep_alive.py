@@ -16,7 +16,7 @@ from kvorum.api.v3.service import Methods, Responder, parse_streamed
 from kvorum.errors import OK, EtcdError
 from kvorum.net.grpc.stream_call import StreamCall, StreamListener
 from kvorum.proto.rpc_pb2 import LeaseKeepAliveRequest
-from kvorum.proto.wire import varint
+from kvorum.proto.wire import read_number, varint
 from kvorum.server.leases.keeper import Leases
 from kvorum.server.leases.renewal_budget import KEEPALIVES_PER_WRITE
 
@@ -63,12 +63,14 @@ class _KeepAliveStream(StreamListener):
     ``ttls`` has their results, with None for each lease that is not renewed yet.
     """
 
-    __slots__ = ("_header", "_refusal", "_service", "attempt", "call", "lease_ids", "ttls")
+    __slots__ = ("_header", "_id_fields", "_refusal", "_service", "attempt", "call", "lease_ids", "ttls")
 
     def __init__(self, service: KeepAliveService, call: StreamCall) -> None:
         self._service: Final = service
         self.call: Final = call
         self.lease_ids: list[int] = []
+        self._id_fields: list[bytes] = []
+        """The same IDs, encoded for the responses."""
         self.ttls: list[int | None] = []
         self.attempt: _SharedAttempt | None = None
         self._header = b""
@@ -103,7 +105,7 @@ class _KeepAliveStream(StreamListener):
         most = 1 if call.unread == 1 else service.leases.batches.batch_size(call.connection)
         try:
             for body in call.take_some(most):
-                self.lease_ids.append(parse_streamed(LeaseKeepAliveRequest, body).ID)
+                self._add_request(body)
         except EtcdError as error:
             self._refusal = EtcdError(error.code, error.message)  # its frames refer to the requests
         # Made before the renewals: a lease that is answered as alive must have existed at the header's
@@ -111,6 +113,16 @@ class _KeepAliveStream(StreamListener):
         self._header = service.responder.header(service.responder.revision)
         if service.gate.users.enabled and self.lease_ids:
             self._check_permission()
+
+    def _add_request(self, body: bytes) -> None:
+        lease_id = read_number(body)
+        if lease_id is None:
+            lease_id = parse_streamed(LeaseKeepAliveRequest, body).ID
+            encoded = varint(lease_id)
+        else:
+            encoded = body[1:]
+        self.lease_ids.append(lease_id)
+        self._id_fields.append(_ID_TAG + encoded if lease_id else b"")
 
     def _check_permission(self) -> None:
         self._refusal = self._service.gate.check_renewal(self.call, self.lease_ids) or self._refusal
@@ -130,9 +142,11 @@ class _KeepAliveStream(StreamListener):
         for ttl in self.ttls:
             if ttl is None:
                 break
-            responses.append(_response(self._header, self.lease_ids[len(responses)], ttl))
+            start = self._header + self._id_fields[len(responses)]
+            responses.append(start + _TTL_TAG + varint(ttl) if ttl else start)
         if responses and self.call.write_batch(responses):
             self.lease_ids = self.lease_ids[len(responses) :]
+            self._id_fields = self._id_fields[len(responses) :]
             self.ttls = self.ttls[len(responses) :]
 
     async def _complete(self) -> None:
@@ -199,10 +213,3 @@ class _SharedAttempt:
             stream.call.resume()
         self._spent.clear()
         self._streams.clear()
-
-
-def _response(header: bytes, lease_id: int, ttl: int) -> bytes:
-    """Encode a LeaseKeepAliveResponse. Fields that are 0 are left out."""
-    if ttl:
-        return b"".join([header, _ID_TAG, varint(lease_id), _TTL_TAG, varint(ttl)])
-    return header + _ID_TAG + varint(lease_id) if lease_id else header

@@ -14,7 +14,7 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.service import Methods, Responder, Writes, parse
 from kvorum.api.v3.stepped_response import SteppedResponse
-from kvorum.base.keyset import number_of
+from kvorum.base.keyset import numbers_of
 from kvorum.base.pieces import Piece, PieceWriter
 from kvorum.base.steps import Steps
 from kvorum.cluster.remote_lease_renewal import LEASE_NOT_FOUND_TTL
@@ -23,11 +23,11 @@ from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import (
     LeaseGrantRequest,
     LeaseLeasesRequest,
+    LeaseLeasesResponse,
     LeaseRevokeRequest,
     LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 )
-from kvorum.proto.wire import delimited, varint
 from kvorum.server.leases.keeper import Leases
 from kvorum.server.reads.reader import Reader
 from kvorum.state import request_numbers
@@ -36,9 +36,6 @@ from kvorum.state.apply.range import STEP_KEYS, Sorter
 
 _CHECKED_LEASES_PER_STEP: Final = 32
 """A check looks up a key of the lease for each range that the user may read."""
-# LeaseLeasesResponse: leases = 2; LeaseStatus: ID = 1.
-_LEASES_TAG: Final = b"\x12"
-_STATUS_ID_TAG: Final = b"\x08"
 
 
 @final
@@ -175,7 +172,7 @@ class LeaseService:
         for at in range(0, len(names), step):
             if at:
                 yield
-            some = [*map(number_of, names[at : at + step])]
+            some = numbers_of(names[at : at + step])
             if self.gate.users.enabled:
                 self.gate.check_lease_keys(call, some)
             sorter.add(lessor.expiries(some))
@@ -183,6 +180,9 @@ class LeaseService:
         for number, part in enumerate(sorter.parts()):
             if number:
                 yield
-            statuses = [delimited(_LEASES_TAG, _STATUS_ID_TAG + varint(lease_id)) for _, lease_id in part]
-            writer.add(b"".join(statuses))
+            response = LeaseLeasesResponse()
+            add = response.leases.add
+            for _, lease_id in part:
+                add().ID = lease_id
+            writer.add(response.SerializeToString())
         return revision, writer.finish()

@@ -22,12 +22,13 @@ from kvorum.api.v3.service import Methods, parse_streamed
 from kvorum.base import limits
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, INTERNAL, UNAVAILABLE
 from kvorum.net.grpc.stream_call import StreamCall, StreamListener
-from kvorum.proto.rpc_pb2 import WatchRequest
+from kvorum.proto.rpc_pb2 import WatchCreateRequest, WatchRequest
 from kvorum.runtime import failpoint
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.timers import Timers
 from kvorum.server.observe.durations import WatchTimes
 from kvorum.state.watch.hub import WatchHub
+from kvorum.state.watch.quick_decode import PROGRESS_REQUEST, NewWatch, read_cancellation, read_creation
 from kvorum.state.watch.response import LongResponse
 from kvorum.state.watch.stream import WatchStream
 
@@ -141,11 +142,11 @@ class WatchService:
         """Carry out a stream's next request. Raises EtcdError if it cannot be parsed."""
         call, stream = feed.call, feed.stream
         began = time.perf_counter()
-        request = parse_streamed(WatchRequest, call.take_some(1)[0])
+        body = call.take_some(1)[0]
         responds_now = not (stream.ready or call.unread or stream.queued_bytes)
         if responds_now:
             stream.ready = True  # so that the hub schedules no flush
-        self._handle(call, stream, request)
+        self._handle(call, stream, body)
         self._times.control.observe(time.perf_counter() - began)
         if responds_now:
             stream.ready = False
@@ -154,26 +155,35 @@ class WatchService:
             feed.is_paused = True
             call.pause()
 
-    def _handle(self, call: StreamCall, stream: WatchStream, request: WatchRequest) -> None:
+    def _handle(self, call: StreamCall, stream: WatchStream, body: bytes) -> None:
         """Carry out a request. Ignore one of an unknown kind."""
-        kind = request.WhichOneof("request_union")
-        if kind == "create_request":
-            asked = request.create_request
-            refusal = None
-            if (
-                self._gate.users.enabled and asked.start_revision >= 0
-            ):  # the hub refuses a negative one, like etcd
-                refusal = self._gate.watch_refusal(call, asked.key, asked.range_end)
-            if not call.chain.authorized(call, asked.key, asked.range_end, refusal):
-                stream.refuse(ERR_REQUEST_TOO_MANY_REQUESTS.message)
-            elif refusal is not None:
-                stream.refuse(refusal.go_text())
-            else:
-                stream.create(asked, self._timers.time())
-        elif kind == "cancel_request":
-            stream.cancel(request.cancel_request.watch_id)
-        elif kind == "progress_request":
+        if (asked := read_creation(body)) is not None:
+            self._create(call, stream, asked)
+        elif (watch_id := read_cancellation(body)) is not None:
+            stream.cancel(watch_id)
+        elif body == PROGRESS_REQUEST:
             stream.request_progress()
+        else:
+            request = parse_streamed(WatchRequest, body)
+            kind = request.WhichOneof("request_union")
+            if kind == "create_request":
+                self._create(call, stream, request.create_request)
+            elif kind == "cancel_request":
+                stream.cancel(request.cancel_request.watch_id)
+            elif kind == "progress_request":
+                stream.request_progress()
+
+    def _create(self, call: StreamCall, stream: WatchStream, asked: NewWatch | WatchCreateRequest) -> None:
+        key, range_end = asked.key, asked.range_end
+        refusal = None
+        if self._gate.users.enabled and asked.start_revision >= 0:  # the hub refuses others, like etcd
+            refusal = self._gate.watch_refusal(call, key, range_end)
+        if not call.chain.authorized(call, key, range_end, refusal):
+            stream.refuse(ERR_REQUEST_TOO_MANY_REQUESTS.message)
+        elif refusal is not None:
+            stream.refuse(refusal.go_text())
+        else:
+            stream.create(asked, self._timers.time())
 
     # --- responses ----------------------------------------------------------------------------------------
 

@@ -35,8 +35,6 @@ from kvorum.telemetry.logging import Logger
 
 LONE_MEMBER_LOG_ENTRIES: Final = 64
 """Applied entries that the only member of a cluster keeps in memory. No follower will ask for them."""
-_decode_conf_state: Final = lru_cache(1)(decode_conf_state)
-"""A member of a cluster asks whether it is alone after every batch of entries."""
 
 InBackground = Callable[[Callable[[], None], Callable[[], None]], None]
 """Runs the first function in a thread, then the second one on the loop; an error in the first is fatal."""
@@ -186,12 +184,10 @@ class Snapshots:
 
         A member that was removed from a cluster of two is not: the other one may lead already.
         """
-        state = self._conf_state()
-        others = state.learners or state.voters_outgoing or state.learners_next
-        return tuple(state.voters) == (self._raft.id,) and not others
+        return _only_member(self._store.conf_state) == self._raft.id
 
     def _conf_state(self) -> ConfState:
-        return _decode_conf_state(self._store.conf_state)
+        return decode_conf_state(self._store.conf_state)
 
     def _truncate_log(self, index: int) -> None:
         """Drop entries up to ``index`` from memory; the log on disk keeps them until the next snapshot.
@@ -283,3 +279,11 @@ class Snapshots:
 
     def _purged(self) -> None:
         self._saving = False
+
+
+@lru_cache(1)  # asked after every batch of entries, and for every lease renewal
+def _only_member(conf_state: bytes) -> int | None:
+    """Return the ID of the only member in an encoded configuration, or None."""
+    state = decode_conf_state(conf_state)
+    others = state.learners or state.voters_outgoing or state.learners_next
+    return state.voters[0] if len(state.voters) == 1 and not others else None

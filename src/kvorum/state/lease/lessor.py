@@ -337,9 +337,12 @@ class Lessor:
 
     def expiries(self, lease_ids: Iterable[int]) -> list[tuple[float, int]]:
         """Return (expiry, ID) of the given leases that exist. The expiry is 0 if this is not the primary."""
-        primary = self.primary
-        named = [(name_of(lease_id), lease_id) for lease_id in lease_ids]
-        return [(self._expiry(name) if primary else 0.0, one) for name, one in named if name in self._ttl]
+        found: list[tuple[float, int]] = []
+        for lease_id in lease_ids:
+            name = name_of(lease_id)
+            if name in self._ttl:
+                found.append((self._expiry(name) if self.primary else 0.0, lease_id))
+        return found
 
     def _expiry(self, name: bytes) -> float:
         """Return when a lease of the primary expires or has expired."""

@@ -266,6 +266,7 @@ class Backend:
         "_in_use",
         "_last_commit_at",
         "_map_bytes",
+        "_measured",
         "_member_sync",
         "_page_bytes",
         "_record",
@@ -327,6 +328,8 @@ class Backend:
         self.commit_seconds = 0.0
         """How long the last commit took."""
         self.pending = self.pending_bytes = self.size = self._in_use = 0
+        self._measured = -1, 0
+        """``pending`` when ``size_in_use`` was computed in this transaction, and the result."""
         self.key_value_bytes = 0
         """The size of all values in the key table. The store counts them when it loads or changes them."""
         self.holds = 0
@@ -375,6 +378,7 @@ class Backend:
         info = self._env.info()
         self.size = (info["last_pgno"] + 1) * self._page_bytes
         self._in_use = 0
+        self._measured = -1, 0
         self._map_bytes = info["map_size"]
         wanted = 2 * self.size + (1 if self.snapshots else 2) * self._headroom  # readers must begin again
         self.must_grow = self._map_bytes < wanted
@@ -628,7 +632,9 @@ class Backend:
     @property
     def size_in_use(self) -> int:
         """Bytes of pages that hold data in the open transaction. ``size`` also counts free pages."""
-        return self._size_of([table.db for table in self.file.tables.values()])
+        if self._measured[0] != self.pending:
+            self._measured = self.pending, self._size_of([table.db for table in self.file.tables.values()])
+        return self._measured[1]
 
     def _size_of(self, tables: Iterable[_Database]) -> int:
         """Return the bytes of the pages of some tables, and of the file's own pages."""

@@ -55,6 +55,9 @@ class Sorter(Generic[Item]):
         self._run += kvs
         if len(self._run) >= RUN_SIZE:
             self._end_run()
+            # The garbage collector stops tracking a tuple of bytes when it first scans it. If it scanned all
+            # runs at once, that would take 100 ms for a million items.
+            garbage.collect_young()
 
     def _end_run(self) -> None:
         """Sort the run, and discard what exceeds the limit."""
@@ -66,9 +69,6 @@ class Sorter(Generic[Item]):
             # All runs are stored in ascending order. Equal items get their original order back on output.
             run.reverse()
         self._runs.append(tuple(run))
-        # The garbage collector stops tracking a tuple of bytes when it first scans it. If it scanned all runs
-        # at once, that would take 100 ms for a million items.
-        garbage.collect_young()
 
     def parts(self) -> Iterator[list[Item]]:
         """Yield all items in order, in parts, which may be empty."""
@@ -77,9 +77,9 @@ class Sorter(Generic[Item]):
         runs = self._runs
         if len(runs) == 1:
             yield [*runs[0][:: -1 if self._descending else 1]]
-            return
-        yield from self._merge()
-        yield from self.free()
+        elif runs:
+            yield from self._merge()
+            yield from self.free()
 
     def free(self) -> Iterator[list[Item]]:
         """Drop the sorted runs, and yield an empty part after each step. A million items take 30 ms."""

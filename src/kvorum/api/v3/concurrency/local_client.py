@@ -43,6 +43,7 @@ from kvorum.state.apply.alarms import LEASE_COST_BYTES
 from kvorum.state.apply.applier import Result
 from kvorum.state.apply.decode import txn_of
 from kvorum.state.apply.operations import RangeOp
+from kvorum.state.apply.quick_decode import read_txn
 
 T = TypeVar("T")
 
@@ -102,7 +103,8 @@ class LocalClient:
         Raises:
             EtcdError: as KV.Txn.
         """
-        opened = txn_of(request)
+        body = request.SerializeToString()
+        opened = read_txn(body) or txn_of(request)
         if not self.quota.has_room_for(opened.cost_bytes):
             raise errors.ERR_NO_SPACE
         kv_checks.check_txn(opened, self.max_txn_ops)
@@ -114,7 +116,6 @@ class LocalClient:
                 return _without_other_value(result, request.success[0].request_put.value)
             return result
 
-        body = request.SerializeToString()
         with self.long_requests.reserve(long_bytes(_COPIES * len(body))):
             result = await self._apply(call, request_numbers.TXN, body, opened, applied)
         response = TxnResponse.FromString(joined([result.body, *result.rest]))
@@ -241,6 +242,14 @@ class LocalClient:
         revision, kvs, _, _ = yield from ranges.select_in_steps(self.reader.view(), request)
         return revision, kvs[0] if kvs else None
 
+    def is_only_key(self, prefix: bytes, created: CreatedKey) -> bool:
+        """Return True if the index shows that a key is the only one with its prefix, which saves a scan."""
+        return (
+            self.reader.view().at_head
+            and len(self.reader.store.index.keys(prefix, prefix_end(prefix), 2)) == 1
+            and self.exists(*created)
+        )
+
     async def newest_before(
         self, call: UnaryCall, prefix: bytes, create_revision: int
     ) -> tuple[int, CreatedKey | None]:
@@ -252,8 +261,8 @@ class LocalClient:
         request = RangeOp(
             key=prefix,
             range_end=prefix_end(prefix) or b"\0",
-            sort_order=RangeRequest.SortOrder.DESCEND,
-            sort_target=RangeRequest.SortTarget.CREATE,
+            sort_order=RangeRequest.DESCEND,
+            sort_target=RangeRequest.CREATE,
             limit=1,
             max_create_revision=create_revision - 1,
         )
@@ -290,22 +299,12 @@ class LocalClient:
 
 def put_at(key: bytes, revision: int) -> Compare:
     """Return the condition that a key was put last at a revision."""
-    return Compare(
-        key=key,
-        target=Compare.CompareTarget.MOD,
-        result=Compare.CompareResult.EQUAL,
-        mod_revision=revision,
-    )
+    return Compare(key=key, target=Compare.MOD, mod_revision=revision)
 
 
 def created_at(key: bytes, revision: int) -> Compare:
     """Return the condition that a key was created at a revision. Revision 0: the key doesn't exist."""
-    return Compare(
-        key=key,
-        target=Compare.CompareTarget.CREATE,
-        result=Compare.CompareResult.EQUAL,
-        create_revision=revision,
-    )
+    return Compare(key=key, target=Compare.CREATE, create_revision=revision)
 
 
 def first_created(prefix: bytes) -> RangeOp:
@@ -313,8 +312,8 @@ def first_created(prefix: bytes) -> RangeOp:
     return RangeOp(
         key=prefix,
         range_end=prefix_end(prefix) or b"\0",
-        sort_order=RangeRequest.SortOrder.ASCEND,
-        sort_target=RangeRequest.SortTarget.CREATE,
+        sort_order=RangeRequest.ASCEND,
+        sort_target=RangeRequest.CREATE,
         limit=1,
     )
 

@@ -113,6 +113,8 @@ class Queues:
         client, prefix = self.client, _prefix_of(place.key)
         client.check_read(call, prefix)
         older = place.older
+        if older is None and client.is_only_key(prefix, place.created):
+            return client.reader.revision
         while True:
             if older is None:
                 revision, older = await client.newest_before(call, prefix, place.create_revision)
