@@ -155,8 +155,13 @@ def test_the_list_of_revisions_equals_a_sorted_set():
     listed.appended.extend(sorted(twin))
     for step in range(4000):
         packed, is_added = dice.choice(every), dice.random() < (0.0 if step < 3000 else 0.7)
-        (listed.add if is_added else listed.remove)(packed)
-        (twin.add if is_added else twin.discard)(packed)
+        if is_added:
+            listed.add(packed)
+            twin.add(packed)
+        else:
+            removed = {packed, *dice.sample(every, dice.choice((0, 0, 0, 5)))}
+            listed.remove(sorted(removed))
+            twin -= removed
         start, count = (dice.choice(every) + b"\0")[: dice.choice((0, 1, 12, 13))], dice.randrange(1, 130)
         assert listed.following(start, count) == b"".join(sorted(one for one in twin if one >= start)[:count])
 

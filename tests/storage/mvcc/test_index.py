@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from kvorum.base.keyset import LOAD, KeySet
 from kvorum.base.large_dict import LargeDict
+from kvorum.storage.mvcc.checksum import seal
 from kvorum.storage.mvcc.index import KeyIndex
 from kvorum.storage.mvcc.keyvalue import encode, encode_key
 from kvorum.storage.mvcc.revision import (
@@ -23,6 +24,7 @@ from kvorum.storage.mvcc.revision import (
     revision,
     sub_of,
 )
+from kvorum.storage.mvcc.revision_list import RevisionList
 from tests.support.examples import examples
 
 
@@ -130,7 +132,8 @@ def test_index_against_whole_histories(history: list[tuple[bytes, bool, bool]], 
     assert dict(index.history()) == {key: b"".join(all_) for key, all_ in twin.items()}
 
     loaded = KeyIndex()
-    last, _ = loaded.load(records, LargeDict())
+    batches = [([packed], [seal(b"key", packed, kv)]) for packed, kv in records]
+    last, _ = loaded.load(batches, LargeDict(), RevisionList())
     loaded.load_finished()
     loaded.check_invariants()
     assert dict(loaded.history()) == dict(index.history())
@@ -152,9 +155,10 @@ def test_index_against_whole_histories(history: list[tuple[bytes, bool, bool]], 
         assert some.existing_at(known, after_main(when)) == expected_revisions
 
     gone = dict.fromkeys(twin, b"")
-    for key in twin:
-        while part := index.prune(key, after_main(when), 3):
-            gone[key] += part
+    for key, all_ in twin.items():
+        visited = [packed for packed in all_ if main_of(packed) <= when]
+        for packed in visited[-data.draw(st.integers(0, 3)) :]:  # a scan may begin after a key's first record
+            gone[key] += index.prune(key, packed, after_main(when - 1), after_main(when))
     index.check_invariants()
     for key, all_ in twin.items():
         newest = [p for p in all_ if main_of(p) <= when][-1:]
@@ -171,9 +175,9 @@ def test_a_key_overwritten_many_times() -> None:
         index.put(b"k", revision(main, 0))
     assert index.get_at(b"k", 2500) == revision(2500, 0)
     gone = b""
-    while part := index.prune(b"k", after_main(5001), 1000):
+    for main in (2, 3, 1000, 1001, *range(4980, 5002)):
+        gone += index.prune(b"k", revision(main, 0), after_main(5000), after_main(5001))
         index.check_invariants()
-        gone += part
     assert gone == b"".join(revision(main, 0) for main in range(2, 5001))
     assert dict(index.history()) == {b"k": revision(5001, 0) + revision(5002, 0)}
     assert index.put(b"k", revision(5003, 0))[12:] == (2).to_bytes(8, "big") + (5002).to_bytes(8, "big")
@@ -181,10 +185,12 @@ def test_a_key_overwritten_many_times() -> None:
 
 def test_other_threads_run_while_an_index_is_loaded() -> None:
     """A loop of a compiled module could prevent it. No iterator here is a Python function."""
-    box: list[tuple[bytes, bytes] | None] = [(revision(2, 0), encode(b"k", 2, 2, 1, b"v", 0))]
+    box = [([revision(2, 0)], [seal(b"key", revision(2, 0), encode(b"k", 2, 2, 1, b"v", 0))])]
     left = iter(range(2_000_000))
     same = zip(iter(partial(getitem, box, 0), None), left, strict=False)  # until the box is empty
-    loading = Thread(target=KeyIndex().load, args=(map(getitem, same, repeat(0)), LargeDict()))
+    loading = Thread(
+        target=KeyIndex().load, args=(map(getitem, same, repeat(0)), LargeDict(), RevisionList())
+    )
     loading.start()
     box[0] = None
     loading.join()

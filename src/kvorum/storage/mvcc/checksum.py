@@ -9,7 +9,7 @@ Two records of ``meta`` describe the file itself (``file_format.py``). Of these,
 only record without a checksum, because earlier releases must be able to read it.
 """
 
-from struct import Struct
+from struct import Struct, unpack
 from typing import Final
 
 from crc32c import crc32c
@@ -37,6 +37,12 @@ def unseal(table: bytes, key: bytes, stored: bytes) -> bytes | None:
     if len(stored) < CHECKSUM_BYTES or crc32c(stored, crc32c(key, start_of(table))) != RESIDUE:
         return None
     return stored[:-CHECKSUM_BYTES]
+
+
+def sum_of_checksums(stored: list[bytes]) -> int:
+    """Return what stored values contribute to the digest of their table."""
+    total: int = sum(unpack(f"<{len(stored)}I", b"".join([value[-CHECKSUM_BYTES:] for value in stored])))
+    return total
 
 
 def checksum_in(stored: bytes) -> int:

@@ -1,28 +1,30 @@
 """Compaction, done in slices.
 
 A compaction at R removes each key's revisions up to R except the newest. It removes that one too if it is a
-tombstone older than R (etcd ``key_index.go``: compact). etcd visits the whole index and then all revisions up
-to R. This implementation visits only the changes since the last compaction: a revision is superseded by a
-later change of its key, so a key with removable revisions has a record since then. The scan begins with the
-last compaction's own revision, because its tombstones were kept.
+tombstone older than R (etcd ``key_index.go``: compact). It has two phases:
 
-1. Hash the keyspace at R, so that members can compare it later (``hash.py``).
-2. Scan the revision tree in [last compaction, R]. For each record, remove its key's superseded revisions from
-   the index.
-3. Delete those revisions from the tree, in the tree's order, so that whole pages become free.
+1. Scan the revision tree up to R. Each record is read once, to verify it, to hash it so that members can
+   compare their keyspaces later (``hash.py``), and to remove it from the index unless it is kept.
+2. Delete those revisions from the tree, in the tree's order, so that whole pages become free. The scan has
+   noted their sizes and checksums, so their values are not read again.
 
-The first step is left out if the compaction before this one was not complete when this one was requested.
-Members may then differ in what they have already deleted. Source: etcd ``checkPrevCompactionCompleted``.
+There is no hash if the compaction before this one was not complete when this one was requested. Members may
+then differ in what they have already deleted. Source: etcd ``checkPrevCompactionCompleted``. In that case the
+scan visits only the changes since the last compaction: a revision is superseded by a later change of its key,
+so a key with removable revisions has a record since then. It begins with the last compaction's own revision,
+because its tombstones were kept. The index supplies the older revisions of these keys, which are sorted in
+buckets by main revision, and verified when they are deleted.
 
-Revisions found by the scan are collected in buckets by main revision, and deleted before the buckets exceed
-their limit. After a crash in between, the next start builds the index from what is left in the tree, and the
-scan begins again. It finds all remaining revisions that must be removed. The reason: the revisions of a key
-are deleted oldest first. So while any of them is left, the change that superseded them is left, too.
+Deleting begins before the end of the scan only if the backlog reaches its limit. After a crash, the next
+start builds the index from what is left in the tree, and the scan begins again. It finds all remaining
+revisions that must be removed. The reason: the revisions of a key are deleted oldest first. So while any of
+them is left, the change that superseded them is left, too.
 """
 
 from __future__ import annotations
 
 import sys
+from collections import deque
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final, final
 
@@ -30,9 +32,11 @@ import lmdb
 
 from kvorum.base.limits import COMPACTION_BATCH
 from kvorum.runtime import failpoint
+from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES, sum_of_checksums
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
 from kvorum.storage.mvcc.hash import HashKvResult, KeyHasher
-from kvorum.storage.mvcc.keyvalue import key_of
+from kvorum.storage.mvcc.history_pass import HistoryPass
+from kvorum.storage.mvcc.keyvalue import key_of_stored
 from kvorum.storage.mvcc.revision import REVISION_BYTES, after_main, main_of
 from kvorum.storage.mvcc.scan import STEP_BYTES
 
@@ -44,12 +48,13 @@ MAX_COMPACTION_BATCH_PAGES: Final = 256
 MAX_COMPACTION_HASHES: Final = 10
 """Compactions whose hash a member remembers, so that members can compare them (etcd: hashStorageMaxSize)."""
 MAX_COMPACTION_BACKLOG_BYTES: Final = 48 * 1024 * 1024
-"""Memory for revisions that a compaction has found but not yet deleted: 4 million of 12 bytes."""
+"""Memory for revisions that a compaction has found but not yet deleted: up to 3 million."""
 
-_HASH_RECORDS: Final = 256
-_SCAN_RECORDS: Final = 64
+_SCAN_RECORDS: Final = 256
 _DELETE_RECORDS: Final = 64
-"""Records handled between two checks of the clock: some 0.2 ms."""
+"""Records handled between two checks of the clock: less than a millisecond."""
+_GROUP_BYTES: Final = 192
+"""The memory of a group of verified records, besides their revisions."""
 _SORT_RECORDS: Final = 4096
 """Revisions sorted at once: 1 ms."""
 _PAGE_RECORDS: Final = 8
@@ -73,11 +78,13 @@ class Compaction:
         "_doomed",
         "_found",
         "_hasher",
-        "_position",
+        "_pass",
+        "_recent",
         "_scanned",
         "_store",
         "_touched",
         "_uncommitted",
+        "_verified",
         "on_done",
         "previous",
         "revision",
@@ -95,7 +102,11 @@ class Compaction:
         self.revision: Final = revision
         self.on_done: Final = on_done
         self._bound: Final = after_main(revision)
-        self._position = b""
+        self._pass: Final = HistoryPass(store.backend)
+        self._recent = b""
+        """Where the changes since the last compaction begin."""
+        self._verified: Final[deque[tuple[bytes, int, int]]] = deque()
+        """Groups of scanned records to delete: their revisions, the sum of their checksums, their size."""
         self._scanned = False
         self._buckets: dict[int, bytearray] = {}
         self._doomed: list[bytes] = []
@@ -105,6 +116,8 @@ class Compaction:
 
     def backlog(self) -> Iterator[bytes]:
         """Yield the revisions that were removed from the index and are still in the tree."""
+        for group in self._verified:
+            yield from _records(group[0])
         yield from self._doomed
         for bucket in self._buckets.values():
             yield from _records(bytes(bucket))
@@ -123,24 +136,16 @@ class Compaction:
                 if failpoint.enabled:
                     failpoint.hit("compactAfterCommitBatch")
                 self._uncommitted = self._touched = 0
-            elif self._hasher is not None:
-                self._hash(self._hasher)
-            elif self._doomed or (
-                self._buckets and (self._scanned or self._found >= MAX_COMPACTION_BACKLOG_BYTES)
-            ):
+            elif not self._scanned and not self._doomed and self._found < MAX_COMPACTION_BACKLOG_BYTES:
+                left -= self._scan(min(left, _SCAN_RECORDS))
+            elif self._found:
                 self._delete()
-            elif self._scanned:
-                return True
             else:
-                self._scan(min(left, _SCAN_RECORDS))
-                left -= _SCAN_RECORDS
+                return True
             if left <= 0 or clock() >= until:
-                return self._scanned and not self._doomed and not self._buckets
+                return self._scanned and not self._found
 
-    def _hash(self, hasher: KeyHasher) -> None:
-        if not hasher.step(_HASH_RECORDS):
-            return
-        self._hasher = None
+    def _keep_hash(self, hasher: KeyHasher) -> None:
         assert self.previous is not None, "there is a hasher only if the last compaction was complete"
         hashes = self._store.compaction_hashes
         hashes[self.revision] = HashKvResult(
@@ -149,29 +154,55 @@ class Compaction:
         if len(hashes) > MAX_COMPACTION_HASHES:
             del hashes[min(hashes)]
 
-    def _scan(self, count: int) -> None:
-        """Visit the next records and remove what they supersede from the index."""
-        store = self._store
-        if not self._position:
+    def _scan(self, count: int) -> int:
+        """Visit the next records. Returns how many are from after the last compaction: up to ``count``."""
+        store, hasher = self._store, self._hasher
+        if not self._recent:
             # Set here and not in the constructor: the compactions before this one are complete only now.
-            self._position = after_main(max(store.finished_compact_revision - 1, 0))
-        size = 0
-        for packed, kv in store.records(self._position):
-            if packed >= self._bound:
-                break
-            self._position = packed
-            if count <= 0 or size >= STEP_BYTES:
-                return
-            count -= 1
-            size += len(kv)
-            store.compaction_work += 1
-            gone = store.index.prune(key_of(kv), self._bound, COMPACTION_BATCH)
-            if gone:
+            self._recent = after_main(max(store.finished_compact_revision - 1, 0))
+            if hasher is None or store.finished_compact_revision <= 0:
+                self._pass.position = self._recent
+        if hasher is not None and self._pass.position < self._recent:
+            for revisions, stored in self._pass.step(self._recent, 2 * _SCAN_RECORDS):
+                if unkept := hasher.add(revisions, stored):
+                    self._prune([revisions[at] for at in unkept], [stored[at] for at in unkept])
+            return 0
+        visited = 0
+        for revisions, stored in self._pass.step(self._bound, count):
+            if hasher is not None:
+                hasher.add(revisions, stored)
+            self._prune(revisions, stored)
+            visited += len(revisions)
+        store.compaction_work += visited
+        self._scanned = self._pass.position >= self._bound
+        if self._scanned and hasher is not None:
+            self._keep_hash(hasher)
+        return visited
+
+    def _prune(self, revisions: list[bytes], stored: list[bytes]) -> None:
+        """Move the records that are not kept, and older ones of their keys, from the index to the backlog."""
+        index, compacted = self._store.index, after_main(self.revision - 1)
+        group: list[bytes] = []
+        values: list[bytes] = []
+        for at, packed in enumerate(revisions):
+            gone = index.prune(key_of_stored(stored[at]), packed, compacted, self._bound)
+            if gone.endswith(packed):
+                gone = gone[:-REVISION_BYTES]
+                group.append(packed)
+                values.append(stored[at])
+                if len(group) == _DELETE_RECORDS:
+                    self._add_group(group, values)
+                    group, values = [], []
+            if len(gone):
                 self._collect(gone)
-                if len(gone) == COMPACTION_BATCH * REVISION_BYTES:
-                    # The key has more revisions to remove: visit this record again.
-                    return
-        self._scanned = True
+        if group:
+            self._add_group(group, values)
+
+    def _add_group(self, revisions: list[bytes], stored: list[bytes]) -> None:
+        assert revisions[-1] < self._bound, "a compaction deletes nothing after its revision"
+        size = sum(len(value) - CHECKSUM_BYTES for value in stored)
+        self._verified.append((b"".join(revisions), sum_of_checksums(stored), size))
+        self._found += _GROUP_BYTES + len(revisions) * REVISION_BYTES
 
     def _collect(self, gone: bytes) -> None:
         self._found += len(gone)
@@ -204,26 +235,37 @@ class Compaction:
         """Delete some of the lowest revisions found."""
         if failpoint.enabled:
             failpoint.hit("backend_before_compact_slice")
+        backend = self._store.backend
+        try:
+            deleted, size = self._delete_older() if self._doomed or self._buckets else self._delete_group()
+        except (lmdb.Error, DamagedDatabaseError) as error:
+            raise backend.fail("delete", error) from error
+        self._touched += min(len(deleted), 1 + (main_of(deleted[-1]) - main_of(deleted[0])) // _PAGE_RECORDS)
+        self._found -= len(deleted) * REVISION_BYTES
+        backend.key_value_bytes -= size
+        self._store.revisions_compacted(len(deleted))
+        self._uncommitted += len(deleted)
+
+    def _delete_group(self) -> tuple[list[bytes], int]:
+        """Delete records that the scan has verified. Returns their revisions and their size."""
+        packed, checksums, size = self._verified.popleft()
+        backend, revisions = self._store.backend, _records(packed)
+        backend.keys.delete_verified(backend.txn, revisions, checksums)
+        self._found -= _GROUP_BYTES
+        return revisions, size
+
+    def _delete_older(self) -> tuple[list[bytes], int]:
+        """Verify and delete records from before the start of the scan. Returns as ``_delete_group`` does."""
         if not self._doomed:
             self._take()
-        store = self._store
-        keys, txn = store.backend.keys, store.backend.txn
-        page = b""
-        count = size = 0
-        try:
-            while self._doomed and count < _DELETE_RECORDS and size < STEP_BYTES:
-                packed = self._doomed.pop()
-                deleted = keys.pop(txn, packed)
-                if deleted is None:
-                    raise keys.missing(packed)
-                count, size = count + 1, size + deleted
-                if packed > page:
-                    # A page holds roughly _PAGE_RECORDS, so this record is on another page.
-                    page = after_main(main_of(packed) + _PAGE_RECORDS)
-                    self._touched += 1
-        except (lmdb.Error, DamagedDatabaseError) as error:
-            raise store.backend.fail("delete", error) from error
-        self._found -= count * REVISION_BYTES
-        store.backend.key_value_bytes -= size
-        store.revisions_compacted(count)
-        self._uncommitted += count
+        keys, txn = self._store.backend.keys, self._store.backend.txn
+        revisions: list[bytes] = []
+        size = 0
+        while self._doomed and len(revisions) < _DELETE_RECORDS and size < STEP_BYTES:
+            packed = self._doomed.pop()
+            deleted = keys.pop(txn, packed)
+            if deleted is None:
+                raise keys.missing(packed)
+            revisions.append(packed)
+            size += deleted
+        return revisions, size

@@ -18,7 +18,7 @@ read lock instead, and all writes wait.) If a snapshot replaces
 the store during a job, the job begins again with the new contents. A HashKV uses the current revision if its
 own revision no longer exists.
 
-A compaction calculates the hash before it deletes anything (``compaction.py``). All members compact at the
+A compaction hashes each record before it removes that one (``compaction.py``). All members compact at the
 same revisions, so they can compare these hashes later. The newest are kept in ``Store.compaction_hashes``.
 For them, a tombstone of the revision R is a record that the compaction keeps, as in etcd since 3.5.16.
 
@@ -28,6 +28,7 @@ its own tables, so this hash is equal only between Kvorum members with the same 
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from typing import TYPE_CHECKING, Final, NamedTuple, final
 
 from crc32c import crc32c
@@ -41,18 +42,17 @@ from kvorum.storage.mvcc.backend import (
     Backend,
     SnapshotExpiredError,
 )
-from kvorum.storage.mvcc.keyvalue import key_of
+from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES
+from kvorum.storage.mvcc.history_pass import HistoryPass
+from kvorum.storage.mvcc.keyvalue import key_of, key_of_stored
+from kvorum.storage.mvcc.records import LARGE_RECORD_BYTES
 from kvorum.storage.mvcc.revision import after_main, etcd_key, is_tombstone
 
 if TYPE_CHECKING:
     from kvorum.storage.mvcc.store import Store
 
-SLICE_RECORDS: Final = 1000
+SLICE_RECORDS: Final = 1024
 """Records per step, which take 1 to 2 ms."""
-_SLICE_BYTES: Final = 1024 * 1024
-"""A step ends after this many bytes of KeyValues."""
-_JOINED_BYTES: Final = 12 * 1024
-"""One call hashes this much, while it is in the CPU's cache."""
 _IGNORED_META: Final = (CONSISTENT_INDEX, TERM)
 """Fields that also change with entries that leave the data as it is (etcd ``buckets.go``: DefaultIgnores)."""
 
@@ -77,13 +77,14 @@ class KeyHasher:
     __slots__ = (
         "_crc",
         "_crc_if_none_kept",
+        "_has_begun",
+        "_is_compaction",
         "_keeps",
         "_keeps_tombstone",
         "_lower",
-        "_position",
+        "_pass",
         "_revision",
         "_store",
-        "_tombstones_from",
         "_upper",
     )
 
@@ -92,11 +93,11 @@ class KeyHasher:
     ) -> None:
         self._store = store
         self._upper = after_main(revision)
-        self._tombstones_from = after_main(revision - 1) if is_compaction else self._upper
-        """Tombstones count as kept from this revision on."""
         self._keeps_tombstone = False
         self._lower = after_main(max(compact_revision, 0))
-        self._position = b""
+        self._pass: Final = HistoryPass(store.backend)
+        self._is_compaction: Final = is_compaction
+        self._has_begun = False
         self._revision = revision
         self._keeps = False
         """Whether a record was found that a compaction at the revision would keep. Mostly the revision's own
@@ -105,50 +106,61 @@ class KeyHasher:
 
     def step(self, records: int = SLICE_RECORDS) -> bool:
         """Hash the next records; return True when done."""
-        store, lower, upper = self._store, self._lower, self._upper
-        index = store.index
-        if not self._position and self._revision > 0:  # not earlier: a log entry must not depend on this read
-            change = store.first_change(self._revision)
-            self._keeps = bool(change) and index.get_at(key_of(change), self._revision) is not None
+        for revisions, stored in self._pass.step(self._upper, records):
+            self.add(revisions, stored)
+        return self._pass.position >= self._upper
+
+    def add(self, revisions: list[bytes], stored: list[bytes]) -> list[int]:
+        """Hash the next batch of a ``HistoryPass``. Returns the positions of records that do not count."""
+        if not self._has_begun:  # not earlier: a log entry must not depend on this read
+            self._begin()
+        old = bisect_left(revisions, self._lower)
+        left_out: list[int] = []
         hashed: list[bytes] = []
-        # Without a compaction, the index has every record. A key without a past then has only this one.
-        is_all_indexed = not store.compacting
-        following = upper
-        size = hashed_size = 0
-        for packed, kv in store.records(self._position):
-            if packed >= upper:
-                break
-            records -= 1
-            if records < 0 or size >= _SLICE_BYTES:
-                following = packed
-                break
-            size += len(kv)
+        index = self._store.index
+        # Unless a compaction is ahead, the index has every record, so a key without a past has only one.
+        is_all_indexed = self._is_compaction or not self._store.compacting
+        for at, packed in enumerate(revisions):
+            value = stored[at]
             if not self._keeps:
-                self._look_for_kept(packed, kv)
-            if packed < lower:
-                if packed[11] & 1:
-                    continue
-                key = key_of(kv)
-                if (not is_all_indexed or index.has_past(key)) and index.newest_before(key, upper) != packed:
+                self._look_for_kept(packed, value)
+            if at < old:
+                key = key_of_stored(value)
+                if packed[11] & 1 or (
+                    (not is_all_indexed or index.has_past(key))
+                    and index.newest_before(key, self._upper) != packed
+                ):
+                    left_out.append(at)
                     continue
             hashed.append(etcd_key(packed))
-            hashed.append(kv)
-            if size >= hashed_size + _JOINED_BYTES:
-                self._crc = crc32c(b"".join(hashed), self._crc)
-                hashed, hashed_size = [], size
+            if len(value) < LARGE_RECORD_BYTES:
+                hashed.append(value[:-CHECKSUM_BYTES])
+            else:
+                self._crc = crc32c(memoryview(value)[:-CHECKSUM_BYTES], crc32c(b"".join(hashed), self._crc))
+                hashed.clear()
         self._crc = crc32c(b"".join(hashed), self._crc)
-        self._position = following
-        return following == upper
+        return left_out
 
-    def _look_for_kept(self, packed: bytes, kv: bytes) -> None:
+    def _begin(self) -> None:
+        """Look for a kept record where one is most likely. Before the first compaction, none is needed."""
+        store = self._store
+        if self._lower == after_main(0):
+            self._keeps = True
+        elif self._revision > 0 and (change := store.first_change(self._revision)):
+            self._keeps = store.index.get_at(key_of(change), self._revision) is not None
+            self._keeps_tombstone = self._is_compaction and not self._keeps
+        self._has_begun = True
+
+    def _look_for_kept(self, packed: bytes, stored: bytes) -> None:
         """Note whether a compaction would keep a record. If not, hash it for the case that none is kept."""
-        index, key, is_put = self._store.index, key_of(kv), not is_tombstone(packed)
-        if not is_put and packed >= self._tombstones_from:
-            self._keeps_tombstone = True
+        index, key, is_put = self._store.index, key_of_stored(stored), not is_tombstone(packed)
         if is_put and index.newest_before(key, self._upper) == packed:
             self._keeps = True
-        elif packed >= self._lower or (is_put and index.newest_before(key, self._lower) == packed):
-            self._crc_if_none_kept = crc32c(etcd_key(packed) + kv, self._crc_if_none_kept)
+        elif not self._keeps_tombstone and (
+            packed >= self._lower or (is_put and index.newest_before(key, self._lower) == packed)
+        ):
+            record = etcd_key(packed) + stored[:-CHECKSUM_BYTES]
+            self._crc_if_none_kept = crc32c(record, self._crc_if_none_kept)
 
     @property
     def crc(self) -> int:

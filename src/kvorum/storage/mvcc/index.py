@@ -38,6 +38,7 @@ from kvorum.proto.wire import varint
 from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES
 from kvorum.storage.mvcc.keyvalue import key_end, key_of, lease_field, parse_after_key
 from kvorum.storage.mvcc.revision import REVISION_BYTES, after_main, is_tombstone, main_of
+from kvorum.storage.mvcc.revision_list import RevisionList
 
 _PACKED_PAST_BYTES: Final = 16 * REVISION_BYTES
 """A past up to this size is ``bytes``: small, but copied to grow. A longer one is a ``bytearray``."""
@@ -92,18 +93,15 @@ def _loaded_state(revision: bytes, kv: bytes, at: int, end: int) -> tuple[bytes,
     mod = kv.find(b"\x18", at + 2)
     size = mod - at
     if kv[at + 1 : mod] == kv[mod + 1 : mod + size] and kv[mod + size : mod + size + 2] == b"\x20\x01":
-        at = mod + size + 2
-        rest = end - at
-        if rest == 0:
+        value = mod + size + 2
+        if value == end:
             return revision, 0
-        length, behind = kv[at + 1], 2
-        if length > 0x7F and kv[at + 2] < 0x80:
-            length, behind = length & 0x7F | kv[at + 2] << 7, 3
-        if kv[at] == 0x2A and length + behind == rest:
+        length, behind = kv[value + 1], 2
+        if length > 0x7F and kv[value + 2] < 0x80:
+            length, behind = length & 0x7F | kv[value + 2] << 7, 3
+        if kv[value] == 0x2A and value + behind + length == end:
             return revision, 0
-    if kv[0] != 0x0A:
-        raise ValueError("a KeyValue without a key")
-    create, modified, version, lease, _, _ = parse_after_key(kv, mod - size, end)
+    create, modified, version, lease, _, _ = parse_after_key(kv, at if kv[0] == 0x0A else 0, end)
     field = lease_field(lease) if lease else b""
     if version == 1 and create == modified:
         return revision + field, lease
@@ -350,12 +348,23 @@ class KeyIndex:
 
     # --- loading ------------------------------------------------------------------------------------------
 
-    def load(self, revisions: list[bytes], stored: list[bytes], leases: LargeDict[int]) -> int:
-        """Add the next batch of the revision tree (``TableRecords.batches``); return its KeyValues' size.
+    def load(
+        self, batches: Iterable[tuple[list[bytes], list[bytes]]], leases: LargeDict[int], listed: RevisionList
+    ) -> tuple[bytes, int]:
+        """Add the records of the revision tree, as ``TableRecords.batches`` yields them.
 
-        Call ``load_finished`` after the last one. ``leases`` receives key -> lease for the keys that exist
-        and have one.
+        Call ``load_finished`` afterwards. ``leases`` receives key -> lease for the keys that exist and have
+        one, and ``listed`` all revisions. Returns the last revision, and the size of all KeyValues.
         """
+        last, size = b"", 0
+        for revisions, stored in interruptible(batches):
+            size += self._load_batch(revisions, stored, leases)
+            listed.appended.extend(revisions)
+            listed.pack()
+            last = revisions[-1]
+        return last, size
+
+    def _load_batch(self, revisions: list[bytes], stored: list[bytes], leases: LargeDict[int]) -> int:
         heads = self._head.parts
         size = 0
         for number, revision in enumerate(revisions):

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from kvorum.proto.wire import SHORT, SHORT_VARINTS, int64, read_varint
 from kvorum.proto.wire import varint as varint
+from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES
 
 _KEY: Final = 0x0A
 _CREATE: Final = 0x10
@@ -75,6 +76,11 @@ def key_of(kv: bytes) -> bytes:
         return kv[2 : 2 + length]
     length, at = read_varint(kv, 1)
     return kv[at : at + length]
+
+
+def key_of_stored(stored: bytes) -> bytes:
+    """Return the key of a KeyValue that is followed by its checksum."""
+    return key_of(stored) if len(stored) > CHECKSUM_BYTES else b""
 
 
 def key_end(kv: bytes) -> int:
@@ -183,13 +189,18 @@ class KeyValueView(NamedTuple):
 def parse(kv: bytes) -> KeyValueView:
     """Parse a KeyValue that this module has encoded; its known field order makes a search unnecessary."""
     at = 0
-    end = len(kv)
     key = b""
-    create = mod = version = lease = start = stop = 0
-    if at < end and kv[at] == _KEY:
-        length, at = read_varint(kv, at + 1)
+    if kv and kv[0] == _KEY:
+        length, at = read_varint(kv, 1)
         key = kv[at : at + length]
         at += length
+    create, mod, version, lease, start, stop = parse_after_key(kv, at, len(kv))
+    return KeyValueView(key, create, mod, version, lease, start, stop)
+
+
+def parse_after_key(kv: bytes, at: int, end: int) -> tuple[int, int, int, int, int, int]:
+    """Return the numbers of ``KeyValueView`` from ``kv[at:end]``. Raises ValueError or IndexError."""
+    create = mod = version = lease = start = stop = 0
     if at < end and kv[at] == _CREATE:
         create, at = read_varint(kv, at + 1)
     if at < end and kv[at] == _MOD:
@@ -205,7 +216,7 @@ def parse(kv: bytes) -> KeyValueView:
             lease -= 1 << 64
     if at != end:
         raise ValueError(f"not a KeyValue at offset {at} of {end}")
-    return KeyValueView(key, create, mod, version, lease, start, stop)
+    return create, mod, version, lease, start, stop
 
 
 def without_value(kv: bytes) -> bytes:

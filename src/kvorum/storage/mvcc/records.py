@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import errno
 import os
-import struct
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final, final
 
@@ -34,6 +33,7 @@ from kvorum.storage.mvcc.checksum import (
     pack_checksum,
     seal,
     start_of,
+    sum_of_checksums,
 )
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
 from kvorum.storage.mvcc.file_format import (
@@ -55,6 +55,11 @@ _BATCH_RECORDS: Final = 128
 _BATCH_BYTES: Final = 16 * 1024
 """One call verifies this much, while it is in the CPU's cache. An iteration begins with fewer records,
 because its caller may stop early."""
+_PASS_BYTES: Final = 64 * 1024
+"""The size of a batch for a caller that reads on, so that the cost of each batch matters more."""
+LARGE_RECORD_BYTES: Final = 12 * 1024
+"""From this size on, copying a record into such a batch costs more than separate calls of the CRC."""
+_NO_CHECKSUM: Final = bytes(CHECKSUM_BYTES)
 _COPIED_BYTES: Final = 448
 """Up to this size, it is cheaper to append a value to its key than to call the CRC for each of the two."""
 _JOINED_BYTES: Final = 3072
@@ -306,6 +311,21 @@ class TableRecords:
         stored = txn.pop(key, self.db)
         return None if stored is None else self._forget(key, stored)
 
+    def delete_verified(self, txn: lmdb.Transaction[bytes], keys: list[bytes], checksums: int) -> None:
+        """Remove nearby revisions, in order, without reading them again. Commit nothing after an error.
+
+        ``checksums`` is the ``sum_of_checksums`` of what ``batches`` has returned for them.
+        """
+        if checksums > self.digest:
+            raise self._damaged(keys[0], "is outdated")
+        delete, db = txn.delete, self.db
+        for key in keys:
+            if not delete(key, b"", db):
+                raise self.missing(key)
+        self.digest -= checksums
+        if self.listed is not None:
+            self.listed.remove(keys)
+
     def _forget(self, key: bytes, stored: bytes) -> int:
         size = len(stored)
         if self._is_checked:
@@ -315,7 +335,7 @@ class TableRecords:
                 raise self._damaged(key, "is outdated")
             self.digest -= checksum
         if self.listed is not None:
-            self.listed.remove(key)
+            self.listed.remove([key])
         if self._checksums is not None:
             self._checksums.pop(key, None)
         return size
@@ -361,17 +381,28 @@ class TableRecords:
         return self._is_checked and self.name == KEY_TABLE and crc32c(b"".join(parts), RESIDUE) == RESIDUE
 
     def iterate(
-        self,
-        txn: lmdb.Transaction[bytes],
-        start: bytes = b"",
-        *,
-        is_whole: bool = False,
-        into: RevisionList | None = None,
+        self, txn: lmdb.Transaction[bytes], start: bytes = b"", *, is_whole: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
         """Yield the records from a key on, in order, up to the first damaged or missing one.
 
         With ``is_whole``, the count and the digest of the table are verified after its last record.
-        ``into`` receives the keys.
+        """
+        for keys, stored in self.batches(txn, start, _BATCH_RECORDS if is_whole else 0, is_whole=is_whole):
+            for at, key in enumerate(keys):
+                yield key, stored[at][:-CHECKSUM_BYTES]
+
+    def batches(
+        self,
+        txn: lmdb.Transaction[bytes],
+        start: bytes,
+        wanted: int = _BATCH_RECORDS,
+        *,
+        is_whole: bool = False,
+    ) -> Iterator[tuple[list[bytes], list[bytes]]]:
+        """Read as ``iterate`` does, but yield lists of keys and of stored values, which are never empty.
+
+        To save a copy, each value still ends with its checksum, or with four zero bytes in an older format.
+        ``wanted`` is the most records in a batch, or 0 if the caller may need only the first few.
         """
         count = digest = 0
         last = ahead = b""
@@ -379,34 +410,31 @@ class TableRecords:
         try:
             cursor = self._seek(txn, start)
             source: Iterator[tuple[bytes, bytes]] = iter(()) if cursor is None else cursor.iternext()
-            while parts := _take(source, min(3 * count + 1, _BATCH_RECORDS)):
-                count += len(parts) >> 1
-                are_intact = len(parts[1]) <= _JOINED_BYTES and self._are_intact(parts)
-                listed = keys = b"".join(parts[::2])
-                if self.listed is not None:
-                    size = (len(parts) >> 1) * REVISION_BYTES
-                    if len(ahead) < size:  # one search serves many batches of large records
-                        ahead = self.listed.following(start, min(count, _BATCH_RECORDS))
-                    listed, ahead = ahead[:size], ahead[size:]
-                are_listed, start = keys == listed, parts[-2] + b"\0"
-                if into is not None:
-                    into.appended.append(keys)
-                    if len(into.appended) >= _BATCH_RECORDS:
-                        into.pack()
-                for at in range(0, len(parts), 2):
-                    key, stored = parts[at], parts[at + 1]
-                    if not are_intact and self._describes_file(key):
-                        parts[at + 1] = bytes(CHECKSUM_BYTES)
-                        continue
-                    value = stored[:-CHECKSUM_BYTES] if are_intact else self._value(key, stored)
-                    if key <= last:
-                        raise self._damaged(key, "is out of order")
-                    if not are_listed:
-                        self._check_is(key, listed[(at >> 1) * REVISION_BYTES :][:REVISION_BYTES])
-                    last = key
-                    yield key, value
-                if is_whole and self._is_checked:
-                    digest += _sum_of_checksums(parts)
+            while True:
+                most = wanted or min(3 * count + 1, _BATCH_RECORDS)
+                parts, size = _take(source, most, _PASS_BYTES if wanted else _BATCH_BYTES)
+                if not parts:
+                    break
+                keys, stored = parts[::2], parts[1::2]
+                count += len(keys)
+                if self.listed is None:
+                    are_expected = _ascend(last, keys)
+                else:
+                    if len(ahead) < len(keys) * REVISION_BYTES:  # one search serves batches of large records
+                        ahead = self.listed.following(start, most)
+                    are_expected = b"".join(keys) == ahead[: len(keys) * REVISION_BYTES]
+                if are_expected and self._are_sealed(parts, size):
+                    last, ahead = keys[-1], ahead[len(keys) * REVISION_BYTES :]
+                    digest += sum_of_checksums(stored) if is_whole else 0
+                    yield keys, stored
+                else:  # damage is reported only if the caller reads that far
+                    for at, key in enumerate(keys):
+                        if not self._describes_file(key):
+                            self._check_next(key, stored[at], last, ahead[:REVISION_BYTES])
+                            last, ahead = key, ahead[REVISION_BYTES:]
+                            digest += checksum_in(stored[at]) if self._is_checked else 0
+                            yield [key], [stored[at] if self._is_checked else stored[at] + _NO_CHECKSUM]
+                start = parts[-2] + b"\0"
             if self.listed is not None and (lacking := self.listed.following(start, 1)):
                 raise self.missing(lacking)
             if is_whole:
@@ -414,8 +442,23 @@ class TableRecords:
         except lmdb.Error as error:
             raise self._file.explain(error) from None
 
-    def _check_is(self, key: bytes, listed: bytes) -> None:
-        if key != listed:
+    def _are_sealed(self, parts: list[bytes], size: int) -> bool:
+        """Return whether keys and stored values, in turn, are known to have right checksums."""
+        if not self._is_checked or self.name == META_TABLE:
+            return False
+        if self.name == KEY_TABLE and 2 * size < len(parts) * LARGE_RECORD_BYTES:
+            return self._are_intact(parts)
+        for at in range(0, len(parts), 2):
+            stored = parts[at + 1]
+            if len(stored) < CHECKSUM_BYTES or crc32c(stored, crc32c(parts[at], self._start)) != RESIDUE:
+                return False
+        return True
+
+    def _check_next(self, key: bytes, stored: bytes, last: bytes, listed: bytes) -> None:
+        self._value(key, stored, 0)
+        if key <= last:
+            raise self._damaged(key, "is out of order")
+        if self.listed is not None and key != listed:
             raise self.missing(listed) if b"" < listed < key else self._damaged(key, "should not exist")
 
     def _check_totals(self, count: int, expected: int, digest: int) -> None:
@@ -430,8 +473,8 @@ class TableRecords:
             )
 
 
-def _take(source: Iterator[tuple[bytes, bytes]], count: int) -> list[bytes]:
-    """Return the keys and stored values of the next records in turn, of fewer records if they are large."""
+def _take(source: Iterator[tuple[bytes, bytes]], count: int, most_bytes: int) -> tuple[list[bytes], int]:
+    """Return the keys and stored values of the next records in turn, and the size of the values."""
     parts: list[bytes] = []
     size = 0
     for key, stored in source:
@@ -439,12 +482,14 @@ def _take(source: Iterator[tuple[bytes, bytes]], count: int) -> list[bytes]:
         parts.append(stored)
         size += len(stored)
         count -= 1
-        if not count or size >= _BATCH_BYTES:
+        if not count or size >= most_bytes:
             break
-    return parts
+    return parts, size
 
 
-def _sum_of_checksums(parts: list[bytes]) -> int:
-    checksums = b"".join([stored[-CHECKSUM_BYTES:] for stored in parts[1::2]])
-    total: int = sum(struct.unpack(f"<{len(parts) >> 1}I", checksums))
-    return total
+def _ascend(last: bytes, keys: list[bytes]) -> bool:
+    for key in keys:
+        if key <= last:
+            return False
+        last = key
+    return True

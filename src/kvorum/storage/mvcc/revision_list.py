@@ -29,7 +29,7 @@ class RevisionList:
         """Move the appended revisions into parts, where they take less memory."""
         if self.appended:
             data = b"".join(self._parts[-1:] + self.appended)
-            self._parts[-1:] = [data[at : at + _PART_BYTES] for at in range(0, len(data), _PART_BYTES)]
+            self._parts[-1:] = _split(data)
             self.appended.clear()
 
     def following(self, start: bytes, count: int) -> bytes:
@@ -53,28 +53,43 @@ class RevisionList:
             at = _offset_in(part, packed)
             self._parts[number] = part[:at] + packed + part[at:]
 
-    def remove(self, packed: bytes) -> None:
-        """Remove a revision if it is listed."""
-        number, parts = self._part_of(packed), self._parts
-        part = parts[number] if parts else b""
-        at = part.find(packed)
-        while at > 0 and at % REVISION_BYTES:
-            at = part.find(packed, at + 1)
-        if at < 0:
-            return
-        part = part[:at] + part[at + REVISION_BYTES :]
-        if number and len(parts[number - 1]) + len(part) <= _PART_BYTES:
-            parts[number - 1] += part
-        elif part:
-            parts[number] = part
-            return
-        del parts[number]
+    def remove(self, revisions: list[bytes]) -> None:
+        """Remove those of some ascending revisions that are listed. All parts between them are copied."""
+        first, parts = self._part_of(revisions[0]), self._parts
+        end = 1 + (first if len(revisions) == 1 else self._part_of(revisions[-1]))
+        data = _without(b"".join(parts[first:end]), revisions)
+        if first and len(parts[first - 1]) + len(data) % _PART_BYTES <= _PART_BYTES:
+            first -= 1
+            data = parts[first] + data
+        parts[first:end] = _split(data)
 
     def _part_of(self, packed: bytes) -> int:
         """Return the last part that begins at or before a revision, or 0. No revision begins with 0xff."""
         if self.appended:
             self.pack()
         return max(0, bisect_left(self._parts, packed.ljust(REVISION_BYTES, b"\0") + b"\xff") - 1)
+
+
+def _split(data: bytes) -> list[bytes]:
+    return [data[at : at + _PART_BYTES] for at in range(0, len(data), _PART_BYTES)]
+
+
+def _without(data: bytes, revisions: list[bytes]) -> bytes:
+    """Remove ascending revisions from concatenated ones."""
+    kept: list[bytes] = []
+    start = 0
+    for packed in revisions:
+        if data[start : start + REVISION_BYTES] != packed:
+            at = data.find(packed, start)
+            while at > 0 and at % REVISION_BYTES:
+                at = data.find(packed, at + 1)
+            if at < 0:
+                continue
+            kept.append(data[start:at])
+            start = at
+        start += REVISION_BYTES
+    kept.append(data[start:])
+    return b"".join(kept)
 
 
 def _offset_in(part: bytes, start: bytes) -> int:

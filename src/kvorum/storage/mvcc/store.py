@@ -167,7 +167,7 @@ class Store:
         remove_unfinished(backend)
         for table in backend.file.tables.values():
             if table is not backend.keys:
-                deque(interruptible(table.iterate(backend.txn, is_whole=True)), 0)
+                deque(interruptible(table.batches(backend.txn, b"", is_whole=True)), 0)
                 table.remember(backend.txn)
         last = self._load_index(with_keys)
         self.index.load_finished()
@@ -178,15 +178,14 @@ class Store:
         """Load the keys, or only the last record. Returns its packed revision."""
         backend = self.backend
         start = b"" if with_keys else backend.keys.last_key(backend.txn)
-        listed = RevisionList() if with_keys else None
-        records = backend.keys.iterate(backend.txn, start, is_whole=with_keys, into=listed)
+        listed, batches = RevisionList(), backend.keys.batches(backend.txn, start, is_whole=with_keys)
         try:
-            last, backend.key_value_bytes = self.index.load(records, self.restored_leases)
+            last, backend.key_value_bytes = self.index.load(batches, self.restored_leases, listed)
         except (ValueError, IndexError) as error:  # the damage is older than the checksum
             raise DamagedDatabaseError(
                 backend.path, f"a record in the table key is invalid: {error}"
             ) from error
-        backend.keys.listed = listed
+        backend.keys.listed = listed if with_keys else None
         return last
 
     @classmethod
