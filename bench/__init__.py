@@ -14,13 +14,15 @@ The rows check their results:
   the HTTP status, which is 200 even for a failed gRPC call.
 - After writes, the revision must have grown by the number of requests.
 - Reads of h2load must return the size of one response times the number of requests.
+- The load of a method checks its responses, and must have called that method.
 - Every watch event and every keepalive is counted.
 - With authentication, a key outside the role must be refused.
 - Leases must not expire early, and must delete their keys.
 - A member that starts on the large store must have all keys.
 
 Each sample goes to ``bench/out/`` as JSON. At the full size, a row with etcd and both builds also replaces
-its line in ``RESULTS.md``, in the README and in the sizing page. A failed request or check discards the rows
-of its part, and makes the exit status 1. The benchmark does not fail when a number is low.
+its line in ``RESULTS.md``, and updates the README, its chart and the sizing page. A failed request or check
+discards the rows that share its members, and makes the exit status 1.
+The benchmark does not fail when a number is low.
 With ``--quick`` there are fewer keys, watchers and leases than the titles of the rows say.
 """

@@ -15,7 +15,8 @@ from rich.console import Console
 
 from bench import report, servers
 from bench.model import FULL, QUICK, Part
-from bench.rows import PARTS, ROWS, USUAL
+from bench.parts import footprint
+from bench.rows import PARTS, ROWS
 from bench.run import Samples, missing, run
 from bench.servers import COMPILED, ETCD, FOLDERS, INTERPRETED, OUT, Server
 
@@ -46,9 +47,9 @@ def _arguments() -> argparse.Namespace:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--quick", action="store_true", help="short loads, 20,000 keys, one round")
-    usual = [part.name for part in USUAL]
-    parser.add_argument("--only", type=_names, default=usual, help=f"parts or rows ({','.join(usual)})")
-    parser.add_argument("--rounds", type=int, help="how often each row is measured (1 or 2, by its part)")
+    everything = [part.name for part in PARTS]
+    parser.add_argument("--only", type=_names, default=everything, help="parts or rows (all)")
+    parser.add_argument("--rounds", type=int, help="how often each row is measured (1 to 3, by its part)")
     parser.add_argument("--keys", type=int, help="keys in the large store (1,000,000)")
     parser.add_argument("--servers", type=_names, help=f"some of {ETCD},{','.join(FOLDERS)} and added ones")
     parser.add_argument(
@@ -90,9 +91,13 @@ def chosen(names: Sequence[str], measured: Sequence[Server]) -> list[Part]:
             if part.name in names or row.name in names:
                 if programs := missing(part, row, measured):
                     lacking.setdefault(programs[0], []).append(row.name)
+                elif row in footprint.DISK_WRITES and not footprint.device_statistics(servers.ROOT).exists():
+                    _say(f"bench: {row.name} is left out, because the clone is not on a block device")
                 else:
                     rows.append(row)
-        if rows:
+        if part.isolates_rows:
+            parts += [replace(part, rows=[row]) for row in rows]
+        elif rows:
             parts.append(replace(part, rows=rows))
     for program, left_out in lacking.items():
         _say(f"bench: without {program} (see `make peers`), these rows are left out: {' '.join(left_out)}")
@@ -122,12 +127,13 @@ def main() -> int:
         earlier = len(failures)
         for row, server, sample in run([part], measured, rounds, sizes, OUT, failures.append):
             took = time.monotonic() - began
-            _say(f"{took:4.0f} s  {server.name:12} {row.name:20} {report.cell(row, sample)}")
+            _say(f"{took:4.0f} s  {server.name:12} {row.name:26} {report.cell(row, sample)}")
             samples.setdefault(row.name, {}).setdefault(server.name, []).append(sample)
             file.write_text(json.dumps(report.as_json(samples, about), indent=1))
         # An added build is only compared, so its failure does not discard the results of the others.
         if any(f" failed with {name}," in text for text in failures[earlier:] for name in report.RECORDED):
-            _say(f"bench: the part {part.name} FAILED, so none of its rows is shown or recorded")
+            names = " ".join(row.name for row in part.rows)
+            _say(f"bench: the part {part.name} FAILED, so these rows are not shown or recorded: {names}")
             for row in part.rows:
                 samples.pop(row.name, None)
         elif sizes == FULL:  # the titles of the rows name these sizes

@@ -26,6 +26,7 @@ class Sizes:
 
     - A load for a rate takes about ``seconds``. A load for CPU time has ``many`` requests, or a fixed
       part of that. ``single`` requests are sent one after the other.
+    - The load of a single method is repeated for ``method_seconds``.
     - The large store has ``keys``, and gets ``queries`` for a page.
     - ``watchers`` receive ``paced_puts`` at a fixed rate, and ``watched_puts`` as fast as they are delivered.
     - ``idle`` is the number of watchers without events.
@@ -38,7 +39,8 @@ class Sizes:
     - ``pods`` is the number of values of 6 kB that are defragmented.
     """
 
-    seconds: float = 2.0
+    seconds: float = 1.0
+    method_seconds: float = 0.3
     many: int = 60_000
     single: int = 1_000
     keys: int = 1_000_000
@@ -51,9 +53,9 @@ class Sizes:
     keepalives: int = 150_000
     expiring: int = 10_000
     nodes: int = 100_000
-    failovers: int = 5
-    starts: int = 7
-    slow_puts: int = 400
+    failovers: int = 3
+    starts: int = 5
+    slow_puts: int = 200
     puts_before_crash: int = 36_000
     connections: int = 3_000
     pods: int = 40_000
@@ -62,6 +64,7 @@ class Sizes:
 FULL: Final = Sizes()
 QUICK: Final = Sizes(
     seconds=0.5,
+    method_seconds=0.1,
     many=12_000,
     single=200,
     keys=20_000,
@@ -87,7 +90,7 @@ class Sample:
     ``generator_share`` is the share of one core that our own generator used (NaN: not measured). Near 1, the
     generator was the limit and not the server. ``auth_ratio`` is the value divided by that of the same load
     without authentication. Only a load that may disrupt the cluster counts ``elections`` and
-    ``failed_requests``. ``device_kb`` is what the disk has received for a request, from all processes.
+    ``failed_requests``.
     """
 
     value: float
@@ -98,7 +101,6 @@ class Sample:
     auth_ratio: float = math.nan
     elections: float = math.nan
     failed_requests: float = math.nan
-    device_kb: float = math.nan
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +140,8 @@ class Row:
     """A row of the table.
 
     ``target`` is the ratio to etcd that the compiled build should reach: the minimum for RATE, and otherwise
-    the maximum. ``needs`` are the programs that the row runs.
+    the maximum. ``needs`` are the programs that the row runs, and ``methods`` the gRPC methods that it
+    stands for.
     """
 
     name: str
@@ -148,6 +151,7 @@ class Row:
     target: float | None
     measure: Callable[[Bench], Sample]
     needs: Sequence[str] = ()
+    methods: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,8 +161,8 @@ class Part:
     ``sync_ms`` has one number for each member: how much longer each of its syncs takes. ``write_files`` runs
     before the members start, and ``prepare`` before the first row. Rows that send HTTP to the client port
     need ``has_one_port``, and rows that start a member again need ``reads_log`` to learn when it serves.
-    A part that takes long, or whose values hardly vary, has fewer ``rounds``. With ``has_tls``, the keys are
-    ECDSA unless ``has_rsa_keys``.
+    ``reads_log`` also keeps the default log level. With ``has_tls``, the keys are ECDSA unless
+    ``has_rsa_keys``. With ``isolates_rows``, each row gets new members.
     """
 
     name: str
@@ -172,8 +176,9 @@ class Part:
     has_one_port: bool = False
     reads_log: bool = False
     is_v2: bool = False
-    rounds: int = 2
+    rounds: int = 1
     has_rsa_keys: bool = False
+    isolates_rows: bool = False
 
 
 def one_of(measure: Callable[[Bench], Mapping[str, Sample]], name: str) -> Callable[[Bench], Sample]:

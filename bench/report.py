@@ -8,7 +8,7 @@ import statistics
 import subprocess
 import sysconfig
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, astuple, dataclass
+from dataclasses import asdict, astuple, dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
@@ -35,11 +35,13 @@ class Line:
     """A line of the table: the medians of each server that was measured.
 
     ``spread`` is the largest difference between two rounds of a server, as a share of its median.
+    ``ratios`` has the ratio to etcd in each round, by server.
     """
 
     row: Row
     medians: Mapping[str, Sample]
     spread: float = 0.0
+    ratios: Mapping[str, Sequence[float]] = field(default_factory=dict)
 
     def ratio(self, server: str, base: str = ETCD) -> float:
         """Return a server's value divided by that of ``base``, or NaN without both."""
@@ -66,7 +68,7 @@ class Line:
             text = cell(self.row, self.medians.get(server))
             cells.append(results.bare(text) if self.row.title.startswith("CPU time") else text)
             if server != ETCD:
-                cells.append(ratio_text(self.ratio(server)))
+                cells.append(ratio_text(self.ratio(server)) + _range_text(self.ratios.get(server, ())))
         return cells
 
     def verdict(self) -> list[str]:
@@ -78,6 +80,16 @@ class Line:
         ratio = self.ratio(COMPILED, added)
         is_worse = ratio < 1 / 1.05 if self.row.kind == RATE else ratio > 1.05
         return f"{'worse: ' if is_worse else ''}{ratio_text(ratio)}"
+
+
+def _range_text(ratios: Sequence[float]) -> str:
+    if len(ratios) < 2:
+        return ""
+    return f" ({ratio_text(min(ratios))} to {ratio_text(max(ratios))} in {len(ratios)} rounds)"
+
+
+def _ratios(ours: Sequence[Sample], etcds: Sequence[Sample]) -> list[float]:
+    return [own.value / etcd.value for own, etcd in zip(ours, etcds, strict=False) if etcd.value]
 
 
 def _headings(servers: Sequence[str]) -> list[str]:
@@ -102,6 +114,7 @@ def lines(samples: Samples) -> list[Line]:
             ROWS[name],
             {server: median(rounds) for server, rounds in servers.items()},
             max(map(_spread, servers.values())),
+            {server: _ratios(rounds, servers.get(ETCD, ())) for server, rounds in servers.items()},
         )
         for name, servers in samples.items()
     ]
@@ -116,8 +129,6 @@ def cell(row: Row, sample: Sample | None) -> str:
         shown += f", {_counted(sample.elections, 'election')}"
     if sample.failed_requests > 0:
         shown += f", {_counted(sample.failed_requests, 'failed request')}"
-    if not math.isnan(sample.device_kb):
-        shown += f" (device {_figure(sample.device_kb)} kB)"
     unit = "" if row.unit == "ms" else " ms"
     behind = {
         f"p50 {_figure(sample.p50_ms)}{unit}": sample.p50_ms,

@@ -1,21 +1,24 @@
-"""Rewrite the tables of ``bench/RESULTS.md``, and those of the README and the sizing page.
+"""Rewrite the tables of ``bench/RESULTS.md``, and what the README, its chart and the sizing page show.
 
 Each section has one table, and appears when its first row is recorded. A row's first cell is its name, and
 its last cell names a row of the section "Runs". The methods are in ``bench/README.md``.
+After adding or deleting a row, ``python -m bench.results`` updates these files without measuring.
 """
 
 import re
+import statistics
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from bench import chart
+from bench.parts import kubernetes
+from bench.rows import ROWS
+
 ROOT: Final = Path(__file__).parent.parent
 RUNS: Final = "Runs"
-HEADLINES: Final = "Speed"
-"""The section of the README."""
-ETCD_LEADS: Final = "**etcd is ahead**"
-"""The beginning of the README's line before the list of the rows in which etcd is ahead."""
-_README_HEADINGS: Final = ("", "etcd 3.7", "Kvorum, interpreted", "Kvorum, compiled")
+RESULTS: Final = "bench/RESULTS.md"
+CHART: Final = "docs/images/ratios.svg"
 SIZING: Final = "Cores, followers and proxies"
 """The section of the sizing page."""
 SIZING_PAGE: Final = "docs/reference/limits.md"
@@ -60,7 +63,10 @@ def updated(
     number = next((number for number, row in runs.items() if row[1:] == run), free)
     runs[number] = [number, *run]
     table = read(text, section) | {row[0]: [*row, number] for row in rows}
-    text = _replace(text, section, (*headings, "run"), table.values())
+    return _with_used_runs(_replace(text, section, (*headings, "run"), table.values()), runs)
+
+
+def _with_used_runs(text: str, runs: Mapping[str, Sequence[str]]) -> str:
     used = re.findall(r"\| (\d+) \|$", text, re.M)
     return _replace(text, RUNS, ("run", *_RUN_COLUMNS), (row for row in runs.values() if row[0] in used))
 
@@ -77,8 +83,16 @@ def _compared(results: str) -> dict[str, list[str]]:
         name: row
         for section in sections
         for name, row in read(results, section).items()
-        if len(row) == 7 and row[5].endswith("x")
+        if len(row) == 7 and bare(row[5]).endswith("x")
     }
+
+
+def _without_deleted_rows(results: str) -> str:
+    """Remove the comparisons that the benchmark no longer has, and then unused sections and runs."""
+    for title in _compared(results).keys() - {row.title for row in ROWS.values()}:
+        results = re.sub(rf"^\| {re.escape(title)} \|.*\n", "", results, flags=re.M)
+    results = re.sub(r"^## .*\n\n\|.*\n\|.*\n\n", "", results, flags=re.M)
+    return _with_used_runs(results, read(results, RUNS))
 
 
 def _with_line(page: str, label: str, text: str) -> str:
@@ -93,49 +107,59 @@ def _recorded(page: str, section: str, results: str) -> dict[str, list[str] | No
 
 
 def _with_conditions(page: str, rows: Iterable[list[str] | None], results: str) -> str:
-    runs = [dict(zip(_RUN_COLUMNS, read(results, RUNS)[row[-1]][1:], strict=True)) for row in rows if row]
-    used = {
+    """Return a page that names the latest run of these rows, and says if others had different conditions."""
+    known, numbers = read(results, RUNS), sorted({row[-1] for row in rows if row}, key=int)
+    runs = [dict(zip(_RUN_COLUMNS, known[number][1:], strict=True)) for number in numbers]
+    used = [
         f"{run['date']}, on {run['machine'].partition(',')[0]} with {run['Python'].partition(',')[0]}"
         for run in runs
-    }
-    return _with_line(page, "Measured:", "; ".join(sorted(used)) or "not yet")
-
-
-def _is_behind(row: Sequence[str], column: int) -> bool:
-    """Return whether etcd is ahead of the build with this ratio column."""
-    ratio = float(row[column].removesuffix("x"))
-    return ratio < 1 if bare(row[1]).endswith("/s") else ratio > 1
-
-
-def _headline(row: Sequence[str]) -> list[str]:
-    """Return a row's cells for the README. A value that is worse than etcd's is bold."""
-    builds = {at: f"{bare(row[at - 1])} ({row[at]})" for at in (3, 5)}
-    return [
-        row[0],
-        bare(row[1]),
-        *(f"**{text}**" if _is_behind(row, at) else text for at, text in builds.items()),
-    ]
-
-
-def _with_etcds_leads(readme: str, results: str) -> str:
-    """Return the README with a list of all rows in which etcd is ahead of the compiled build."""
-    rows = _compared(results).values()
-    interpreted, compiled = ([row for row in rows if _is_behind(row, at)] for at in (3, 5))
-    text = (
-        f"{ETCD_LEADS} of the compiled build in {len(compiled)} of the {len(rows)} recorded comparisons, "
-        f"and of the interpreted build in {len(interpreted)}"
+    ] or ["not yet"]
+    return _with_line(
+        page, "Measured:", used[-1] + (", and partly in earlier runs" if len({*used}) > 1 else "")
     )
-    leads = "".join(f"- {row[0]} ({row[5]})\n" for row in compiled)
-    text += f". The compiled build is behind in:\n\n{leads}" if leads else ".\n"
-    return re.sub(rf"^{re.escape(ETCD_LEADS)} .*\n(\n(- .*\n)+)?", lambda _: text, readme, flags=re.M)
+
+
+def costs(results: str) -> list[chart.Costs]:
+    """Return the ratios of all comparisons, with throughputs inverted so that less is always better."""
+
+    def cost(row: Sequence[str], column: int) -> float:
+        ratio = float(bare(row[column]).removesuffix("x"))
+        return 1 / ratio if bare(row[1]).endswith("/s") else ratio
+
+    return [chart.Costs(cost(row, 5), cost(row, 3), title) for title, row in _compared(results).items()]
+
+
+def _standing(ratios: Sequence[float]) -> str:
+    unmeasured = (
+        f", of which {len(ROWS) - len(ratios)} are not yet measured" if len(ratios) < len(ROWS) else ""
+    )
+    return (
+        f"the median ratio is {statistics.median(ratios):.2f}x, "
+        f"and etcd is ahead in {sum(ratio > 1 for ratio in ratios)} of all {len(ROWS)} rows{unmeasured}"
+    )
+
+
+def _both_builds(row: Sequence[str] | None) -> str:
+    return f"compiled {row[5]}, interpreted {bare(row[3])}" if row else "not yet measured"
 
 
 def with_headlines(readme: str, results: str) -> str:
-    """Return the README with the current values of the rows that it names, and with their conditions."""
-    rows = _recorded(readme, HEADLINES, results)
-    cells = [_headline(row) if row else [name, *"---"] for name, row in rows.items()]
-    readme = _with_etcds_leads(_with_conditions(readme, rows.values(), results), results)
-    return _replace(readme, HEADLINES, _README_HEADINGS, cells)
+    """Return the README with the current figures. Its length does not depend on how many rows etcd wins."""
+    rows, ratios = _compared(results), costs(results)
+    for label, text in {
+        "- **Compiled**, after `make install`:": _standing([row.compiled for row in ratios]),
+        "- **Interpreted**, which `make run` starts until then:": _standing(
+            [row.interpreted for row in ratios]
+        ),
+        "- **CPU time of a Kubernetes request**, with kubeadm's settings:": _both_builds(
+            rows.get(kubernetes.KUBEADM.title)
+        ),
+        "  With a separate HTTP port, which makes etcd faster:": _both_builds(
+            rows.get(kubernetes.DEADLINES.title)
+        ),
+    }.items():
+        readme = _with_line(readme, label, text)
+    return _with_conditions(readme, rows.values(), results)
 
 
 def _microseconds(cell: str) -> float:
@@ -186,8 +210,16 @@ def record(
     root: Path = ROOT,
 ) -> None:
     """Write rows into their section, which may be new. Get ``about`` from ``report.about`` before the run."""
-    results = root / "bench" / "RESULTS.md"
-    text = updated(results.read_text("utf-8"), section, headings, rows, about)
-    results.write_text(text, "utf-8")
+    _write(updated((root / RESULTS).read_text("utf-8"), section, headings, rows, about), root)
+
+
+def _write(results: str, root: Path) -> None:
+    text = _without_deleted_rows(results)
+    (root / RESULTS).write_text(text, "utf-8")
+    (root / CHART).write_text(chart.svg(costs(text)), "utf-8")
     for page, rewrite in ((root / "README.md", with_headlines), (root / SIZING_PAGE, with_sizing)):
         page.write_text(rewrite(page.read_text("utf-8"), text), "utf-8")
+
+
+if __name__ == "__main__":
+    _write((ROOT / RESULTS).read_text("utf-8"), ROOT)

@@ -3,6 +3,8 @@
 from collections.abc import Callable
 from typing import Final
 
+from tests.support.cluster import LOOSE
+
 from bench.load import messages
 from bench.model import BOUND, COST, RATE, Bench, Part, Row, Sample, one_of
 from bench.parts import (
@@ -11,15 +13,17 @@ from bench.parts import (
     defragmentation,
     footprint,
     go_load,
+    kubernetes,
     large,
     leases,
+    membership,
+    methods,
     permissions,
     recovery,
     v2,
     waits,
     watches,
 )
-from bench.parts.clients import CLIENTS
 
 _H2LOAD: Final = ("h2load",)
 _BENCHMARK: Final = (go_load.BENCHMARK,)
@@ -79,13 +83,6 @@ _TLS: Final = (
         one_of(go_load.kubernetes, "kubernetes-p99"),
         _OWN_LOAD,
     ),
-    _cpu(
-        "kubernetes-deadlines",
-        "a Kubernetes request, with deadlines",
-        None,
-        go_load.kubernetes_with_deadlines,
-        _OWN_LOAD,
-    ),
 )
 _NODES: Final = (
     _cpu(
@@ -119,12 +116,6 @@ _SLOW_MEMBER: Final = (
         "slow-follower", "puts of 16 clients, with 50 ms syncs on a follower", 1.0, cluster.put_through_first
     ),
     _rate("slow-leader", "puts of 16 clients, with 50 ms syncs on the leader", 1.0, cluster.put_through_last),
-)
-_OTHER: Final = (
-    _rate("get-serializable", "serializable gets, 1,024 in flight", None, checked.get_serializable, _H2LOAD),
-    _rate("txn-128", "keys in transactions of 128 puts, 32 in flight", None, checked.txn_many, _H2LOAD),
-    _rate("json-put", "puts as JSON, 64 clients", None, checked.put_json, _H2LOAD),
-    _rate("json-get", "linearizable gets as JSON, 64 clients", None, checked.get_json, _H2LOAD),
 )
 _FAILOVER: Final = (
     Row("kill-leader", "Duration: failover after kill -9 of the leader", COST, "ms", 0.25, cluster.failover),
@@ -169,7 +160,7 @@ STANDING: Final = (
         "Throughput: keepalives, 1,000 leases, 1,024 in flight",
         RATE,
         "/s",
-        1.0,
+        1.5,
         leases.renewed,
     ),
     Row(
@@ -186,10 +177,12 @@ STANDING: Final = (
 _THREE: Final = (0, 0, 0)
 _FOOTPRINT: Final = "Disk writes and idle memory"
 _RECOVERY: Final = "Start and reconnection"
-USUAL: Final = (
+_METHODS: Final = "Every method"
+PARTS: Final = (
     Part("small", "One member", _SMALL, prepare=_write_key),
-    Part("tls", "TLS and Kubernetes", _TLS, has_tls=True),
-    Part("nodes", "TLS and Kubernetes", _NODES, has_tls=True),
+    Part("tls", kubernetes.SECTION, _TLS, has_tls=True),
+    *kubernetes.PARTS,
+    Part("nodes", kubernetes.SECTION, _NODES, has_tls=True),
     Part(
         "auth",
         "Authentication",
@@ -207,13 +200,17 @@ USUAL: Final = (
         write_files=permissions.write_jwt_key,
         has_tls=True,
     ),
+    Part("methods", _METHODS, methods.GRPC, isolates_rows=True),
+    Part("other", _METHODS, methods.HTTP, has_one_port=True, isolates_rows=True),
+    Part("membership", _METHODS, membership.ROWS, _THREE, LOOSE, reads_log=True, isolates_rows=True),
+    Part("follower", "Through a follower", methods.FOLLOWER, _THREE, isolates_rows=True),
     Part("v2", "The v2 API", v2.MANY, flags=v2.FLAGS, prepare=v2.write_key, is_v2=True),
     Part("cluster", "Three members", _CLUSTER, _THREE, prepare=_write_key),
-    Part("slow-disks", "Three members", _SLOW_DISKS, (5, 5, 5), prepare=_write_key, rounds=1),
-    Part("slow-member", "Three members", _SLOW_MEMBER, (0, 0, 50), rounds=1),
-    Part("shares", "CPU time of each process", cluster.SHARES, _THREE, prepare=_write_key, rounds=1),
-    Part("quiet", _FOOTPRINT, footprint.QUIET, _THREE, has_tls=True, rounds=1),
-    Part("wear", _FOOTPRINT, [footprint.KUBERNETES], has_tls=True, rounds=1),
+    Part("slow-disks", "Three members", _SLOW_DISKS, (5, 5, 5), prepare=_write_key),
+    Part("slow-member", "Three members", _SLOW_MEMBER, (0, 0, 50)),
+    Part("shares", "CPU time of each process", cluster.SHARES, _THREE, prepare=_write_key),
+    Part("quiet", _FOOTPRINT, footprint.QUIET, _THREE, has_tls=True),
+    Part("wear", _FOOTPRINT, [footprint.KUBERNETES], has_tls=True),
     Part(
         "recovery",
         _RECOVERY,
@@ -223,7 +220,7 @@ USUAL: Final = (
         has_rsa_keys=True,
         reads_log=True,
     ),
-    Part("crash", _RECOVERY, [recovery.CRASH_RESTART], reads_log=True, rounds=1),
+    Part("crash", _RECOVERY, [recovery.CRASH_RESTART], reads_log=True),
     Part(
         "large",
         "A million values",
@@ -231,18 +228,12 @@ USUAL: Final = (
         flags=large.FLAGS,
         prepare=large.load,
         reads_log=True,
-        rounds=1,
     ),
-)
-"""The parts that run without ``--only``."""
-PARTS: Final = (
-    *USUAL,
-    Part("other", "Other requests", _OTHER, prepare=_write_key, has_one_port=True),
     Part("v2-single", "The v2 API", v2.SINGLE, flags=v2.FLAGS, prepare=v2.write_key, is_v2=True),
     Part("failover", "Three members", _FAILOVER, _THREE, reads_log=True),
     Part("standing", "Watches and leases", STANDING),
-    Part("clients", "Clients", CLIENTS),
     Part("defragmentation", "Large requests", defragmentation.ROWS, prepare=defragmentation.load),
-    Part("waits", "Large requests", waits.WAITS, flags=waits.FLAGS, prepare=waits.load, has_one_port=True),
+    Part("waits", "Large requests", waits.WAITS, prepare=waits.load, has_one_port=True),
+    Part("v2-waits", "The v2 API", waits.V2_WAITS, flags=waits.V2_FLAGS, is_v2=True),
 )
 ROWS: Final = {row.name: row for part in PARTS for row in part.rows}

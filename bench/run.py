@@ -7,11 +7,13 @@ import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final, TypeAlias
 
 import grpc
+import psutil
 from tests.support.certificates import Authority
 from tests.support.client import Client
 from tests.support.cluster import forming
@@ -23,7 +25,14 @@ from bench.servers import Server, with_slow_syncs
 Samples: TypeAlias = dict[str, dict[str, list[Sample]]]
 """The samples by row name, then by server: one for each round."""
 
-_FAILURES: Final = (LoadError, AssertionError, OSError, grpc.RpcError, subprocess.SubprocessError)
+_FAILURES: Final = (
+    LoadError,
+    AssertionError,
+    OSError,
+    grpc.RpcError,
+    subprocess.SubprocessError,
+    psutil.Error,
+)
 """A member that does not start, or a wait that does not end, raises AssertionError."""
 
 
@@ -55,6 +64,11 @@ def _certificates(part: Part, folder: Path) -> tuple[Path, tuple[Path, Path], tu
     return authority.path, (own.cert, own.key), (clients.cert, clients.key)
 
 
+@cache
+def _cache_bytecode(package: Path) -> None:
+    compileall.compile_dir(package, quiet=2)  # as an installation does
+
+
 @contextmanager
 def started(part: Part, server: Server, sizes: Sizes, folder: Path) -> Iterator[Bench]:
     """Start the members of a part in a folder, and kill them after the block."""
@@ -77,7 +91,7 @@ def started(part: Part, server: Server, sizes: Sizes, folder: Path) -> Iterator[
         part.write_files(folder)
     programs = [with_slow_syncs(program, sync_ms) for sync_ms in part.sync_ms]
     if server.package is not None:
-        compileall.compile_dir(server.package, quiet=2)  # as an installation does
+        _cache_bytecode(server.package)
     os.sync()  # so that the writes of the previous server do not delay this one
     with forming(folder, programs, flags, credentials=credentials) as cluster:
         leader = cluster.wait_leader()

@@ -3,10 +3,12 @@
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+import psutil
 from tests.support import peers, process
 from tests.support.process import Program
 
@@ -65,14 +67,22 @@ def with_slow_syncs(program: Program, sync_ms: int) -> Program:
     return replace(program, command=(*strace, *program.command))
 
 
+def _cpu_seconds(process: psutil.Process) -> float:
+    """Return the time of a process, of the children that it has waited for, and of its other descendants."""
+    while True:
+        ended, children = process.cpu_times(), process.children()
+        own = time.clock_gettime(~process.pid << 3 | 2)  # as Linux's clock_getcpuclockid
+        with suppress(psutil.NoSuchProcess, OSError):  # a child has just ended, and its parent has its time
+            return own + ended.children_user + ended.children_system + sum(map(_cpu_seconds, children))
+
+
 class CpuTime:
-    """The CPU time that processes use from now on, with all their threads, and in the kernel."""
+    """The CPU time that processes use from now on, with their threads and helpers, and in the kernel."""
 
     def __init__(self, *pids: int) -> None:
-        self._clocks: Final = {pid: ~pid << 3 | 2 for pid in pids}  # as Linux's clock_getcpuclockid
-        self._before: Final = {pid: time.clock_gettime(clock) for pid, clock in self._clocks.items()}
+        self._before: Final = {pid: _cpu_seconds(psutil.Process(pid)) for pid in pids}
 
     def per_request(self, requests: int, *pids: int) -> float:
         """Return the microseconds for each request: the sum of these processes, or of all."""
-        used = sum(time.clock_gettime(self._clocks[pid]) - self._before[pid] for pid in pids or self._clocks)
+        used = sum(_cpu_seconds(psutil.Process(pid)) - self._before[pid] for pid in pids or self._before)
         return used / requests * 1e6

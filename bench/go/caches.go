@@ -15,16 +15,13 @@ type watchCaches struct {
 	seen     []*atomic.Int64 // the revision of each watcher's last event
 }
 
-func watchAll(clients []*clientv3.Client, resources ...string) *watchCaches {
-	caches := &watchCaches{servers: int64(len(clients))}
+// add lets each API server watch a resource, through its client for that resource.
+func (c *watchCaches) add(clients []*clientv3.Client, resource string) {
 	for _, client := range clients {
-		for _, resource := range resources {
-			seen := new(atomic.Int64)
-			caches.seen = append(caches.seen, seen)
-			go caches.follow(watch(client, resource), seen)
-		}
+		seen := new(atomic.Int64)
+		c.seen = append(c.seen, seen)
+		go c.follow(watch(client, resource), seen)
 	}
-	return caches
 }
 
 func (c *watchCaches) follow(responses clientv3.WatchChan, seen *atomic.Int64) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log"
 	"math/rand"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -13,7 +14,7 @@ import (
 
 // The shape of the load. Each worker sends its next request when it has the previous response.
 const (
-	apiServers   = 3 // each has a connection, and watches every resource
+	apiServers   = 3 // each watches every resource
 	workers      = 100
 	objects      = 16 // of each worker
 	pageKeys     = 500
@@ -29,7 +30,8 @@ var resources = []string{"/registry/pods/", "/registry/nodes/"}
 type shared struct {
 	operations, lease, compactAt, compacted, changes atomic.Int64
 	caches                                           *watchCaches
-	timeout                                          time.Duration // of each call but a compaction, or 0
+	timeout                                          time.Duration                 // of each call but a compaction, or 0
+	connections                                      map[string][]*clientv3.Client // by resource, and then by API server
 }
 
 // worker changes its own objects, so that all comparisons must succeed.
@@ -44,11 +46,19 @@ type worker struct {
 
 // kubernetes sends the requests of API servers, and returns the time of each. It ends when every watcher
 // has received every change.
-func kubernetes(timeout time.Duration) load {
+func kubernetes(timeout time.Duration, connectsPerResource bool) load {
 	return func() func() []time.Duration {
 		clients := connect(apiServers)
 		must(clients[0].Delete(ctx, "/registry/", clientv3.WithPrefix())) // the objects of an earlier load
-		all := &shared{caches: watchAll(clients, resources...), timeout: timeout}
+		all := &shared{caches: &watchCaches{servers: apiServers}, timeout: timeout}
+		all.connections = map[string][]*clientv3.Client{}
+		for _, resource := range resources {
+			all.connections[resource] = clients
+			if connectsPerResource {
+				all.connections[resource] = connect(apiServers)
+			}
+			all.caches.add(all.connections[resource], resource)
+		}
 		all.lease.Store(int64(must(clients[0].Grant(ctx, 3600)).ID))
 		return func() []time.Duration {
 			took := inParallel(workers, func(number int) []time.Duration {
@@ -70,7 +80,7 @@ func (w *worker) run() {
 		value := filler[:2000+w.random.Intn(8001)]
 		switch draw := w.random.Intn(100); {
 		case draw < 25:
-			w.get(name)
+			w.get(name, clientv3.WithLimit(1))
 		case draw < 35:
 			name = fmt.Sprintf("%sdefault/event-%d-%d", eventPrefix, w.number, step)
 			w.swap(name, clientv3.OpPut(name, value[:2000], clientv3.WithLease(clientv3.LeaseID(w.lease.Load()))))
@@ -86,18 +96,29 @@ func (w *worker) run() {
 	}
 }
 
+func (w *worker) clientFor(name string) *clientv3.Client {
+	for _, resource := range resources {
+		if strings.HasPrefix(name, resource) {
+			return w.connections[resource][w.number%apiServers]
+		}
+	}
+	return w.client
+}
+
 // call makes a request, and records its time.
 func (w *worker) call(request func(context.Context)) {
 	w.took = append(w.took, timed(w.timeout, request))
 }
 
 func (w *worker) get(name string, options ...clientv3.OpOption) (response *clientv3.GetResponse) {
-	w.call(func(ctx context.Context) { response = must(w.client.Get(ctx, name, options...)) })
+	w.call(func(ctx context.Context) { response = must(w.clientFor(name).Get(ctx, name, options...)) })
 	return response
 }
 
 func (w *worker) swap(name string, change clientv3.Op) {
-	w.call(func(ctx context.Context) { w.revisions[name] = swap(ctx, w.client, name, w.revisions[name], change) })
+	w.call(func(ctx context.Context) {
+		w.revisions[name] = swap(ctx, w.clientFor(name), name, w.revisions[name], change)
+	})
 }
 
 // swap changes an object that must have a known revision, with the transaction that an API server sends for an

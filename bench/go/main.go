@@ -1,6 +1,6 @@
 // Command bench-load sends loads through etcd's Go client: bench-load [flags] <load>.
 // It prints JSON: the number of its measurements, their p50, p99 and maximum in milliseconds, and the CPU time
-// of the member for each in microseconds. Any failed request ends it. scripts/peers.sh builds it in the module
+// of the members for each in microseconds. Any failed request ends it. scripts/peers.sh builds it in the module
 // of tests/system/ecosystem/go.
 package main
 
@@ -13,12 +13,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
-	"unsafe"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 )
 
 // deadline is the longest time that a Kubernetes API server allows for a write. gRPC sends the remaining time
@@ -32,10 +31,10 @@ var (
 	key      = flag.String("key", "", "the client's key")
 	user     = flag.String("user", "", "NAME:PASSWORD, to authenticate with a token")
 	count    = flag.Int("count", 0, "the number of operations or events")
-	pid      = flag.Int("pid", 0, "the member's process, whose CPU time is measured")
+	methods  = flag.String("methods", "", "the gRPC methods that the load must call, separated by spaces")
 
 	ctx    = context.Background()
-	filler = strings.Repeat("v", 10_000)
+	filler = strings.Repeat("v", 500_000)
 )
 
 // A load prepares its connections and keys, and returns the part that is measured. That part returns the
@@ -43,8 +42,9 @@ var (
 type load func() func() []time.Duration
 
 var loads = map[string]load{
-	"kubernetes":           kubernetes(0),
-	"kubernetes-deadlines": kubernetes(deadline),
+	"kubernetes":           kubernetes(0, false),
+	"kubernetes-deadlines": kubernetes(deadline, false),
+	"kubernetes-kubeadm":   kubernetes(deadline, true),
 	"nodes":                nodeLeases,
 	"watch":                watchBesideReaders,
 	"get":                  small(1000, (*caller).get),
@@ -61,8 +61,8 @@ func must[T any](value T, err error) T {
 }
 
 // connect returns clients with a connection each, after the handshake and the login.
-func connect(number int) []*clientv3.Client {
-	config := clientv3.Config{Endpoints: []string{*endpoint}}
+func connect(number int, options ...grpc.DialOption) []*clientv3.Client {
+	config := clientv3.Config{Endpoints: []string{*endpoint}, DialOptions: options}
 	config.Username, config.Password, _ = strings.Cut(*user, ":")
 	if *cacert != "" {
 		config.TLS = must(transport.TLSInfo{TrustedCAFile: *cacert, CertFile: *cert, KeyFile: *key}.ClientConfig())
@@ -116,18 +116,6 @@ func events(responses clientv3.WatchChan) []*clientv3.Event {
 	return response.Events
 }
 
-// cpuTime returns the time that all threads of the member have run. The clock counts nanoseconds, not ticks.
-func cpuTime() time.Duration {
-	var now syscall.Timespec
-	if *pid != 0 {
-		clock := ^*pid<<3 | 2 // as Linux's clock_getcpuclockid
-		if _, _, err := syscall.Syscall(syscall.SYS_CLOCK_GETTIME, uintptr(clock), uintptr(unsafe.Pointer(&now)), 0); err != 0 {
-			log.Fatalf("cannot read the CPU time of process %d: %v", *pid, err)
-		}
-	}
-	return time.Duration(now.Nano())
-}
-
 func main() {
 	flag.Parse()
 	prepare := loads[flag.Arg(0)]
@@ -136,9 +124,13 @@ func main() {
 	}
 	measure := prepare()
 	log.Print("the measurement begins") // a profiler can start here
-	started, before := time.Now(), cpuTime()
+	before, started := settledCPUTime(), time.Now()
 	took := measure()
-	used, seconds, n := cpuTime()-before, time.Since(started).Seconds(), len(took)
+	seconds, used, n := time.Since(started).Seconds(), settledCPUTime()-before, len(took)
+	for _, method := range strings.Fields(*methods) {
+		_, isCalled := called.Load(method)
+		expect("the load calls "+method, isCalled, true)
+	}
 	slices.Sort(took)
 	ms := func(at int) float64 { return took[at].Seconds() * 1000 }
 	fmt.Printf(`{"count": %d, "seconds": %g, "p50": %g, "p99": %g, "worst": %g, "cpu": %g}`+"\n",

@@ -39,7 +39,8 @@ func nodeLeases() func() []time.Duration {
 	debug.SetGCPercent(800) // leaves more of the machine to the member
 	clients := connect(leaseAPIServers)
 	revisions := createLeases(clients[0])
-	caches := watchAll(clients, leasePrefix)
+	caches := &watchCaches{servers: leaseAPIServers}
+	caches.add(clients, leasePrefix)
 	workers := min(renewers, *nodes)
 	return func() []time.Duration {
 		started, compactAt := time.Now(), make(chan int64, 1)

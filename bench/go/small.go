@@ -1,14 +1,17 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"flag"
 	"fmt"
 	"log"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
+	"google.golang.org/grpc"
 )
 
 const (
@@ -23,11 +26,22 @@ type caller struct {
 	client   *clientv3.Client
 	key      string
 	revision int64
+
+	// What the loads of methods.go keep between their operations.
+	number    int
+	lease     clientv3.LeaseID
+	leases    []clientv3.LeaseID
+	renewals  pb.Lease_LeaseKeepAliveClient
+	watches   []pb.Watch_WatchClient
+	session   *concurrency.Session
+	leaderKey string
+	observer  grpc.ClientStream
+	received  bytes.Buffer
 }
 
 // small returns a load in which each caller sends its next request, with a deadline, when it has the previous
 // response. The loads resemble those of etcd's program benchmark, which sets no deadlines.
-func small(callers int, request func(*caller, context.Context)) load {
+func small(callers int, request operation) load {
 	return func() func() []time.Duration {
 		clients, all := connect(smallConnections), make([]*caller, min(callers, *count))
 		inParallel(len(all), func(number int) []time.Duration {
@@ -37,15 +51,20 @@ func small(callers int, request func(*caller, context.Context)) load {
 			request(c, ctx) // warms the member up
 			return nil
 		})
-		return func() []time.Duration {
-			end := time.Now().Add(*duration)
-			return inParallel(len(all), func(number int) (took []time.Duration) {
-				for len(took) == 0 || len(took) < *count/len(all) && time.Now().Before(end) {
-					took = append(took, timed(deadline, func(ctx context.Context) { request(all[number], ctx) }))
-				}
-				return took
-			})
-		}
+		return repeating(all, *count/len(all), request)
+	}
+}
+
+// repeating lets each caller make its request a number of times or until --duration has passed, but at least once.
+func repeating(all []*caller, times int, request operation) func() []time.Duration {
+	return func() []time.Duration {
+		end := time.Now().Add(*duration)
+		return inParallel(len(all), func(number int) (took []time.Duration) {
+			for len(took) == 0 || len(took) < times && time.Now().Before(end) {
+				took = append(took, timed(deadline, func(ctx context.Context) { request(all[number], ctx) }))
+			}
+			return took
+		})
 	}
 }
 

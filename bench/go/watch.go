@@ -11,7 +11,7 @@ import (
 
 const (
 	readers     = 10
-	rangeKeys   = 500 // with the filler as the value: 5 MB
+	rangeKeys   = 500 // with values of 10 kB: 5 MB
 	putInterval = 20 * time.Millisecond
 )
 
@@ -21,7 +21,7 @@ func watchBesideReaders() func() []time.Duration {
 	clients := connect(2)
 	shared, writer := clients[0], clients[1]
 	for number := range rangeKeys {
-		must(writer.Put(ctx, fmt.Sprint("listed/", number), filler))
+		must(writer.Put(ctx, fmt.Sprint("listed/", number), filler[:10_000]))
 	}
 	responses := watch(shared, "watched/")
 	for range readers {

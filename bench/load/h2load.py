@@ -52,17 +52,14 @@ def available() -> bool:
     return shutil.which("h2load") is not None
 
 
-def run(load: Load, url: str, path: str, body: bytes, scratch: Path, *, is_json: bool = False) -> Report:
-    """Send one body many times. Raises LoadError unless every request got a 2xx status.
-
-    With ``is_json``, the requests go to the JSON gateway over HTTP/1.1.
-    """
+def run(load: Load, url: str, path: str, body: bytes, scratch: Path) -> Report:
+    """Send one body many times. Raises LoadError unless every request got a 2xx status."""
     body_file, log_file = scratch / "body", scratch / "h2load.log"
     body_file.write_bytes(body)
     log_file.unlink(missing_ok=True)
     command = ["h2load", f"-n{load.requests}", f"-c{load.clients}", f"-m{load.streams}", "-t1"]
     command += [f"--data={body_file}", f"--log-file={log_file}"]
-    command += ["--h1"] if is_json else [f"-H{header}" for header in HEADERS]
+    command += [f"-H{header}" for header in HEADERS]
     done = subprocess.run(
         [*command, url + path], capture_output=True, text=True, timeout=RUN_SECONDS, check=False
     )

@@ -5,15 +5,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
-from google.protobuf import json_format
-from google.protobuf.message import Message
 from tests.support.client import Client
 from tests.support.waiting import wait_until
 
 from bench.load import h2load, messages
 from bench.load.h2load import Load, LoadError, Report
 from bench.model import Bench, Sample
-from kvorum.proto import rpc_pb2 as pb
 
 
 def read(bench: Bench, load: Load, body: bytes, url: str = "") -> Report:
@@ -58,9 +55,9 @@ def check_revision(bench: Bench, before: int, writes: int) -> None:
         raise LoadError(f"{writes} writes were answered, the revision grew by {grown}")
 
 
-def rate(report: Report, factor: int = 1) -> Sample:
-    """Return the rate as a sample, with ``factor`` operations in each request."""
-    return Sample(report.per_second * factor, report.p50_ms, report.p99_ms)
+def rate(report: Report) -> Sample:
+    """Return the rate as a sample."""
+    return Sample(report.per_second, report.p50_ms, report.p99_ms)
 
 
 def latency(report: Report) -> Sample:
@@ -107,34 +104,3 @@ def get_one(bench: Bench) -> Sample:
 
 def get_many(bench: Bench) -> Sample:
     return _saturated(bench, lambda load: read(bench, load, messages.get(0)))
-
-
-def get_serializable(bench: Bench) -> Sample:
-    return _saturated(bench, lambda load: read(bench, load, messages.get(0, serializable=True)))
-
-
-def txn_many(bench: Bench) -> Sample:
-    load = Load(bench.sizes.many // 50, clients=8, streams=4)
-    return rate(write(bench, load, messages.TXN_PATH, messages.txn(0)), messages.KEYS_IN_TXN)
-
-
-def put_json(bench: Bench) -> Sample:
-    """Put one key through the JSON gateway."""
-    load, before = _json_load(bench), bench.revision()
-    report = _ask_json(bench, load, "/v3/kv/put", pb.PutRequest(key=messages.key(0), value=messages.VALUE))
-    check_revision(bench, before, load.requests)
-    return rate(report)
-
-
-def get_json(bench: Bench) -> Sample:
-    """Get one key through the JSON gateway."""
-    return rate(_ask_json(bench, _json_load(bench), "/v3/kv/range", pb.RangeRequest(key=messages.key(0))))
-
-
-def _json_load(bench: Bench) -> Load:
-    return Load(bench.sizes.many // 5, clients=64, streams=1)
-
-
-def _ask_json(bench: Bench, load: Load, path: str, request: Message) -> Report:
-    body = json_format.MessageToJson(request, indent=None).encode()
-    return h2load.run(load, bench.member.url, path, body, bench.scratch, is_json=True)

@@ -1,8 +1,6 @@
 """Rows with what a member takes from its machine besides CPU time: disk writes, and memory while idle."""
 
-import math
 import os
-import resource
 import signal
 import time
 from collections.abc import Callable, Sequence
@@ -21,7 +19,7 @@ from bench.parts import go_load
 _PUTS_PER_SECOND: Final = 20
 _VALUE: Final = messages.VALUE * 8
 _BLOCK_BYTES: Final = 512
-"""The unit of ``ru_oublock``, and of a device's statistics."""
+"""The unit of a device's statistics."""
 
 
 def _total(members: Sequence[Member], file: str, field: str) -> int:
@@ -33,46 +31,43 @@ def _total(members: Sequence[Member], file: str, field: str) -> int:
 
 
 def _idle_memory(bench: Bench) -> Sample:
-    time.sleep(bench.sizes.seconds)
+    time.sleep(2 * bench.sizes.seconds)
     members = bench.cluster.members
     return Sample(_total(members, "smaps_rollup", "Pss_Anon") / 1024 / len(members))
 
 
-def _stop(member: Member) -> int:
-    """Stop a member cleanly. Returns the bytes that it has written since its start."""
-    before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_oublock
-    if (status := member.stop()) not in (0, -signal.SIGTERM):  # etcd raises the signal again at its end
-        raise LoadError(f"{member.name} stopped with the status {status}")
-    return (resource.getrusage(resource.RUSAGE_CHILDREN).ru_oublock - before) * _BLOCK_BYTES
-
-
-def _device_bytes(folder: Path) -> float:
-    """Sync, and return the bytes that all processes have written to a folder's device, or NaN without one."""
-    os.sync()
+def device_statistics(folder: Path) -> Path:
+    """Return the file with the counters of a folder's device. It does not exist for tmpfs or overlayfs."""
     device = folder.stat().st_dev
-    file = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
-    return int(file.read_text().split()[6]) * _BLOCK_BYTES if file.exists() else math.nan
+    return Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+
+
+def _device_bytes(folder: Path) -> int:
+    """Sync, and return the bytes that all processes have written to a folder's device."""
+    if not (file := device_statistics(folder)).exists():
+        raise LoadError(f"{folder} is not on a block device, so its writes cannot be counted")
+    os.sync()
+    return int(file.read_text().split()[6]) * _BLOCK_BYTES
 
 
 def written(load: Callable[[Bench, Client], int], bench: Bench) -> Sample:
-    """Measure the kB that a member writes for a request. ``load`` returns the number of its requests.
+    """Measure the kB that the device receives for each member and request. ``load`` returns its requests.
 
     A server may defer the writes to its database, so the count ends only after a clean stop.
     """
     cluster, leader = bench.cluster, bench.cluster.wait_leader()
-    device_before = _device_bytes(bench.scratch)  # its sync matters: a dirty page is not counted again
-    before = _total(cluster.members, "io", "write_bytes")
+    before = _device_bytes(bench.scratch)
     requests = load(bench, cluster.client(leader))
     cluster.wait_level()
     members = [*cluster.followers(), cluster.wait_leader()]  # in this order, there is no election
     for member in members:
         cluster.forget(member)  # etcd would wait for these connections
-    total = sum(map(_stop, members)) - before
-    if total <= 0:
-        raise LoadError(f"the kernel counts no writes in {bench.scratch}, which must be on a disk")
-    device, divisor = _device_bytes(bench.scratch) - device_before, 1000 * requests * len(members)
+    for member in members:
+        if (status := member.stop()) not in (0, -signal.SIGTERM):  # etcd raises the signal again at its end
+            raise LoadError(f"{member.name} stopped with the status {status}")
+    total = _device_bytes(bench.scratch) - before
     cluster.restart_all()
-    return Sample(total / divisor, device_kb=device / divisor)
+    return Sample(total / (1000 * requests * len(members)))
 
 
 def _paced_puts(bench: Bench, client: Client) -> int:
@@ -103,7 +98,7 @@ QUIET: Final = (
         "Disk writes: a put of 2 kB, at 20 puts/s",
         COST,
         "kB",
-        0.35,
+        None,
         lambda bench: written(_paced_puts, bench),
     ),
 )
@@ -117,3 +112,4 @@ KUBERNETES: Final = Row(
     _kubernetes_bytes,
     (go_load.OWN_LOAD,),
 )
+DISK_WRITES: Final = (QUIET[1], KUBERNETES)

@@ -128,9 +128,14 @@ def get_beside_writers(bench: Bench) -> Sample:
             writers.kill()
 
 
-def own_load(member: Member, load: str, count: int, *flags: str) -> dict[str, float]:
-    """Send a load of ``bench/go`` to a member, and return the numbers that it prints."""
-    target = f"--endpoint={member.url}", f"--pid={member.pid}"
+def own_load(
+    member: Member, load: str, count: int, *flags: str, counted: Sequence[Member] = ()
+) -> dict[str, float]:
+    """Send a load of ``bench/go`` to a member, and return the numbers that it prints.
+
+    The CPU time is that of the ``counted`` members, by default of this one.
+    """
+    target = f"--endpoint={member.url}", f"--pid={','.join(str(each.pid) for each in counted or [member])}"
     return json.loads(output_of(OWN_LOAD, *target, f"--count={count}", *flags, load))
 
 
@@ -151,11 +156,6 @@ def kubernetes(bench: Bench) -> dict[str, Sample]:
         "kubernetes": Sample(took["cpu"]),
         "kubernetes-p99": Sample(took["p99"], took["p50"], took["p99"], took["worst"]),
     }
-
-
-def kubernetes_with_deadlines(bench: Bench) -> Sample:
-    """Measure the CPU time for a request of the same load, with a deadline on each call."""
-    return own_cost(bench, "kubernetes-deadlines", bench.sizes.many // 5)
 
 
 def node_leases(bench: Bench) -> dict[str, Sample]:

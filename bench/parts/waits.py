@@ -24,15 +24,16 @@ from bench.load.h2load import Load, LoadError, percentiles
 from bench.model import COST, Bench, Row, Sample
 from kvorum.proto import rpc_pb2 as pb
 
-FLAGS: Final = ("--enable-v2", "--max-request-bytes=4000000")
+V2_FLAGS: Final = ("--enable-v2", "--max-request-bytes=4000000")
 VALUE: Final = b"value"
 """The value is small, so that a request's cost depends on the number of its keys."""
 SMALL_KEY: Final = b"waits/small"
-PIPELINED: Final = 1_000
+PIPELINED: Final = 200
 BRACKETS: Final = 3_000_000
 _V2_DIRECTORIES: Final = 50
 _FIRST: Final = messages.PREFIX
 _END: Final = messages.after(messages.PREFIX)
+_KEY_BYTES: Final = len(messages.key(0))
 _PAUSE_SECONDS: Final = 0.001
 _RESPONSE_SECONDS: Final = 300.0
 _DELETE_PATH: Final = "/etcdserverpb.KV/DeleteRange"
@@ -64,7 +65,9 @@ class Probes:
 
     def _probe(self, call: Callable[[], object], seconds: list[float]) -> None:
         try:
-            while not self._stop.wait(_PAUSE_SECONDS):
+            is_last = False
+            while not is_last:  # even the shortest big request leaves a sample
+                is_last = self._stop.wait(_PAUSE_SECONDS)
                 started = time.perf_counter()
                 with suppress(grpc.RpcError):  # a timeout still counts as a wait
                     call()
@@ -83,7 +86,7 @@ class Probes:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Stop the clients after their current calls."""
+        """Stop the clients after one more call each."""
         self._stop.set()
         for thread in self._threads:
             thread.join()
@@ -103,17 +106,26 @@ class Big:
     prepare: Callable[[Bench], None] | None = None
 
 
-def _grpc(path: str, request: Message) -> Callable[[Bench], None]:
-    """Return a function that sends a gRPC call with h2load, which reads even a long response cheaply."""
+def _keys(bench: Bench) -> int:
+    return bench.sizes.keys // 10
+
+
+def _grpc(path: str, request: Message, key_bytes: int = 0) -> Callable[[Bench], None]:
+    """Return a function that sends a gRPC call with h2load, which reads even a long response cheaply.
+
+    A failed call has no message. The response must have more than ``key_bytes`` for each key of the store.
+    """
 
     def send(bench: Bench) -> None:
-        h2load.run(Load(1, 1, 1), bench.member.url, path, messages.framed(request), bench.scratch)
+        report = h2load.run(Load(1, 1, 1), bench.member.url, path, messages.framed(request), bench.scratch)
+        if report.data_bytes <= key_bytes * _keys(bench):
+            raise LoadError(f"the response of {path} has only {report.data_bytes} bytes")
 
     return send
 
 
-def _range(**fields: Any) -> Callable[[Bench], None]:
-    return _grpc(messages.RANGE_PATH, pb.RangeRequest(key=_FIRST, range_end=_END, **fields))
+def _range(key_bytes: int = 0, **fields: Any) -> Callable[[Bench], None]:
+    return _grpc(messages.RANGE_PATH, pb.RangeRequest(key=_FIRST, range_end=_END, **fields), key_bytes)
 
 
 def _txn(request: pb.TxnRequest) -> Callable[[Bench], None]:
@@ -173,12 +185,12 @@ def _ranges(count: int) -> pb.TxnRequest:
 
 def _at_old_revision(bench: Bench) -> None:
     """Count all keys at a revision that many changes have followed."""
-    _range(count_only=True, revision=bench.sizes.keys // messages.KEYS_IN_TXN // 2)(bench)
+    _range(count_only=True, revision=_keys(bench) // messages.KEYS_IN_TXN // 2)(bench)
 
 
 def _load_v2(bench: Bench) -> None:
     """Write a fifth as many v2 nodes as there are v3 keys, into several directories."""
-    each = bench.sizes.keys // 5 // _V2_DIRECTORIES
+    each = _keys(bench) // 5 // _V2_DIRECTORIES
 
     def fill(directory: int) -> None:
         put = b"PUT /v2/keys/waits/%d/%d?value=%b HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -193,7 +205,7 @@ def _list_v2(bench: Bench) -> None:
         connection.request("GET", "/v2/keys/waits?recursive=true")
         response = connection.getresponse()
         found = sum(piece.count(b"{") for piece in iter(partial(response.read, 256 * 1024), b""))
-    if found < bench.sizes.keys // 5:
+    if found < _keys(bench) // 5:
         raise LoadError(f"the v2 listing has only {found} nodes")
 
 
@@ -205,12 +217,11 @@ _NESTED: Final = (
 )
 
 READS: Final = (
-    Big("nothing", "no large request, for 5 s", lambda _: time.sleep(5)),
-    Big("all", "range of all keys", _range()),
-    Big("keys", "range of all keys, keys only", _range(keys_only=True)),
+    Big("all", "range of 100,000 keys", _range(_KEY_BYTES)),
+    Big("keys", "range of 100,000 keys without values", _range(_KEY_BYTES, keys_only=True)),
     Big(
         "by-value-1",
-        "range of all keys by value, limit 1",
+        "range of 100,000 keys by value, limit 1",
         _range(
             sort_order=pb.RangeRequest.SortOrder.ASCEND,
             sort_target=pb.RangeRequest.SortTarget.VALUE,
@@ -219,21 +230,27 @@ READS: Final = (
     ),
     Big(
         "by-mod",
-        "range of all keys, newest first",
-        _range(sort_order=pb.RangeRequest.SortOrder.DESCEND, sort_target=pb.RangeRequest.SortTarget.MOD),
+        "range of 100,000 keys, newest first",
+        _range(
+            _KEY_BYTES,
+            sort_order=pb.RangeRequest.SortOrder.DESCEND,
+            sort_target=pb.RangeRequest.SortTarget.MOD,
+        ),
     ),
-    Big("bounded", "range of all keys with a bound that none passes", _range(min_mod_revision=1 << 40)),
-    Big("old-count", "count of all keys at an old revision", _at_old_revision),
-    Big("txn-ranges", "read-only transaction: the newest of all keys, 10 times", _txn(_ranges(10))),
+    Big("bounded", "range of 100,000 keys that a filter rejects", _range(min_mod_revision=1 << 40)),
+    Big("old-count", "count of 100,000 keys at an old revision", _at_old_revision),
+    Big("txn-ranges", "transaction with 10 sorted ranges of 100,000 keys", _txn(_ranges(10))),
     Big("heads", f"{PIPELINED:,} pipelined HEAD /metrics", _http(_HEADS, PIPELINED)),
-    Big("nested", "3 MB of [ posted to /v2/members", _http(_NESTED, 1)),
-    Big("v2-all", "recursive v2 GET of a fifth as many nodes", _list_v2, prepare=_load_v2),
+)
+_V2: Final = (
+    Big("nested", "3 MB of [ posted to /v2/members (etcd 3.4)", _http(_NESTED, 1)),
+    Big("v2-all", "recursive v2 GET of 20,000 nodes (etcd 3.4)", _list_v2, prepare=_load_v2),
 )
 WRITES: Final = (
-    Big("compares", "transaction with 10 compares of all values", _txn(_compares(10)), writes=True),
+    Big("compares", "transaction with 10 compares of 100,000 values", _txn(_compares(10)), writes=True),
     Big(
         "delete",
-        "deletion of all keys",
+        "deletion of 100,000 keys",
         _grpc(_DELETE_PATH, pb.DeleteRangeRequest(key=_FIRST, range_end=_END)),
         writes=True,
     ),
@@ -242,11 +259,11 @@ WRITES: Final = (
 
 def load(bench: Bench) -> None:
     """Write the small keys in scattered order."""
-    bodies = messages.txns(messages.scattered(bench.sizes.keys), VALUE)
+    bodies = messages.txns(messages.scattered(_keys(bench)), VALUE)
     generator.run(bench.member.endpoint, messages.TXN_PATH, bodies, connections=8, in_flight=4)
     found = bench.client.range(_FIRST, _END, count_only=True).count
-    if found != bench.sizes.keys:
-        raise LoadError(f"{bench.sizes.keys} keys were written, {found} are there")
+    if found != _keys(bench):
+        raise LoadError(f"{_keys(bench)} keys were written, {found} are there")
 
 
 def measure(big: Big, bench: Bench) -> tuple[Sample, Sample]:
@@ -260,23 +277,11 @@ def measure(big: Big, bench: Bench) -> tuple[Sample, Sample]:
     with Probes(bench) as probes:
         started = time.perf_counter()
         big.send(bench)
-        if big.writes:
-            _wait_until_applied(bench)
         seconds = time.perf_counter() - started
     counted = ["health"] if big.writes else [*probes.seconds]
     waits = [1000 * wait for name in counted for wait in probes.seconds[name]]
     p50, p99 = percentiles(waits)
-    return Sample(max(waits), p50, p99, max(waits)), Sample(seconds)
-
-
-def _wait_until_applied(bench: Bench) -> None:
-    """Wait until a later put succeeds. A write times out after 7 s, but the member continues to apply it."""
-    deadline = time.monotonic() + _RESPONSE_SECONDS
-    while time.monotonic() < deadline:
-        with suppress(grpc.RpcError):
-            bench.client.put(SMALL_KEY, VALUE)
-            return
-    raise LoadError(f"a big write was not applied in {_RESPONSE_SECONDS:g} s")
+    return Sample(max(waits), p50, p99, max(waits)), Sample(1000 * seconds)
 
 
 def _wait(big: Big, bench: Bench) -> Sample:
@@ -305,11 +310,18 @@ def _rows(requests: Sequence[Big]) -> tuple[Row, ...]:
                 ("h2load",),
             ),
             Row(
-                f"time-{big.name}", f"Duration: {big.title}", COST, "s", 1.0, partial(_time, big), ("h2load",)
+                f"time-{big.name}",
+                f"Duration: {big.title}",
+                COST,
+                "ms",
+                1.0,
+                partial(_time, big),
+                ("h2load",),
             ),
         )
     )
 
 
+V2_WAITS: Final = _rows(_V2)
 WAITS: Final = _rows((*READS, *WRITES))
 """Rows on their own store of small keys, which is loaded in every round. The last rows delete all keys."""

@@ -4,9 +4,10 @@ import io
 import json
 import re
 import shutil
+from xml.etree import ElementTree
 
 import pytest
-from bench import report, results
+from bench import chart, report, results
 from bench.model import BOUND, COST, RATE, Bench, Row, Sample
 from bench.report import Line
 from bench.rows import PARTS, ROWS
@@ -28,7 +29,7 @@ ABOUT = {
 
 @pytest.fixture
 def root(tmp_path):
-    for name in (RESULTS, "README.md", results.SIZING_PAGE):
+    for name in (RESULTS, "README.md", results.CHART, results.SIZING_PAGE):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(results.ROOT / name, tmp_path / name)
     return tmp_path
@@ -89,7 +90,6 @@ def test_cells_show_the_latencies_behind_a_figure() -> None:
     )
     assert report.cell(_row(COST, None), Sample(0.199, 0.199, 0.41)) == "0.20 ms (p99 0.41)"
     assert report.cell(_row(COST, None, "MiB"), Sample(1490.0)) == "1,490 MiB"
-    assert report.cell(ROWS["paced-bytes"], Sample(30, device_kb=12)) == "30.0 kB (device 12.0 kB)"
     expiry = Sample(12.5, 0.5, 12.5, worst_ms=40.0, generator_share=0.071)
     assert report.cell(_row(COST, None), expiry) == "12.5 ms (p50 0.50, worst 40.0, generator 7% of a core)"
 
@@ -140,21 +140,38 @@ def test_a_run_replaces_only_its_whole_rows(root):
     ]
 
 
-def test_the_readme_gets_its_rows_and_those_in_which_etcd_is_ahead(root):
+def test_the_readme_counts_and_the_chart_sorts_all_rows(root):
     report.record([_line(row, 100, 100, 100) for row in ROWS.values()], ABOUT, root)
-    counts = (
-        f"{results.ETCD_LEADS} of the compiled build in {{}} of the {len(ROWS)} recorded comparisons, "
-        "and of the interpreted build in {}"
-    )
-    assert f"{counts.format(0, 0)}.\n\nMeasured" in (root / "README.md").read_text()
-    rate, cost, idle = ROWS["put-1024"], ROWS["kubernetes-deadlines"], ROWS["idle-memory"]
-    report.record(
-        [_line(rate, 400, 200, 800), _line(cost, 400, 300, 200), _line(idle, 10, 30, 20)], ABOUT, root
-    )
+    rate, idle = ROWS["put-1024"], ROWS["idle-memory"]
+    report.record([_line(rate, 400, 40, 4000), _line(idle, 10, 30, 20)], ABOUT, root)
     readme = (root / "README.md").read_text()
-    assert f"| {cost.title} | 400 µs | 300 µs (0.75x) | 200 µs (0.50x) |" in readme
-    assert readme.partition(counts.format(1, 2))[2].split("\n\n")[1] == f"- {idle.title} (2.00x)"
+    counts = re.findall(rf"\*\*(\w+)\*\*.* etcd is ahead in (\d+) of all {len(ROWS)} rows\.", readme)
+    assert counts == [("Compiled", "1"), ("Interpreted", "2")]
     assert "2026-01-02, on 96 cores" in readme
+
+    drawn, known = ElementTree.parse(root / results.CHART).getroot(), {row.title for row in ROWS.values()}
+    titles = [element.text for element in drawn if element.text in known]
+    assert (titles[0], titles[-1], len(titles)) == (idle.title, rate.title, len(ROWS))
+    equal, tenfold, tenth = (float(mark.get("cx")) for mark in drawn.findall("{*}circle")[-3:])
+    assert drawn.find("*[@class='etcd']").get("d").startswith(f"M{equal} ")
+    assert 0 < tenfold - equal == pytest.approx(equal - tenth, abs=0.2)
+
+
+def test_the_readme_shows_the_range_of_the_rounds_and_stays_short(root):
+    rounds = dict.fromkeys(SERVERS, tuple(map(Sample, (20, 80, 30)))) | {"etcd": [*map(Sample, (10, 20, 10))]}
+    report.record(report.lines(dict.fromkeys(ROWS, rounds)), ABOUT, root)
+    readme = (root / "README.md").read_text()
+    assert readme.count(": compiled 3.00x (2.00x to 4.00x in 3 rounds), interpreted 3.00x.") == 2
+    assert len(readme.split()) < 1000
+
+
+def test_a_deleted_row_leaves_the_results(root):
+    before, cells = (root / RESULTS).read_text(), _line(_row(COST, None), 1, 2, 3).cells(SERVERS)
+    (root / RESULTS).write_text(
+        results.updated(before, "Gone", [""] * 6, [cells], ABOUT | {"commit": "Gone"})
+    )
+    report.record([_line(ROWS["put-1"], 1, 2, 3)], ABOUT, root)
+    assert "Gone" not in (root / RESULTS).read_text()
 
 
 def test_the_cost_of_authentication_is_the_median_of_the_pairs(root):
@@ -233,7 +250,7 @@ def test_the_recorded_rows_exist_and_name_their_runs():
     used = {row[-1] for section in sections for row in results.read(text, section).values()}
     assert used == set(results.read(text, "Runs"))
     assert not re.search(r"not recorded|\btargets?\b", text), "only results with known conditions belong here"
-    assert results.read(readme, results.HEADLINES)
+    assert chart.svg(results.costs(text)) == (results.ROOT / results.CHART).read_text()
     assert results.with_headlines(readme, text) == readme
     page = (results.ROOT / results.SIZING_PAGE).read_text()
     assert results.with_sizing(page, text) == page

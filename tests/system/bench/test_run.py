@@ -56,7 +56,11 @@ def test_deferred_writes_are_counted() -> None:
         TemporaryDirectory(dir=servers.OUT) as folder,
         started(part, servers.etcd(), QUICK, Path(folder)) as bench,
     ):
-        assert footprint.written(put, bench).value > 2000, "once in the log, and once in the database"
+        if footprint.device_statistics(bench.scratch).exists():
+            assert footprint.written(put, bench).value > 2000, "once in the log, and once in the database"
+        else:
+            with pytest.raises(LoadError, match="not on a block device"):
+                footprint.written(put, bench)
 
 
 def test_a_member_is_killed_under_writes(tmp_path: Path) -> None:
@@ -173,8 +177,9 @@ def test_three_members_are_loaded_and_lose_their_leader(tmp_path: Path) -> None:
     assert 50 < samples["kill-leader"].value < 60_000
 
 
-def test_big_requests_run_beside_small_ones(tmp_path: Path) -> None:
+@pytest.mark.parametrize("server", [KVORUM, servers.etcd()], ids=["kvorum", "etcd"])
+def test_big_requests_run_beside_small_ones(tmp_path: Path, server) -> None:
     peers.program("h2load")
-    wanted = ["wait-keys", "time-keys", "wait-nested", "wait-delete"]
-    samples = measured(wanted, KVORUM, replace(QUICK, keys=1000), tmp_path)
+    wanted = ["wait-keys", "time-keys", "wait-delete", *(["wait-nested"] if server is KVORUM else [])]
+    samples = measured(wanted, server, replace(QUICK, keys=1000), tmp_path)
     assert [name for name, sample in samples.items() if sample.value > 0] == wanted
