@@ -43,14 +43,22 @@ LENGTH_FLAGS: Final = (0, *(((0x80 | n) << 56) for n in range(1, 8)))
 
 def encode_frame(record_type: int, crc: int, data: bytes | None) -> bytes:
     """Encode one record as a frame; ``crc`` already covers ``data``. ``data`` may be None."""
+    parts: list[bytes] = []
+    _add_frame(parts, record_type, crc, b"", data)
+    return b"".join(parts)
+
+
+def _add_frame(parts: list[bytes], record_type: int, crc: int, head: bytes, data: bytes | None) -> None:
+    """Append the frame of a record with the content ``head + data``, without copying ``data``."""
     if data is None:
-        record = b"\x08%c\x10%b" % (record_type, varint(crc))
+        start, data = b"\x08%b\x10%b" % (SHORT_VARINTS[record_type], varint(crc)), b""
     else:
-        length = SHORT_VARINTS[len(data)] if len(data) < SHORT else varint(len(data))
-        record = b"\x08%b\x10%b\x1a%b%b" % (SHORT_VARINTS[record_type], varint(crc), length, data)
-    size = len(record)
+        size = len(head) + len(data)
+        length = SHORT_VARINTS[size] if size < SHORT else varint(size)
+        start = b"\x08%b\x10%b\x1a%b%b" % (SHORT_VARINTS[record_type], varint(crc), length, head)
+    size = len(start) + len(data)
     pad = -size & 7
-    return b"".join((LENGTH.pack(size | LENGTH_FLAGS[pad]), record, _PADDING[pad]))
+    parts += LENGTH.pack(size | LENGTH_FLAGS[pad]), start, data, _PADDING[pad]
 
 
 def encode_head(metadata: bytes, crc: int, state: HardState | None) -> tuple[bytes, int]:
@@ -90,11 +98,11 @@ def encode_batch(entries: Sequence[Entry], state: HardState | None, crc: int) ->
             parts.append(data)
             parts.append(_PADDING[pad])
         else:
-            parts.append(encode_frame(ENTRY_TYPE, crc, head + data))
+            _add_frame(parts, ENTRY_TYPE, crc, head, data)
     if state is not None:
         data = encode_hard_state(state)
         crc = crc32c(data, crc)
-        parts.append(encode_frame(STATE_TYPE, crc, data))
+        _add_frame(parts, STATE_TYPE, crc, b"", data)
     return b"".join(parts), crc
 
 
