@@ -6,8 +6,9 @@ The IDs of members and clusters are hashes, so that every member computes the sa
 
 import hashlib
 from collections.abc import Iterable, Sequence
-from typing import Final, final
+from typing import Final
 
+from kvorum.base.subclasses import mypyc_attr
 from kvorum.proto.wire import varint
 
 _HIGHEST_BIT: Final = 1 << 49
@@ -37,7 +38,7 @@ def cluster_id(member_ids: Iterable[int]) -> int:
     return _first_eight(b"".join(m.to_bytes(8, "big") for m in sorted(member_ids)))
 
 
-@final
+@mypyc_attr(allow_interpreted_subclasses=True)
 class RequestIdGenerator:
     """Generates request IDs that no other member and no earlier run of this member uses.
 
@@ -61,7 +62,7 @@ class RequestIdGenerator:
 
     def next(self) -> int:
         """Return the next ID, an unsigned 64-bit number."""
-        self.next_varint()
+        RequestIdGenerator.next_varint(self)  # the simulator's override observes only the IDs of entries
         return self._high << 14 | self._low
 
     def next_varint(self) -> bytes:

@@ -11,9 +11,8 @@ import shutil
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, cast, final
+from typing import TYPE_CHECKING, Final, final
 
-from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.config.settings import Config
 from kvorum.errors import ERR_STOPPED
 from kvorum.member.assembly import Host, assemble
@@ -313,7 +312,7 @@ class SimulatedMember:
             wal, self.machine, process, lambda written: cluster.raft_checker.durable(self, written)
         )
         background = BackgroundThread(self.machine, process, self.fail)
-        ids = ObservedIds(RequestIdGenerator(cluster.dice.getrandbits(63)), cluster.oracle.assign_id)
+        ids = ObservedIds(cluster.dice.getrandbits(63), cluster.oracle.assign_id)
         host = Host(
             timers=process,
             call_soon=process.call_soon,
@@ -325,7 +324,7 @@ class SimulatedMember:
             sender=ObservedSender(peers.notices, lambda message: cluster.sent(self, message)),
             connections=peers.connections,
             is_sending_snapshot=peers.peering.source.in_flight if cluster.profile.keeps_log else _never,
-            ids=cast("RequestIdGenerator", ids),
+            ids=ids,
             failed=self.fail,
             removed=self._removed,
             wall_clock=lambda: int(self.machine.wall_seconds() * 1e9),

@@ -49,22 +49,18 @@ def new_connection() -> CallConnection:
 
 
 @final
-class ObservedIds:
+class ObservedIds(RequestIdGenerator):
     """A member's request IDs. ``given`` is called with each ID that belongs to a client's operation."""
 
-    def __init__(self, ids: RequestIdGenerator, given: Callable[[int, int], None]) -> None:
-        self._ids: Final = ids
+    def __init__(self, random_start: int, given: Callable[[int, int], None]) -> None:
+        super().__init__(random_start)
         self._given: Final = given
         self.operation = 0
         """The number of the operation that the member handles right now, or 0."""
 
-    def next(self) -> int:
-        """Return the next ID."""
-        return self._ids.next()
-
     def next_varint(self) -> bytes:
         """Return the next ID as the varint that an entry carries."""
-        request_id = self._ids.next_varint()
+        request_id = super().next_varint()
         if self.operation:
             self._given(read_varint(request_id, 0)[0], self.operation)
         return request_id
