@@ -342,7 +342,7 @@ class Backend:
         try:
             recover_file(path)
             if not is_new and paths.exists(path) and (paths.getsize(path) or not paths.isfile(path)):
-                check_structure(path)
+                check_structure(path, may_map=True)
             _reserve_lock_file(path)
             self._open(map_bytes, synced)
             if member_sync is not None:  # a new file is durable before it has a record

@@ -36,6 +36,8 @@ from kvorum.storage.wal.record import (
 
 SECTOR_BYTES: Final = 512
 """The smallest unit that a disk writes atomically (etcd ``minSectorSize``)."""
+_SHORT_LENGTH_ENDS: Final = [LENGTH.pack(flags)[2:] for flags in LENGTH_FLAGS]
+"""By the padding, the last six bytes of the length field of a record below 64 KiB."""
 
 
 class DamagedRecordError(Exception):
@@ -141,12 +143,11 @@ class SegmentDecoder:
         body = at + 8
         if segment[body : body + 3] != b"\x08\x02\x10" or not self.chained:
             return None
-        (field,) = LENGTH.unpack_from(segment, at)
-        size = field & 0xFFFFFFFFFFFFFF
+        size = segment[at] + 256 * segment[at + 1]
         pad = -size & 7
         end = body + size
         if (
-            field != size | LENGTH_FLAGS[pad]
+            segment[at + 2 : body] != _SHORT_LENGTH_ENDS[pad]
             or not 139 <= size < 16395
             or end + pad > len(segment)
             or segment[body + 8] != 0x1A

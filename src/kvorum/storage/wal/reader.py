@@ -13,9 +13,11 @@ to entries before the start. A snapshot from the leader replaces the whole log.
 """
 
 from collections.abc import Callable
+from itertools import repeat
 from typing import Final, final
 
 from kvorum.base.limits import MAX_PLAUSIBLE_TERM
+from kvorum.base.steps import interruptible
 from kvorum.proto import record_pb2
 from kvorum.raft.codec import CodecError, decode_conf_state, decode_entry
 from kvorum.raft.types import Entry, HardState
@@ -114,7 +116,9 @@ class LogReader:
         decoder = SegmentDecoder(segment, self.crc, chained=self._chained, is_last=is_last)
         has_head = False  # a segment gets its name only when its metadata is durable
         try:
-            while decoder.next_entry() is not None or decoder.advance():
+            for _ in interruptible(repeat(None)):
+                if decoder.next_entry() is None and not decoder.advance():
+                    break
                 kind = decoder.type
                 if kind == ENTRY_TYPE:
                     if self._decodes_entries:
@@ -136,8 +140,8 @@ class LogReader:
             if error.torn and has_head:
                 raise TornTailError(path, error.offset) from None
             raise CorruptWalError(path, error.offset, error.reason) from None
-        except CodecError as error:
-            raise CorruptWalError(path, decoder.start, str(error)) from None
+        except CodecError as invalid:
+            raise CorruptWalError(path, decoder.start, str(invalid)) from None
         finally:
             self.crc = decoder.crc
             self._chained = decoder.chained

@@ -1,14 +1,15 @@
 """Read the pages of a database file without LMDB, and check each page on its own.
 
 LMDB trusts its file. A missing or wrong page ends the process with a signal, or makes a table silently
-shorter. This module uses ``pread`` and no memory map, so the same page raises ``PageError``. ``walk.py``
-follows the trees.
+shorter. This module reads with system calls, so the same page raises ``PageError``. ``walk.py`` follows the
+trees.
 
 Layout: LMDB's ``mdb.c`` (``MDB_page``, ``MDB_node``, ``MDB_db`` and ``MDB_meta``), releases 0.9 and 1.0, on a
 64-bit little-endian machine. Kvorum uses no duplicate keys and no other order than that of the bytes, so the
 flags for these count as damage.
 """
 
+import mmap
 import os
 import struct
 from collections.abc import Callable
@@ -39,6 +40,7 @@ _unpack_header: Final[Callable[[bytes], tuple[int, int, int, int, int]]] = struc
 """As above, with the ID of the transaction that wrote the page after the page number."""
 _unpack_node: Final[Callable[[bytes, int], tuple[int, int, int]]] = struct.Struct("<IHH").unpack_from
 """The size of the value, flags, and the size of the key. A branch has a page number in the first two."""
+_unpack_number: Final[Callable[[bytes, int], tuple[int]]] = struct.Struct("<Q").unpack_from
 _NODE_BYTES: Final = 8
 
 _BRANCH: Final = 1
@@ -135,9 +137,13 @@ class PageFile:
     """A database file that is open for reading. Call ``use`` before you read the pages of a tree.
 
     Its methods raise PageError for damage, which includes a bad sector, and OSError for other failures.
+
+    With ``may_map``, blocks that the kernel has read without an error are then accessed through a memory map,
+    which saves a system call for each large value. If such a block leaves the cache and fails the next time,
+    the process gets SIGBUS. So this is only for a caller that is about to read the same pages with LMDB.
     """
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, may_map: bool = False) -> None:
         check_regular(path)
         self.path: Final = path
         self._handle: Final = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -149,12 +155,16 @@ class PageFile:
         self._is_old = True
         self._blocks: list[int] = []
         self._sink = -1
+        self._may_map: Final = may_map
+        self._map: mmap.mmap | None = None
 
     def close(self) -> None:
         """Close the file."""
         os.close(self._handle)
         if self._sink >= 0:
             os.close(self._sink)
+        if self._map is not None:
+            self._map.close()
 
     def read(self, offset: int, size: int) -> bytes:
         """Return bytes of the file; fewer at its end."""
@@ -207,6 +217,9 @@ class PageFile:
         self._header, self._txn_id, self._last_page = meta.header_bytes, meta.txn_id, meta.last_page
         self._is_old = meta.header_bytes == _OLD_HEADER_BYTES
         self._blocks = [0] * (self._size // _BLOCK_BYTES + 1)
+        if self._may_map:
+            with suppress(OSError, ValueError):
+                self._map = mmap.mmap(self._handle, self._size, access=mmap.ACCESS_READ)
         if self._sink < 0:
             with suppress(OSError):
                 self._sink = os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
@@ -215,7 +228,8 @@ class PageFile:
         """Return the first ``size`` bytes of a page."""
         self._require(number)
         offset = number * self.page_bytes
-        self._is_readable(offset // _BLOCK_BYTES)
+        if self._is_readable(offset // _BLOCK_BYTES) and self._map is not None:
+            return self._map[offset : offset + size]
         data = self.read(offset, size)
         if len(data) < size:
             raise PageError(f"it is truncated before the end of page {number}")
@@ -306,7 +320,7 @@ class PageFile:
 
     def _first_page(self, page: bytes, at: int, number: int) -> int:
         """Return the page that a leaf names for a large value. LMDB 1.0 repeats that page's header there."""
-        first = int.from_bytes(page[at : at + 8], "little")
+        first = _unpack_number(page, at)[0] if at + 8 <= len(page) else NO_PAGE
         if self._is_old:
             return first
         if int.from_bytes(page[at + 8 : at + 16], "little") > self._txn_id:

@@ -42,7 +42,9 @@ class Lost(NamedTuple):
     fault: str
 
 
-def check_structure(path: str, tables: Collection[bytes] | None = None, *, as_synced: bool = False) -> None:
+def check_structure(
+    path: str, tables: Collection[bytes] | None = None, *, as_synced: bool = False, may_map: bool = False
+) -> None:
     """Check the newest commit of a file.
 
     A member may write to the file meanwhile if the caller has begun a read transaction on it before, and
@@ -52,13 +54,14 @@ def check_structure(path: str, tables: Collection[bytes] | None = None, *, as_sy
         path: the database.
         tables: check only these and the table of tables, for a reader that needs no others.
         as_synced: check the last synced commit instead, to which a start returns (``sync_record.py``).
+        may_map: see ``PageFile``.
 
     Raises:
         DamagedDatabaseError: LMDB must not read the file.
         BackendError: a later release of LMDB has written it.
         OSError: it cannot be opened.
     """
-    with closing(PageFile(path)) as file:
+    with closing(PageFile(path, may_map)) as file:
         finish(check_in_steps(file, tables, as_synced))
 
 
