@@ -1,7 +1,9 @@
 """Messages as JSON, compared with protobuf's own library."""
 
+import io
 import json
 import random
+from functools import partial
 from typing import Any
 
 import pytest
@@ -77,6 +79,36 @@ def test_every_message_is_written_and_read_like_protobuf(monkeypatch: pytest.Mon
             for names in (True, False):
                 text = json_format.MessageToJson(message, preserving_proto_field_name=names)
                 assert parse(type(message), first_value(text.encode())) == message
+
+
+@pytest.mark.parametrize("part_bytes", [7, 1000, 1 << 20])
+def test_many_key_values_are_written_like_protobuf_wherever_their_parts_end(part_bytes: int) -> None:
+    chance = random.Random(part_bytes)
+    kvs = [
+        {
+            "key": b"%d" % number,
+            "value": chance.randbytes(40_000 if number == 90 else chance.choice((0, 1, 50, 2000))),
+            **{
+                name: chance.choice((0, 1, 300, 2**62, -1))
+                for name in ("create_revision", "mod_revision", "version", "lease")
+            },
+        }
+        for number in range(100)
+    ]
+    for message in (
+        rpc_pb2.RangeResponse(header={"revision": 3}, kvs=kvs, more=True, count=200),
+        # The tag after the last key-value of the first response is that of a key-value.
+        rpc_pb2.TxnResponse(
+            responses=[{"response_delete_range": {"prev_kvs": some}} for some in (kvs, kvs[:2])]
+        ),
+        rpc_pb2.WatchResponse(events=[{"kv": kv, "prev_kv": kvs[0]} for kv in kvs]),
+    ):
+        data, pieces = message.SerializeToString(), []
+        read = partial(io.BytesIO(data).read, part_bytes)
+        list(to_json.write_parts(message.DESCRIPTOR, read, len(data), pieces))
+        assert json.loads(b"".join(pieces)) == json_format.MessageToDict(
+            message, preserving_proto_field_name=True
+        )
 
 
 @pytest.mark.parametrize("count", [1, to_json.STEP_BYTES])

@@ -7,8 +7,7 @@ encoded would become another key.
 import json
 import re
 from binascii import a2b_base64
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Callable
 from functools import cache
 from typing import Any, Final, TypeAlias, TypeVar, cast, final
 
@@ -46,7 +45,7 @@ def first_value(text: bytes) -> object:
     Raises:
         JsonError: the text is not JSON, or has so many elements that parsing them would block the member.
     """
-    if sum(map(text.count, (b"{", b"[", b","))) > MAX_REQUEST_ELEMENTS:
+    if len(text) > MAX_REQUEST_ELEMENTS and sum(map(text.count, (b"{", b"[", b","))) > MAX_REQUEST_ELEMENTS:
         raise JsonError("too many elements")
     try:
         decoded = text.decode().lstrip(_SPACE)
@@ -165,7 +164,7 @@ class _Field:
 
 
 @cache
-def _fields_of(kind: Descriptor) -> Mapping[str, _Field]:
+def _fields_of(kind: Descriptor) -> dict[str, _Field]:
     """Return the fields of a message by their names in the file and in JSON (``rangeEnd``)."""
     return {name: _Field(field) for field in kind.fields for name in (field.name, field.json_name)}
 
@@ -263,8 +262,10 @@ def _from_base64(value: object) -> bytes:
     if not isinstance(value, str) or not value.isascii():  # other text takes long to translate
         raise ValueError("no base64")
     if _is_padded(value):
-        with suppress(ValueError):
+        try:
             return a2b_base64(value, strict_mode=True)
+        except ValueError:
+            pass  # the other alphabet, or line ends
     text = value.translate(_TO_STANDARD)
     if "=" in text and not _is_padded(text):
         raise ValueError("wrong padding")

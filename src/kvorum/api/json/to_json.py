@@ -7,7 +7,7 @@ is written in steps, and need not be in memory as a whole.
 
 import json
 from binascii import b2a_base64
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import cache
 from typing import Any, Final, TypeAlias, final
 
@@ -16,7 +16,8 @@ from google.protobuf.message import DecodeError, Message
 
 from kvorum.base.steps import Steps, finish
 from kvorum.proto.descriptors import is_repeated, message_class
-from kvorum.proto.wire import delimited, varint
+from kvorum.proto.kv_pb2 import Event, KeyValue
+from kvorum.proto.wire import delimited, read_varint, varint
 
 _ToText: TypeAlias = Callable[[Any], str]
 
@@ -24,6 +25,8 @@ STEP_BYTES: Final = 32 * 1024
 """Bytes of a message that are written at once, in about a millisecond."""
 _MESSAGE_BYTES: Final = 300
 """Time to write a message, besides that for its bytes, as a number of bytes."""
+_KEY_VALUE_BYTES: Final = 60
+"""The same for a key-value or an event that is parsed together with its neighbours."""
 _PART_BYTES: Final = 8 * 1024
 """The same for getting the next part of a message, which may be read from the store."""
 _BASE64_STEP_BYTES: Final = 3 * 32 * 1024
@@ -34,6 +37,9 @@ _AS_TEXT: Final = (
     FieldDescriptor.TYPE_INT64,
     FieldDescriptor.TYPE_UINT64,
 )
+_PARSED_TOGETHER: Final = (KeyValue.DESCRIPTOR, Event.DESCRIPTOR)
+_HEAD_BYTES: Final = 11
+"""The longest tag and length of such a message."""
 _STRINGS: Final = (FieldDescriptor.TYPE_BYTES, FieldDescriptor.TYPE_STRING)
 
 
@@ -79,26 +85,42 @@ _quoted: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 def _text(message: Message) -> str:
     """Return the JSON of a message. Text is joined directly, because ``json`` would need twice the time."""
-    writers = _writers(message.DESCRIPTOR)
+    kind: Any = type(message)
+    writers = _writers(kind)
     fields = []
     for field, value in message.ListFields():
-        name, to_text = writers[field.number]
+        name, to_text = writers[field]
         fields.append(name + to_text(value))
     return "{" + ",".join(fields) + "}"
 
 
+def _key_value_text(kv: KeyValue) -> str:
+    """Return what ``_text`` does, without its lookups for each field. Most of all output is key-values."""
+    key, create, mod, version = kv.key, kv.create_revision, kv.mod_revision, kv.version
+    if not (key and create and mod and version):
+        return _text(kv)
+    value, lease = kv.value, kv.lease
+    rest = f',"value":{_base64(value)}' if value else ""
+    if lease:
+        rest += f',"lease":"{lease}"'
+    return (
+        f'{{"key":{_base64(key)},"create_revision":"{create}","mod_revision":"{mod}",'
+        f'"version":"{version}"{rest}}}'
+    )
+
+
 @cache
-def _writers(kind: Descriptor) -> Mapping[int, tuple[str, _ToText]]:
-    """Return the beginning of each field's text, and what writes its value, by number."""
-    return {field.number: (f'"{field.name}":', _writer(field)) for field in kind.fields}
+def _writers(kind: Any) -> dict[object, tuple[str, _ToText]]:
+    """Return the beginning of each field's text, and what writes its value, for a class of messages."""
+    return {field: (f'"{field.name}":', _writer(field)) for field in kind.DESCRIPTOR.fields}
 
 
 def _writer(field: FieldDescriptor) -> _ToText:
     to_text: _ToText
     if field.message_type is not None:
-        to_text = _text
+        to_text = _key_value_text if field.message_type is KeyValue.DESCRIPTOR else _text
     elif field.type in _AS_TEXT:
-        to_text = '"{}"'.format
+        to_text = _number_text
     elif field.type == FieldDescriptor.TYPE_BYTES:
         to_text = _base64
     elif field.enum_type is not None:
@@ -109,8 +131,12 @@ def _writer(field: FieldDescriptor) -> _ToText:
     return (lambda items: "[" + ",".join(map(to_text, items)) + "]") if is_repeated(field) else to_text
 
 
+def _number_text(number: object) -> str:
+    return f'"{number}"'
+
+
 def _base64(value: bytes) -> str:
-    return '"' + b2a_base64(value, newline=False).decode() + '"'
+    return f'"{b2a_base64(value, newline=False).decode()}"'
 
 
 @final
@@ -159,6 +185,18 @@ class _Input:
             self._at = len(parts[-1])
         return b"".join(parts)
 
+    def take_repeats(self, tag: int, most: int) -> bytes:
+        """Read whole fields with this one-byte tag, within ``most`` bytes, the part and the step."""
+        ahead = bytes(self._part[self._at : self._at + min(most, STEP_BYTES)])
+        size = 0
+        while size + _HEAD_BYTES <= len(ahead) and ahead[size] == tag and self.work + size < STEP_BYTES:
+            length, start = read_varint(ahead, size + 1)
+            if start + length > len(ahead):
+                break
+            size = start + length
+            self.work += _KEY_VALUE_BYTES
+        return self.take(size)
+
 
 def _write_large(kind: Descriptor, source: _Input, size: int, pieces: list[bytes]) -> Steps[None]:
     """Add the JSON of the next ``size`` bytes to ``pieces``, in one pass.
@@ -190,6 +228,10 @@ def _write_large(kind: Descriptor, source: _Input, size: int, pieces: list[bytes
                 before, after = b",", b"]" * is_repeated(field)
             if number > STEP_BYTES and field.type != FieldDescriptor.TYPE_STRING:
                 yield from _write_long_value(field, source, number, pieces)
+            elif field.message_type in _PARSED_TOGETHER:
+                first = delimited(varint(tag), source.take(number))
+                text = _write_parsed(kind, first + source.take_repeats(tag, end - source.position))
+                pieces.append(text[text.index(b"[") + 1 : -2])  # the elements of {"name":[...]}
             else:
                 pieces.append(_short_value(field, source.take(number)))
         source.work += _MESSAGE_BYTES
