@@ -66,8 +66,7 @@ class Metrics:
 
     def __init__(self) -> None:
         self._sources: dict[str, Source] = {}
-        self._leads: dict[str, dict[Labels, str]] = {}
-        """Text before the value in each metric's lines, by label values."""
+        self._texts: dict[str, _MetricText] = {}
 
     def bind(self, name: str, source: Source) -> None:
         """Expose a metric of the catalogue.
@@ -81,6 +80,7 @@ class Metrics:
         assert name in CATALOGUE, f"{name} is not in the catalogue"
         assert name not in self._sources, f"{name} is bound already"
         self._sources[name] = source
+        self._texts[name] = _MetricText(CATALOGUE[name])
 
     def bound(self) -> frozenset[str]:
         """Return the names of the exposed metrics."""
@@ -90,23 +90,35 @@ class Metrics:
         """Return all metrics, sorted by name, in the text exposition format 0.0.4."""
         lines: list[str] = []
         for name in sorted(self._sources):
-            metric, source = CATALOGUE[name], self._sources[name]
+            source = self._sources[name]
             values = source if isinstance(source, Histogram) else source()
-            lines.append(f"# HELP {name} {metric.help}\n# TYPE {name} {metric.type}\n")
-            if not isinstance(values, Mapping):
-                values = {(): values}
-            leads = self._leads.setdefault(name, {})
-            for labels in sorted(values):
-                value = values[labels]
-                if isinstance(value, Histogram):
-                    _add_histogram(lines, name, _label_text(metric, labels), value)
-                    continue
-                lead = leads.get(labels)
-                if lead is None:
-                    text = _label_text(metric, labels)
-                    lead = leads[labels] = f"{name}{{{text}}} " if text else f"{name} "
-                lines.append(f"{lead}{number(value) if value else 0}\n")
+            self._texts[name].add_to(lines, values if isinstance(values, Mapping) else {(): values})
         return "".join(lines).encode()
+
+
+@final
+class _MetricText:
+    """The lines of one metric. Most series do not change between two scrapes, and keep their text."""
+
+    __slots__ = ("_metric", "_series")
+
+    def __init__(self, metric: Metric) -> None:
+        self._metric: Final = metric
+        self._series: dict[Labels, tuple[object, str]] = {}
+        """The last value of each series and its text, in the order of the labels."""
+
+    def add_to(self, lines: list[str], values: Mapping[Labels, MetricValue]) -> None:
+        metric, series = self._metric, self._series
+        lines.append(f"# HELP {metric.name} {metric.help}\n# TYPE {metric.name} {metric.type}\n")
+        if series.keys() != values.keys():
+            series = self._series = {labels: series.get(labels, (None, "")) for labels in sorted(values)}
+        for labels, (last, text) in series.items():
+            value = values[labels]
+            current = (value.total, *value.counts) if isinstance(value, Histogram) else value
+            if current != last:
+                text = _series_text(metric.name, _label_text(metric, labels), value)
+                series[labels] = current, text
+            lines.append(text)
 
 
 def _label_text(metric: Metric, labels: Labels) -> str:
@@ -114,14 +126,18 @@ def _label_text(metric: Metric, labels: Labels) -> str:
     return ",".join(f'{name}="{escape(value)}"' for name, value in zip(metric.labels, labels, strict=True))
 
 
-def _add_histogram(lines: list[str], name: str, prefix: str, observed: Histogram) -> None:
-    lead = prefix + "," if prefix else ""
-    braces = f"{{{prefix}}}" if prefix else ""
+def _series_text(name: str, labels: str, value: MetricValue) -> str:
+    braces = f"{{{labels}}}" if labels else ""
+    if not isinstance(value, Histogram):
+        return f"{name}{braces} {number(value) if value else 0}\n"
+    lead = labels + "," if labels else ""
+    lines = []
     seen = 0
-    for bound, count in zip(_bound_texts(*observed.bounds), observed.counts, strict=True):
+    for bound, count in zip(_bound_texts(*value.bounds), value.counts, strict=True):
         seen += count
         lines.append(f'{name}_bucket{{{lead}le="{bound}"}} {seen}\n')
-    lines.append(f"{name}_sum{braces} {number(observed.total)}\n{name}_count{braces} {seen}\n")
+    lines.append(f"{name}_sum{braces} {number(value.total)}\n{name}_count{braces} {seen}\n")
+    return "".join(lines)
 
 
 @cache  # the catalogue has few lists of bounds, and formatting them would take a fifth of a scrape
