@@ -7,7 +7,7 @@ A piece is bytes, or *deferred*: then its bytes wait in a temporary file until t
 from collections.abc import Callable, Iterable
 from typing import Final, Protocol, TypeAlias, final
 
-_GATHERED_BYTES: Final = 240 * 1024
+GATHERED_BYTES: Final = 240 * 1024
 """Shorter parts of a response are joined into one piece."""
 
 
@@ -41,11 +41,15 @@ def keep_in_memory(data: bytes, _size: int) -> Piece:
 
 @final
 class PieceWriter:
-    """Collects the parts of a response that already has ``size`` bytes."""
+    """Collects the parts of a response that already has ``size`` bytes.
 
-    __slots__ = ("_keep", "_parts", "_parts_bytes", "_pieces", "_size")
+    Nothing is divided into pieces before the response exceeds ``undivided_bytes``.
+    """
 
-    def __init__(self, keep: Keep, size: int = 0) -> None:
+    __slots__ = ("_keep", "_parts", "_parts_bytes", "_pieces", "_size", "_undivided_bytes")
+
+    def __init__(self, keep: Keep, size: int = 0, undivided_bytes: int = 0) -> None:
+        self._undivided_bytes: Final = undivided_bytes
         self._keep: Final = keep
         self._size = size
         self._pieces: Final[list[Piece]] = []
@@ -56,18 +60,24 @@ class PieceWriter:
         """Append bytes. Returns the change in the memory that the response needs."""
         self._parts.append(part)
         self._parts_bytes += len(part)
-        if self._parts_bytes < _GATHERED_BYTES:
+        if self._parts_bytes < GATHERED_BYTES or self._size + self._parts_bytes <= self._undivided_bytes:
             return len(part)
-        piece = self.finish()[-1]
-        return len(part) - len(piece) + memory_of(piece)
+        return len(part) + self.end_piece()
+
+    def end_piece(self) -> int:
+        """Make a piece of the bytes that are in none yet. Returns the change in memory."""
+        size = self._parts_bytes
+        if not size:
+            return 0
+        self._size += size
+        self._pieces.append(self._keep(b"".join(self._parts), self._size))
+        self._parts.clear()
+        self._parts_bytes = 0
+        return memory_of(self._pieces[-1]) - size
 
     def finish(self) -> list[Piece]:
         """Return the pieces of everything that has been added."""
-        if self._parts_bytes:
-            self._size += self._parts_bytes
-            self._pieces.append(self._keep(b"".join(self._parts), self._size))
-            self._parts.clear()
-            self._parts_bytes = 0
+        self.end_piece()
         return self._pieces
 
 

@@ -23,6 +23,11 @@ class PieceReader:
         """Whether everything has been read."""
         return not self._pieces
 
+    @property
+    def is_in_memory(self) -> bool:
+        """Whether no piece is deferred."""
+        return all(isinstance(piece, bytes) for piece in self._pieces)
+
     def read(self) -> bytes:
         """Return the next bytes, which takes about a millisecond at most. Returns b"" at the end.
 

@@ -15,13 +15,14 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_checks
 from kvorum.api.v3.service import Responder, only_request, parse_streamed
 from kvorum.base import limits
-from kvorum.base.pieces import Keep, Piece, joined, memory_of
+from kvorum.base.pieces import Keep, PieceWriter
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import StreamCall
 from kvorum.proto.rpc_pb2 import RangeRequest
 from kvorum.proto.wire import varint
 from kvorum.runtime import failpoint
+from kvorum.runtime.piece_reader import PieceReader
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.tasks import checkpoint
 from kvorum.server.reads.reader import Reader
@@ -42,35 +43,43 @@ class _Chunks:
     """Cuts key-values into messages. Their number of keys doubles until they come near ``chunk_bytes``."""
 
     def __init__(self, keep: Keep, chunk_bytes: int) -> None:
-        self.messages: Final[deque[Piece]] = deque()
+        self.messages: Final[deque[PieceReader]] = deque()
         self._keep: Final = keep
         self._chunk_bytes: Final = chunk_bytes
         self._limit = INITIAL_STREAM_CHUNK_LIMIT
-        self._kvs: list[bytes] = []
-        self._kvs_bytes = self._size = self._memory_bytes = 0
+        self._keys = self._kvs_bytes = self._size = 0
+        self._writer = self._new_writer()
+
+    def _new_writer(self) -> PieceWriter:
+        """Begin a message. One that ends in the spool must begin there, because no pool counts its memory."""
+        return PieceWriter(self._keep, self._size, limits.KEPT_STREAM_BYTES)
 
     def add(self, kvs: list[bytes]) -> int:
         """Take the next key-values. Returns the change in memory."""
-        before = self._memory_bytes + self._kvs_bytes
+        change = 0
         while kvs:
-            if len(self._kvs) == self._limit or self._kvs_bytes >= self._chunk_bytes:
-                self.end_chunk()
-            room = self._limit - len(self._kvs)
+            if self._keys == self._limit or self._kvs_bytes >= self._chunk_bytes:
+                change += self.end_chunk()
+            room = self._limit - self._keys
             some, kvs = kvs[:room], kvs[room:]
-            self._kvs += some
-            self._kvs_bytes += sum(map(len, some))
-        return self._memory_bytes + self._kvs_bytes - before
+            fields = ranges.encode(some, 0, False)
+            self._keys += len(some)
+            self._kvs_bytes += len(fields)
+            change += self._writer.add(fields)
+        return change
 
-    def end_chunk(self, header: bytes = b"", count: int = 0, more: bool = False) -> None:
-        """Make a message of the key-values that are in none yet."""
-        body = ranges.encode(self._kvs, count, more)
-        message = b"".join((_RANGE_RESPONSE_TAG, varint(len(header) + len(body)), header, body))
-        self._size += len(message)
-        self.messages.append(self._keep(message, self._size))
-        self._memory_bytes += memory_of(self.messages[-1])
-        self._kvs, self._kvs_bytes = [], 0
-        if len(body) < self._chunk_bytes // 2:
+    def end_chunk(self, header: bytes = b"", count: int = 0, more: bool = False) -> int:
+        """Make a message of the key-values that are in none yet. Returns the change in memory."""
+        change, tail = self._writer.end_piece(), ranges.encode((), count, more)
+        size = self._kvs_bytes + len(tail)
+        head = _RANGE_RESPONSE_TAG + varint(len(header) + size) + header
+        self.messages.append(PieceReader([head, *self._writer.finish(), tail]))
+        self._size += size
+        self._writer = self._new_writer()
+        self._keys = self._kvs_bytes = 0
+        if size < self._chunk_bytes // 2:
             self._limit = min(self._limit * 2, MAX_STREAM_CHUNK_LIMIT)
+        return change
 
 
 @final
@@ -134,7 +143,7 @@ class RangeStreams:
         """Send the whole answer of a RangeStream."""
         backlog = self._backlogs.setdefault(call.connection, _Backlog())
         backlog.streams += 1
-        rest: deque[Piece] = deque()
+        rest: deque[PieceReader] = deque()
         try:
             read = partial(self._read, call, request, backlog, rest)
             while True:
@@ -146,16 +155,18 @@ class RangeStreams:
             while rest:
                 await checkpoint(scheduler_of(self.reader.timers).long, call.connection)
                 await call.caught_up()
-                backlog.subtract(len(rest[0]))
+                backlog.subtract(rest[0].length)
                 _send(call, rest.popleft())
         finally:
-            backlog.subtract(sum(map(len, rest)))
+            backlog.subtract(sum(message.length for message in rest))
             rest.clear()
             backlog.streams -= 1
             if not backlog.streams:
                 del self._backlogs[call.connection]
 
-    def _read(self, call: StreamCall, request: RangeOp, backlog: _Backlog, rest: deque[Piece]) -> Steps[bool]:
+    def _read(
+        self, call: StreamCall, request: RangeOp, backlog: _Backlog, rest: deque[PieceReader]
+    ) -> Steps[bool]:
         """Read the range, send the chunks that are in memory, and leave the others in ``rest``.
 
         Returns False if other responses have filled the connection while this read waited for its turn.
@@ -173,14 +184,14 @@ class RangeStreams:
         chunks = _Chunks(spool.for_read(limits.KEPT_STREAM_BYTES), self.chunk_bytes)
         revision, count, more = yield from ranges.find_in_steps(view, request, chunks.add)
         chunks.end_chunk(self.responder.header(revision), count, more)
-        while chunks.messages and isinstance(chunks.messages[0], bytes):
+        while chunks.messages and chunks.messages[0].is_in_memory:
             _send(call, chunks.messages.popleft())  # the connection counts its memory
         rest += chunks.messages
-        backlog.unsent_bytes += sum(map(len, rest))
+        backlog.unsent_bytes += sum(message.length for message in rest)
         return True
 
 
-def _send(call: StreamCall, message: Piece) -> None:
+def _send(call: StreamCall, message: PieceReader) -> None:
     if failpoint.enabled:
         failpoint.hit("beforeRangeStreamChunk")
-    call.queue_pieces([joined([message])])
+    call.queue_pieces([*iter(message.read, b"")])

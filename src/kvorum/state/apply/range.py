@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final, TypeAlias, final
 
 from kvorum import errors
-from kvorum.base.pieces import Keep, Piece, PieceWriter, keep_in_memory
+from kvorum.base.pieces import GATHERED_BYTES, Keep, Piece, PieceWriter, keep_in_memory
 from kvorum.base.steps import Steps
 from kvorum.proto.rpc_pb2 import RangeRequest
 from kvorum.proto.wire import SHORT, SHORT_VARINTS, varint
@@ -23,19 +23,22 @@ from kvorum.storage.mvcc.keyvalue import key_of as key_of
 from kvorum.storage.mvcc.keyvalue import mod_revision_of as mod_revision_of
 from kvorum.storage.mvcc.keyvalue import value_of, without_value
 from kvorum.storage.mvcc.revision import REVISION_BYTES, main_of
+from kvorum.storage.mvcc.scan import STEP_BYTES, Scan
 from kvorum.storage.mvcc.scan import STEP_KEYS as STEP_KEYS
-from kvorum.storage.mvcc.scan import Scan
 from kvorum.storage.mvcc.scan import StoreReplacedError as StoreReplacedError
 from kvorum.storage.mvcc.sorting import MOST_TOP_ITEMS, TopItems
 from kvorum.storage.mvcc.sorting import Sorter as Sorter
 from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError
-from kvorum.storage.mvcc.view import ReadView
+from kvorum.storage.mvcc.view import ReadView, has_few_keys
 from kvorum.storage.mvcc.write import WriteTxn
 
 _NONE: Final = int(RangeRequest.SortOrder.NONE)
 _DESCEND: Final = int(RangeRequest.SortOrder.DESCEND)
 _KEY: Final = int(RangeRequest.SortTarget.KEY)
 _VALUE: Final = int(RangeRequest.SortTarget.VALUE)
+
+_PIECE_MARGIN_BYTES: Final = 2 * STEP_KEYS
+"""A record is up to two bytes longer than its field in a response, and a batch should fill a piece."""
 
 _KVS_TAG: Final = b"\x12"
 _MORE: Final = b"\x18\x01"
@@ -65,7 +68,7 @@ def is_by_key(r: RangeOp) -> bool:
 def execute_if_small(view: Readable, r: RangeOp) -> bytes | None:
     """Return the response to ``r`` without its header, or None if it needs ``execute_in_steps``.
 
-    One key, a count and a range of few keys need no scan.
+    One key, a count and a range of few keys need no steps.
 
     Raises:
         EtcdError: ERR_COMPACTED, ERR_FUTURE_REV.
@@ -73,13 +76,31 @@ def execute_if_small(view: Readable, r: RangeOp) -> bytes | None:
     if not r.range_end:
         return _one(view, r)
     if r.sort_target or r.sort_order == _DESCEND or r.revision or r.keys_only or r.is_bounded:
-        return None
+        is_small = view.at_head and has_few_keys(view.store, r.key, r.range_end, r.revision)
+        return _execute_in_one_step(view, r) if is_small and r.sort_target != _VALUE else None
     if r.count_only:
         if not view.at_head:
             return None
         return encode((), view.range(r.key, r.range_end, count_only=True).count, False)
     few = view.small_range(r.key, r.range_end, r.limit)
     return None if few is None else encode(few.kvs, few.count, 0 < len(few.kvs) < few.count)
+
+
+def _execute_in_one_step(view: Readable, r: RangeOp) -> bytes | None:
+    """Return the response, or None if large values or many changes need a second step."""
+    kvs: list[bytes] = []
+    steps = find_in_steps(view, r, partial(_collect, kvs))
+    try:
+        next(steps)
+    except StopIteration as end:
+        return encode(kvs, end.value[1], end.value[2])
+    steps.close()
+    return None
+
+
+def _collect(kvs: list[bytes], found: list[bytes]) -> int:
+    kvs.extend(found)
+    return sum(map(len, found))
 
 
 Selected = tuple[int, list[bytes], int, bool]
@@ -94,12 +115,7 @@ def select_in_steps(view: Readable, r: RangeOp) -> Steps[Selected]:
         StoreReplacedError: start again.
     """
     kvs: list[bytes] = []
-
-    def take(found: list[bytes]) -> int:
-        kvs.extend(found)
-        return sum(map(len, found))
-
-    revision, count, more = yield from find_in_steps(view, r, take)
+    revision, count, more = yield from find_in_steps(view, r, partial(_collect, kvs))
     return revision, kvs, count, more
 
 
@@ -163,8 +179,18 @@ class _Page:
 
     def read(self) -> None:
         """Pass on the key-values of the scan's next step."""
-        limit = min(self.room + 1, STEP_KEYS)
-        self._pass_on(self._scan.read_without_values(limit) if self._keys_only else self._scan.read(limit))
+        scan, limit = self._scan, min(self.room + 1, STEP_KEYS)
+        if self._keys_only:
+            self._pass_on(scan.read_without_values(limit))
+            return
+        # Each piece of the response is finished while its bytes are in the processor's cache.
+        size = 0
+        while size + GATHERED_BYTES <= STEP_BYTES:
+            kvs = scan.read(limit, GATHERED_BYTES + _PIECE_MARGIN_BYTES)
+            self._pass_on(kvs)
+            if self.more or not scan.has_unread:
+                break
+            size += sum(map(len, kvs))
 
     def add(self, kvs: list[bytes]) -> None:
         """Pass on the next key-values."""

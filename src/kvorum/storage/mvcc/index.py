@@ -290,6 +290,21 @@ class KeyIndex:
                 states.append(_loaded_state(found, kv, key_end(kv), len(kv))[0])
         return states, []
 
+    def count_known(self, key: bytes, end: bytes | None) -> int:
+        """Return how many keys a read of the range at an old revision visits, including deleted ones."""
+        return self._live.count(key, end) + self._dead.count(key, end)
+
+    def count_at(self, keys: list[bytes], bound: bytes) -> int:
+        """Return how many of the keys existed at the bound, which comes from ``after_main``."""
+        parts, next_main = self._head.parts, bound[:8]
+        count = 0
+        for key in keys:
+            state = parts[hash(key) & MASK].get(key, bound)
+            is_older = state < bound or (len(state) >= UPDATED_BYTES and state[12:20] < next_main)
+            if is_older or self._existing(key, bound) is not None:
+                count += 1
+        return count
+
     def existing_at(self, keys: Iterable[bytes], bound: bytes) -> list[bytes]:
         """Return the newest revision before the bound of each key that existed then."""
         return [found for found in self.newest_at(keys, bound) if found is not None]

@@ -25,8 +25,8 @@ STEP_BYTES: Final = 1024 * 1024
 """A step ends after this many bytes of KeyValues, or of keys."""
 FETCHED_AT_ONCE: Final = 64
 """The maximum number of KeyValues in a small range, which is read without a scan."""
-_CHANGES_WORTH_COUNTING: Final = 1000
-"""A count at an old revision reads at least this many changes before it visits each key instead."""
+_KEYS_PER_CHANGE: Final = 5
+"""A count at an old revision visits this many keys in the index in the time in which it reads one change."""
 _RECORDS_PER_KEY: Final = 3
 """An unordered scan reads all records of the store if there are at most this many per key of its range.
 
@@ -61,9 +61,9 @@ def main_of_read(store: Store, current: int, revision: int) -> int:
     return revision
 
 
-def fetch_batch(store: Store, revisions: list[bytes]) -> list[bytes]:
+def fetch_batch(store: Store, revisions: list[bytes], most_bytes: int = STEP_BYTES) -> list[bytes]:
     """Fetch the KeyValues of packed revisions: all of them, or only the first ones if they are large."""
-    return store.backend.keys.fetch(store.backend.txn, revisions, STEP_BYTES)
+    return store.backend.keys.fetch(store.backend.txn, revisions, most_bytes)
 
 
 @final
@@ -134,14 +134,19 @@ class Scan:
         """Whether the whole range has been read."""
         return self._at_end and not self._unread and not self._unvisited
 
-    def read(self, limit: int = STEP_KEYS) -> list[bytes]:
-        """Visit the next ``limit`` keys, fewer if their KeyValues are large; return the KeyValues.
+    @property
+    def has_unread(self) -> bool:
+        """Whether the last ``read`` has stopped early because of the size of its KeyValues."""
+        return bool(self._unread)
+
+    def read(self, limit: int = STEP_KEYS, most_bytes: int = STEP_BYTES) -> list[bytes]:
+        """Visit the next ``limit`` keys, fewer if their KeyValues reach ``most_bytes``; return the KeyValues.
 
         Raises:
             StoreReplacedError: a snapshot has replaced the store; begin again.
         """
         revisions = self._unread or self.step(limit)
-        kvs = self._fetch(revisions)
+        kvs = self._fetch(revisions, most_bytes)
         self._unread = revisions[len(kvs) :]
         return kvs
 
@@ -225,11 +230,11 @@ class Scan:
         Raises:
             StoreReplacedError: a snapshot has replaced the store; begin again.
         """
-        return self._fetch([state[:REVISION_BYTES] for state in states])
+        return self._fetch([state[:REVISION_BYTES] for state in states], STEP_BYTES)
 
-    def _fetch(self, revisions: list[bytes]) -> list[bytes]:
+    def _fetch(self, revisions: list[bytes], most_bytes: int) -> list[bytes]:
         self._check_replaced()
-        kvs = fetch_batch(self.store, revisions)
+        kvs = fetch_batch(self.store, revisions, most_bytes)
         self.fetched = revisions if len(kvs) == len(revisions) else revisions[: len(kvs)]
         return kvs
 
@@ -287,24 +292,25 @@ class Scan:
         range_end = b"\0" if self._end is None else self._end
         scan = Scan(self.store, self.main, self._start, range_end, 0, backwards=False)
         scan.close()  # this scan holds the revision, so nothing is left if the steps are dropped
-        while not scan.done:
-            scan.step(limit)
+        while True:
+            scan.seen += self.store.index.count_at(scan._next_keys(limit), self._bound)
+            if scan.done:
+                return scan.seen
             yield
-        return scan.seen
 
     def _count_before_changes(self, total: int, limit: int) -> Steps[int | None]:
         """Derive the key count at ``main`` from the current ``total`` and the keys created and deleted since.
 
         Returns None if visiting each key of the range is less work.
         """
-        most = max(_CHANGES_WORTH_COUNTING, total)
+        most = self.store.index.count_known(self._start, self._end) // _KEYS_PER_CHANGE
         if self.current - self.main > most:
             return None
         position, until = self._bound, after_main(self.current)
         start, end = self._start, self._end
         while True:
             self._check_replaced()
-            records, last = take_batch(self.store.records(position), limit)
+            records, last = take_batch(self.store.records(position), min(limit, most + 1))
             for packed, kv in records:
                 if packed >= until:
                     return total

@@ -72,6 +72,11 @@ class Sorter(Generic[Item]):
 
     def parts(self) -> Iterator[list[Item]]:
         """Yield all items in order, in parts, which may be empty."""
+        if not self._runs:
+            run, self._run = self._run, []
+            run.sort(key=self._field, reverse=self._descending)
+            yield run[: self._limit or None]
+            return
         if self._run:
             self._end_run()
         runs = self._runs

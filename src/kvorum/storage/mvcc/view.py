@@ -101,6 +101,12 @@ def read_key(store: Store, current: int, key: bytes, revision: int) -> bytes | N
     return None if found is None else store.record(found)
 
 
+def has_few_keys(store: Store, key: bytes, range_end: bytes, revision: int) -> bool:
+    """Return whether a range visits few keys at a revision, or at the head if that is 0."""
+    end = None if range_end == b"\0" else range_end
+    return (store.index.count_known(key, end) if revision else store.index.count(key, end)) <= FETCHED_AT_ONCE
+
+
 def read_small_range(
     store: Store, current: int, key: bytes, range_end: bytes, limit: int
 ) -> RangeResult | None:
@@ -132,26 +138,26 @@ class ReadView:
     and compactions wait for it. If a snapshot replaces the store, reads raise ``StoreReplacedError``.
     """
 
-    __slots__ = ("_generation", "_held", "_store", "revision")
+    __slots__ = ("_generation", "_held", "revision", "store")
 
     def __init__(self, store: Store) -> None:
-        self._store = store
+        self.store = store
         self._generation: Final = store.generation
         self._held = False
         self.revision: Final = store.revision
 
     def __enter__(self) -> ReadView:
         self._held = True
-        self._store.pin(self.revision)
+        self.store.pin(self.revision)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._held = False
-        self._store.unpin(self.revision)
+        self.store.unpin(self.revision)
 
     def _check(self) -> Store:
         """Return the store if the view is still valid."""
-        store = self._store
+        store = self.store
         if self.revision != store.revision:
             assert self._held, "a read view after a write"
         if self._generation != store.generation:
@@ -161,12 +167,12 @@ class ReadView:
     @property
     def compact_revision(self) -> int:
         """Older revisions than this cannot be read."""
-        return self._store.compact_revision
+        return self.store.compact_revision
 
     @property
     def database_bytes(self) -> int:
         """The size of the database at its last commit."""
-        return self._store.backend.size
+        return self.store.backend.size
 
     def get(self, key: bytes) -> bytes | None:
         """Return the serialized KeyValue of a key, None if it does not exist."""
@@ -203,11 +209,11 @@ class ReadView:
     @property
     def at_head(self) -> bool:
         """Whether the index represents this view, so that counting needs no scan."""
-        return self._store.head == self.revision
+        return self.store.head == self.revision
 
     def shared_key(self, key: bytes) -> bytes:
         """Return an equal key. If the key exists, this is the index's object, which needs no more memory."""
-        found = self._store.index.keys(key, key + b"\0", 1)
+        found = self.store.index.keys(key, key + b"\0", 1)
         return found[0] if found else key
 
     def small_range(self, key: bytes, range_end: bytes, limit: int) -> RangeResult | None:
