@@ -699,6 +699,7 @@ class BackendSnapshot:
         self._lock = Lock()
         self._begun: Final[dict[tuple[bytes, bytes], Iterator[tuple[bytes, bytes]]]] = {}
         """The reads that began with a table's first record, by the table and the last key returned."""
+        self._batches: Final[dict[bytes, Iterator[tuple[list[bytes], list[bytes]]]]] = {}
 
     @property
     def tables(self) -> list[bytes]:
@@ -726,11 +727,21 @@ class BackendSnapshot:
                 self._begun[table, chunk[-1][0]] = records
             return chunk
 
+    def next_batch(self, table: bytes) -> tuple[list[bytes], list[bytes]] | None:
+        """Return the next of a whole table's ``batches``, or None after the last. Raises as ``chunk``."""
+        with self._lock:
+            if self._txn is None:
+                raise SnapshotExpiredError
+            if table not in self._batches:
+                self._batches[table] = self._tables[table].batches(self._txn, b"", is_whole=True)
+            return next(self._batches[table], None)
+
     def close(self) -> None:
         """End the read transaction; a second call does nothing."""
         with self._lock:
             if self._txn is not None:
                 self._begun.clear()
+                self._batches.clear()
                 self._txn.abort()
                 self._txn = None
         self._backend.snapshots.pop(self, None)

@@ -47,6 +47,7 @@ from kvorum.storage.mvcc.history_pass import HistoryPass
 from kvorum.storage.mvcc.keyvalue import key_of, key_of_stored
 from kvorum.storage.mvcc.records import LARGE_RECORD_BYTES
 from kvorum.storage.mvcc.revision import after_main, etcd_key, is_tombstone
+from kvorum.storage.mvcc.scan import STEP_BYTES
 
 if TYPE_CHECKING:
     from kvorum.storage.mvcc.store import Store
@@ -68,6 +69,19 @@ class HashKvResult(NamedTuple):
     """Whether all members with the same data have this hash; see the module's docstring."""
     hash_revision: int = 0
     """The revision up to which the keys were hashed."""
+
+
+def _hash_records(keys: list[bytes], stored: list[bytes], crc: int) -> int:
+    """Continue a CRC over keys and their stored values in turn, without the checksums."""
+    parts: list[bytes] = []
+    for at, value in enumerate(stored):
+        parts.append(keys[at])
+        if len(value) < LARGE_RECORD_BYTES:
+            parts.append(value[:-CHECKSUM_BYTES])
+        else:
+            crc = crc32c(memoryview(value)[:-CHECKSUM_BYTES], crc32c(b"".join(parts), crc))
+            parts.clear()
+    return crc32c(b"".join(parts), crc)
 
 
 @final
@@ -116,7 +130,8 @@ class KeyHasher:
             self._begin()
         old = bisect_left(revisions, self._lower)
         left_out: list[int] = []
-        hashed: list[bytes] = []
+        keys: list[bytes] = []
+        values: list[bytes] = []
         index = self._store.index
         # Unless a compaction is ahead, the index has every record, so a key without a past has only one.
         is_all_indexed = self._is_compaction or not self._store.compacting
@@ -132,13 +147,9 @@ class KeyHasher:
                 ):
                     left_out.append(at)
                     continue
-            hashed.append(etcd_key(packed))
-            if len(value) < LARGE_RECORD_BYTES:
-                hashed.append(value[:-CHECKSUM_BYTES])
-            else:
-                self._crc = crc32c(memoryview(value)[:-CHECKSUM_BYTES], crc32c(b"".join(hashed), self._crc))
-                hashed.clear()
-        self._crc = crc32c(b"".join(hashed), self._crc)
+            keys.append(etcd_key(packed))
+            values.append(value)
+        self._crc = _hash_records(keys, values, self._crc)
         return left_out
 
     def _begin(self) -> None:
@@ -237,7 +248,6 @@ class HashJob:
     def _begin(self) -> None:
         self._snapshot = self._backend.snapshot()
         self._tables = [name for name in self._snapshot.tables if not name.startswith(V2_TABLE_PREFIX)]
-        self._position = b""
         self._crc = crc32c(self._tables[0])
 
     def step(self, records: int = SLICE_RECORDS) -> bool:
@@ -246,28 +256,28 @@ class HashJob:
         Raises:
             BackendError: the disk failed.
         """
-        if not self._tables:
-            return True
-        table = self._tables[0]
-        try:
-            chunk = self._snapshot.chunk(table, self._position, records)
-        except SnapshotExpiredError:
-            self._backend.restarted_readers.add(self)
-            self._begin()
-            return False
-        parts: list[bytes] = []
-        for key, value in chunk:
-            if table == META_TABLE and key in _IGNORED_META:
-                continue
-            parts += (etcd_key(key) if table == KEY_TABLE else key, value)
-        if chunk:
-            self._position = chunk[-1][0]
-        else:
-            self._position = b""
-            del self._tables[0]
-            if self._tables:
-                parts.append(self._tables[0])
-        self._crc = crc32c(b"".join(parts), self._crc)
+        size = 0
+        while self._tables and records > 0 and size < STEP_BYTES:
+            table = self._tables[0]
+            try:
+                batch = self._snapshot.next_batch(table)
+            except SnapshotExpiredError:
+                self._backend.restarted_readers.add(self)
+                self._begin()
+                return False
+            if batch is None:
+                del self._tables[0]
+                self._crc = crc32c(self._tables[0] if self._tables else b"", self._crc)
+                break
+            keys, stored = batch
+            records -= len(keys)
+            size += sum(len(value) for value in stored)
+            if table == KEY_TABLE:
+                keys = [etcd_key(key) for key in keys]
+            elif table == META_TABLE:
+                stored = [value for at, value in enumerate(stored) if keys[at] not in _IGNORED_META]
+                keys = [key for key in keys if key not in _IGNORED_META]
+            self._crc = _hash_records(keys, stored, self._crc)
         return not self._tables
 
     @property

@@ -157,10 +157,12 @@ class KeyIndex:
 
     def tombstone(self, keys: list[bytes], revisions: list[bytes]) -> None:
         """Record the deletion of all existing keys of a range, in order, each with its revision."""
-        heads = self._head.parts
+        heads, pasts = self._head.parts, self._past.parts
         for at, key in enumerate(keys):
-            state = heads[hash(key) & MASK].pop(key)
-            self._append_past(key, state[:REVISION_BYTES] + revisions[at])
+            part = hash(key) & MASK
+            added = heads[part].pop(key)[:REVISION_BYTES] + revisions[at]
+            if pasts[part].setdefault(key, added) is not added:
+                self._append_past(key, added)
         self._live.remove_page(keys)
         self._dead.add_sorted(keys)
 

@@ -318,9 +318,11 @@ class TableRecords:
         """
         if checksums > self.digest:
             raise self._damaged(keys[0], "is outdated")
-        delete, db = txn.delete, self.db
+        cursor = txn.cursor(self.db)
+        current, seek, delete = cursor.key, cursor.set_key, cursor.delete
         for key in keys:
-            if not delete(key, b"", db):
+            # A deletion leaves the cursor on the next record, which often saves the search.
+            if not ((current() == key or seek(key)) and delete()):
                 raise self.missing(key)
         self.digest -= checksums
         if self.listed is not None:
