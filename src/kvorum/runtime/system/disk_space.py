@@ -25,11 +25,13 @@ class DiskSpace(NamedTuple):
 _UNLIMITED: Final = DiskSpace(sys.maxsize, sys.maxsize)
 
 
-def disk_space(path: str | Path | int) -> DiskSpace:
+def disk_space(path: str | Path | int, enough_bytes: int = sys.maxsize) -> DiskSpace:
     """Return the space of the file system that has a path or an open file. Raises OSError.
 
     ramfs, a tmpfs without a size and many FUSE file systems report zero for everything. They count as
     unlimited, because only a write can show whether they are full.
+
+    If ``enough_bytes`` are free without the reserved blocks, these are left out: they are slow to find.
     """
     try:
         usage = shutil.disk_usage(path)
@@ -40,7 +42,7 @@ def disk_space(path: str | Path | int) -> DiskSpace:
     if not usage.total:
         return _UNLIMITED
     unused = usage.total - usage.used
-    with_reserve = _free_with_reserve(path, unused) if unused > usage.free else 0
+    with_reserve = _free_with_reserve(path, unused) if usage.free < min(unused, enough_bytes) else 0
     return DiskSpace(usage.total, max(usage.free, with_reserve))
 
 

@@ -190,7 +190,7 @@ class Spool:
         """Return the error for a response of at least ``size`` bytes, or ``file_bytes`` in whole blocks."""
 
         def fits_alone() -> bool:
-            free, spare = self._disk_space()
+            free, spare = self._disk_space(file_bytes)
             fits_disk = free + self.used_bytes - file_bytes >= max(spare, file_bytes)
             return file_bytes <= self._limit and (fits_disk or size <= self._memory_limit)
 
@@ -239,14 +239,14 @@ class Spool:
         needed = self.used_bytes + more
         if needed <= self.file_bytes:
             return True
-        free, spare = self._disk_space()
+        free, spare = self._disk_space(more)
         return free - more >= max(spare, needed)
 
     def _should_avoid_disk(self, more: int) -> bool:
         """Return whether the disk fails, or is so full that a response in the file might soon be dropped."""
         if self._clock() < self._avoid_disk_until:
             return True
-        free, spare = self._disk_space()
+        free, spare = self._disk_space(more)
         more += self.reserved_bytes
         return free - more < max(2 * spare, self.used_bytes + more)
 
@@ -276,7 +276,7 @@ class Spool:
         needed = self.used_bytes + more
         if needed > 2 * self._limit:
             return f"unread responses would exceed {human_bytes(self._limit)}"
-        free, spare = self._disk_space()
+        free, spare = self._disk_space(more)
         return _DISK_IS_LOW if needed > self.file_bytes and free - more < spare else ""
 
     def _folder(self) -> str:
@@ -284,11 +284,15 @@ class Spool:
         is_usable = os.path.isdir(self._directory) and not is_replaced(self._directory)
         return self._directory if is_usable else tempfile.gettempdir()
 
-    def _disk_space(self) -> tuple[int, float]:
-        """Return the free bytes, with those in the file, and how many the member needs. Raises OSError."""
+    def _disk_space(self, more: int) -> tuple[int, float]:
+        """Return the free bytes, with those in the file, and how many the member needs. Raises OSError.
+
+        The first number may be too low if no decision about ``more`` further bytes depends on it.
+        """
+        enough = 2 * (limits.LOW_DISK_BYTES + self.used_bytes + self.reserved_bytes + more)
         with self._lock:
             file = self._file
-            disk = disk_space(self._folder() if file is None else file.fileno())
+            disk = disk_space(self._folder() if file is None else file.fileno(), enough)
         spare = min(limits.LOW_DISK_BYTES, limits.LOW_DISK_SHARE * disk.total)
         return disk.free + self.file_bytes - self.used_bytes, spare
 
@@ -318,7 +322,7 @@ class Spool:
             OSError: the disk fails. The responses are unchanged.
         """
         if self._reads:
-            free, spare = self._disk_space()
+            free, spare = self._disk_space(0)
             if free < 2 * spare:
                 idle_seconds = 0 if free < spare else limits.STALLED_RESPONSE_SECONDS
                 self._end_a_read(idle_seconds, _DISK_IS_LOW, lambda read: read.uses_file)
@@ -365,7 +369,8 @@ class Spool:
         response.uses_file = True
         view = memoryview(data)
         parts = [view[at : at + _BLOCK_BYTES] for at in range(0, len(data), _BLOCK_BYTES)]
-        blocks = [_Block(self._allocate(), len(part), crc32c(part)) for part in parts]
+        offsets = sorted([self._allocate() for _ in parts])
+        blocks = [_Block(at, len(part), crc32c(part)) for at, part in zip(offsets, parts, strict=True)]
         self._used.update({block.offset: block for block in blocks})
         response.blocks.update(blocks)
         piece = _SpooledPiece(self, response, blocks[::-1], len(data))  # which frees them after an error, too
@@ -373,8 +378,11 @@ class Spool:
             self._file = tempfile.TemporaryFile(  # noqa: SIM115
                 buffering=0, dir=self._folder(), prefix=TEMPORARY_PREFIX
             )
-        for part, block in zip(parts, blocks, strict=True):
-            _write(self._file.fileno(), part, block.offset)
+        if offsets and offsets[-1] - offsets[0] < len(data):  # the blocks are adjacent
+            _write(self._file.fileno(), data, offsets[0])
+        else:
+            for part, offset in zip(parts, offsets, strict=True):
+                _write(self._file.fileno(), part, offset)
         return piece
 
     def _allocate(self) -> int:
