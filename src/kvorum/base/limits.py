@@ -130,7 +130,7 @@ A client that needs more streams waits, or opens another connection."""
 CALL_BYTES: Final = 1536
 """The memory of an open call, without its messages."""
 STREAM_HANDLER_BYTES: Final = 3072
-"""The further memory of a streaming call, for its task."""
+"""The further memory of a streaming call, for its task or listener."""
 MAX_HEADER_LIST_BYTES: Final = 64 * 1024
 """SETTINGS_MAX_HEADER_LIST_SIZE: name + value + 32 over all fields. Beyond it the stream is reset."""
 MAX_HEADER_FIELDS: Final = 128

@@ -37,7 +37,7 @@ class Methods(Protocol):
         """Register a synchronous handler for "/service/method"."""
 
     def stream(self, path: str, handler: StreamHandler, kind: str = BIDI_STREAM) -> None:
-        """Register a coroutine for "/service/method". ``kind`` is its ``grpc_type`` in metrics."""
+        """Register a stream handler for "/service/method". ``kind`` is its ``grpc_type`` in metrics."""
 
 
 @final

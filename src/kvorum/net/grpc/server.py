@@ -80,7 +80,7 @@ class GrpcServer:
         self.methods.add(path, handler, None, UNARY)
 
     def stream(self, path: str, handler: StreamHandler, kind: str = BIDI_STREAM) -> None:
-        """Register a coroutine for "/service/method". ``kind`` is its ``grpc_type`` in the metrics."""
+        """Register a stream handler for "/service/method". ``kind`` is its ``grpc_type`` in the metrics."""
         self.methods.add(path, None, handler, kind)
 
     @property
