@@ -7,9 +7,10 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
+from functools import lru_cache
 from typing import Final, Protocol, final
 
-from google.protobuf.descriptor import MethodDescriptor
+from google.protobuf.descriptor import Descriptor, MethodDescriptor
 
 from kvorum import errors
 from kvorum.api.json import to_json
@@ -110,17 +111,21 @@ class JsonStream:
     async def answers(self) -> AsyncGenerator[bytes, None]:
         """Yield the lines of the response. A long line is yielded in pieces."""
         pieces: list[bytes] = []
+        kind, scheduler = self._method.output_type, lanes()
         try:
             while True:
                 while self._messages:
-                    await checkpoint(lanes().events)
+                    await checkpoint(scheduler.events)
                     message = self._messages.popleft()
-                    pieces.append(b'{"result":')
-                    for _ in to_json.write(self._method.output_type, message, pieces):
+                    if len(message) <= to_json.STEP_BYTES:
+                        yield _short_line(kind, bytes(message))
+                    else:
+                        pieces.append(b'{"result":')
+                        for _ in to_json.write(kind, message, pieces):
+                            yield to_json.take(pieces)
+                            await checkpoint(scheduler.long)
+                        pieces.append(b"}\n")
                         yield to_json.take(pieces)
-                        await checkpoint(lanes().long)
-                    pieces.append(b"}\n")
-                    yield to_json.take(pieces)
                     self._count_unsent(-len(message))
                     self._connection.consumed(self._call, len(message))
                     del message  # it may be long, and the next one may never come
@@ -160,6 +165,12 @@ class JsonStream:
         """Send one message. The result waits until the server has room for the next one."""
         self._connection.send(self._call, message)
         return self._connection.sent(self._call)
+
+
+@lru_cache(maxsize=4)
+def _short_line(kind: Descriptor, message: bytes) -> bytes:
+    """Return the line for an answer. The watchers of a key mostly get equal messages, one after another."""
+    return b'{"result":%b}\n' % to_json.write_small(kind, message)
 
 
 async def read_requests(

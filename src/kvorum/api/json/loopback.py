@@ -142,9 +142,11 @@ class LoopbackConnection(asyncio.Transport):
         self._flush()
 
     def _flush(self) -> None:
+        if not self._engine.out:
+            return
         data = b"".join(self._engine.out)
         self._engine.out.clear()
-        if data and not self._closed:
+        if not self._closed:
             self._protocol.data_received(data)
 
     def _receive(self) -> None:
