@@ -37,9 +37,11 @@ var adminLoads = map[string]methodLoad{
 		must(c.maintenance().Defragment(ctx, &pb.DefragmentRequest{}))
 		expectValues(must(c.client.Get(ctx, c.key)).Kvs, 1, 1000)
 	}),
-	"login": asRoot(func(c *caller, _ context.Context) { c.login() }),
+	"login-first": {callers: 1, prepare: (*caller).becomeRoot, isOnce: true,
+		operation: func(c *caller, _ context.Context) { c.login("app") }},
+	"login": asRoot(func(c *caller, _ context.Context) { c.login("root") }),
 	"auth-switch": asRoot(func(c *caller, _ context.Context) {
-		must(c.client.AuthDisable(c.login()))
+		must(c.client.AuthDisable(c.login("root")))
 		must(c.client.AuthEnable(context.Background()))
 	}),
 	"auth-status": asRoot(func(c *caller, ctx context.Context) {
@@ -89,23 +91,25 @@ func on20MB(request operation) methodLoad {
 	return methodLoad{callers: 1, keys: 20_000, bytes: 1000, operation: request}
 }
 
-// asRoot enables authentication, and adds root's token to all further calls.
 func asRoot(request operation) methodLoad {
-	return methodLoad{callers: 1, operation: request, prepare: func(c *caller) {
-		for _, name := range []string{"root", "app"} {
-			must(c.client.UserAdd(ctx, name, name))
-			must(c.client.RoleAdd(ctx, name))
-			must(c.client.UserGrantRole(ctx, name, name))
-		}
-		must(c.client.RoleGrantPermission(ctx, "app", "app/", "app0", readWrite))
-		must(c.client.AuthEnable(ctx))
-		ctx = c.login()
-	}}
+	return methodLoad{callers: 1, prepare: (*caller).becomeRoot, operation: request}
 }
 
-// login returns a context with a new token of root.
-func (c *caller) login() context.Context {
-	token := must(c.client.Authenticate(context.Background(), "root", "root")).Token
+// becomeRoot enables authentication, and adds root's token to all further calls.
+func (c *caller) becomeRoot() {
+	for _, name := range []string{"root", "app"} {
+		must(c.client.UserAdd(ctx, name, name))
+		must(c.client.RoleAdd(ctx, name))
+		must(c.client.UserGrantRole(ctx, name, name))
+	}
+	must(c.client.RoleGrantPermission(ctx, "app", "app/", "app0", readWrite))
+	must(c.client.AuthEnable(ctx))
+	ctx = c.login("root")
+}
+
+// login returns a context with a new token. A user's password is its name.
+func (c *caller) login(name string) context.Context {
+	token := must(c.client.Authenticate(context.Background(), name, name)).Token
 	expect("there is a token", token != "", true)
 	return metadata.AppendToOutgoingContext(context.Background(), "token", token)
 }

@@ -69,8 +69,14 @@ _GRPC: Final = (
     Load("hash-kv", "HashKV", "HashKV of 20,000 values of 1 kB", "ms"),
     Load("snapshot", "Snapshot", "a backup of 20,000 values of 1 kB", "ms"),
     Load("defragment", "Defragment", "defragmenting 20,000 values of 1 kB", "ms"),
-    Load("login", "Authenticate", "a login with a password", "ms"),
-    Load("auth-switch", "AuthEnable AuthDisable", "a login, and disabling and enabling authentication", "ms"),
+    Load("login-first", "Authenticate", "a user's first login", "ms"),
+    Load("login", "Authenticate", "a repeated login", "ms"),
+    Load(
+        "auth-switch",
+        "AuthEnable AuthDisable",
+        "a repeated login, and disabling and enabling authentication",
+        "ms",
+    ),
     Load("auth-status", "AuthStatus", "reading the status of authentication"),
     Load("user-add", "UserAdd UserDelete", "adding and deleting a user without a password"),
     Load("user-password", "UserChangePassword", "changing a password", "ms"),
@@ -103,7 +109,8 @@ def _send(load: Load, bench: Bench) -> dict[str, float]:
     member = (bench.cluster.followers() or [bench.member])[0]
     flags = "--settle", f"--duration={bench.sizes.method_seconds}s", f"--methods={load.methods}"
     took = go_load.own_load(member, load.name, 10 * bench.sizes.many, *flags, counted=bench.cluster.members)
-    if bench.cluster.members != [member] and bench.cluster.wait_leader() is member:
+    can_ask = load.methods != "Authenticate"  # Status then needs a token
+    if can_ask and bench.cluster.members != [member] and bench.cluster.wait_leader() is member:
         raise LoadError("the follower has become the leader")
     return took
 

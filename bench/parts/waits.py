@@ -239,7 +239,7 @@ READS: Final = (
     ),
     Big("bounded", "range of 100,000 keys that a filter rejects", _range(min_mod_revision=1 << 40)),
     Big("old-count", "count of 100,000 keys at an old revision", _at_old_revision),
-    Big("txn-ranges", "transaction with 10 sorted ranges of 100,000 keys", _txn(_ranges(10))),
+    Big("txn-ranges", "transaction with 3 sorted ranges of 100,000 keys", _txn(_ranges(3))),
     Big("heads", f"{PIPELINED:,} pipelined HEAD /metrics", _http(_HEADS, PIPELINED)),
 )
 _V2: Final = (
@@ -247,7 +247,7 @@ _V2: Final = (
     Big("v2-all", "recursive v2 GET of 20,000 nodes (etcd 3.4)", _list_v2, prepare=_load_v2),
 )
 WRITES: Final = (
-    Big("compares", "transaction with 10 compares of 100,000 values", _txn(_compares(10)), writes=True),
+    Big("compares", "transaction with 3 compares of 100,000 values", _txn(_compares(3)), writes=True),
     Big(
         "delete",
         "deletion of 100,000 keys",
