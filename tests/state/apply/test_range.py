@@ -1,6 +1,7 @@
 """Compares limits, bounds and orders of ranges with a simple implementation, for random requests."""
 
 import random
+import struct
 from collections.abc import Iterator
 from itertools import product
 from pathlib import Path
@@ -14,6 +15,7 @@ from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import RangeRequest, RangeResponse
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.decode import range_of
+from kvorum.storage.mvcc.index import key_value_in
 from kvorum.storage.mvcc.scan import STEP_BYTES, STEP_KEYS
 from kvorum.storage.mvcc.store import Store
 from tests.support.examples import examples
@@ -151,6 +153,12 @@ def test_keys_without_values_keep_their_leases_after_a_rollback_and_a_restart(tm
     store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
     assert execute(store.read(), request)[1] == wanted
     store.close()
+
+
+@given(*[st.integers(0, 61).flatmap(lambda bits: st.integers(1 << bits, 2 << bits))] * 3)
+def test_a_state_gives_numbers_of_any_size(create: int, mod: int, version: int) -> None:
+    wanted = KeyValue(key=b"k", create_revision=create, mod_revision=mod, version=version)
+    assert key_value_in(b"k", struct.pack(">Q4xQQ", mod, create, version)) == wanted.SerializeToString()
 
 
 def test_a_step_reads_few_long_keys(tmp_path: Path) -> None:

@@ -70,7 +70,7 @@ class _Chunks:
 
     def end_chunk(self, header: bytes = b"", count: int = 0, more: bool = False) -> int:
         """Make a message of the key-values that are in none yet. Returns the change in memory."""
-        change, tail = self._writer.end_piece(), ranges.encode((), count, more)
+        change, tail = self._writer.end_piece(), ranges.encode([], count, more)
         size = self._kvs_bytes + len(tail)
         head = _RANGE_RESPONSE_TAG + varint(len(header) + size) + header
         self.messages.append(PieceReader([head, *self._writer.finish(), tail]))

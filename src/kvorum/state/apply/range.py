@@ -6,15 +6,15 @@ of limit and bounds.
 """
 
 import sys
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Callable
+from functools import cache, partial
 from typing import Final, TypeAlias, final
 
 from kvorum import errors
 from kvorum.base.pieces import GATHERED_BYTES, Keep, Piece, PieceWriter, keep_in_memory
 from kvorum.base.steps import Steps
 from kvorum.proto.rpc_pb2 import RangeRequest
-from kvorum.proto.wire import SHORT, SHORT_VARINTS, varint
+from kvorum.proto.wire import varint
 from kvorum.state.apply.operations import RangeOp
 from kvorum.state.apply.value_order import ITEM_BYTES, SORTED_BYTES, sorted_by_value
 from kvorum.storage.mvcc.index import create_revision_in, version_in
@@ -39,6 +39,7 @@ _VALUE: Final = int(RangeRequest.SortTarget.VALUE)
 
 _PIECE_MARGIN_BYTES: Final = 2 * STEP_KEYS
 """A record is up to two bytes longer than its field in a response, and a batch should fill a piece."""
+_SHORT_FIELD_BYTES: Final = 1024
 
 _KVS_TAG: Final = b"\x12"
 _MORE: Final = b"\x18\x01"
@@ -81,7 +82,7 @@ def execute_if_small(view: Readable, r: RangeOp) -> bytes | None:
     if r.count_only:
         if not view.at_head:
             return None
-        return encode((), view.range(r.key, r.range_end, count_only=True).count, False)
+        return encode([], view.range(r.key, r.range_end, count_only=True).count, False)
     few = view.small_range(r.key, r.range_end, r.limit)
     return None if few is None else encode(few.kvs, few.count, 0 < len(few.kvs) < few.count)
 
@@ -133,7 +134,7 @@ def execute_in_steps(
     """
     writer = PieceWriter(keep, size)
     revision, count, more = yield from find_in_steps(view, r, partial(_write_kvs, writer))
-    return revision, [*writer.finish(), encode((), count, more)]
+    return revision, [*writer.finish(), encode([], count, more)]
 
 
 def _write_kvs(writer: PieceWriter, kvs: list[bytes]) -> int:
@@ -144,7 +145,7 @@ def _one(view: Readable, r: RangeOp) -> bytes:
     """Return the response to a range of a single key."""
     try:
         if r.count_only:  # without reading the value
-            return encode((), view.range(r.key, b"", revision=r.revision, count_only=True).count, False)
+            return encode([], view.range(r.key, b"", revision=r.revision, count_only=True).count, False)
         kv = view.read_key(r.key, r.revision)
     except CompactedError:
         raise errors.ERR_COMPACTED from None
@@ -322,16 +323,25 @@ def _read_by_value(scan: Scan, r: RangeOp, wanted: int, page: _Page) -> Steps[No
         yield
 
 
-def encode_fields(tag: bytes, kvs: Sequence[bytes], tail: bytes = b"") -> bytes:
+@cache
+def _short_heads(tag: bytes) -> list[bytes]:
+    """Return the tag and length of a field for each short length, because each part of a join takes time."""
+    return [tag + varint(size) for size in range(_SHORT_FIELD_BYTES)]
+
+
+def encode_fields(tag: bytes, kvs: list[bytes], tail: bytes = b"") -> bytes:
     """Encode key-values as the repeated field with this tag. ``tail`` follows them."""
-    parts = [tag, b"", b""] * len(kvs)
-    parts[1::3] = [SHORT_VARINTS[len(kv)] if len(kv) < SHORT else varint(len(kv)) for kv in kvs]
-    parts[2::3] = kvs
+    heads = _short_heads(tag)
+    parts: list[bytes] = []
+    for kv in kvs:
+        size = len(kv)
+        parts.append(heads[size] if size < _SHORT_FIELD_BYTES else tag + varint(size))
+        parts.append(kv)
     parts.append(tail)
     return b"".join(parts)
 
 
-def encode(kvs: Sequence[bytes], count: int, more: bool) -> bytes:
+def encode(kvs: list[bytes], count: int, more: bool) -> bytes:
     """Encode a RangeResponse without its header: kvs, more, count."""
     tail = (_MORE if more else b"") + (_COUNT_TAG + varint(count) if count else b"")
     return encode_fields(_KVS_TAG, kvs, tail) if kvs else tail

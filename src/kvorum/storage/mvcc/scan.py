@@ -160,9 +160,10 @@ class Scan:
         index = self.store.index
         kvs: list[bytes] = []
         size = visited = 0
-        for key in keys:
-            state = index.state(key)
-            if state is not None and state < self._bound:
+        at_head = self._at_head
+        for state in [index.state(key) for key in keys]:  # a short loop overlaps the cache misses
+            key = keys[visited]
+            if state is not None and (at_head or state < self._bound):
                 kvs.append(key_value_in(key, state))
             elif found := index.get_at(key, self.main):
                 kv = self.store.record(found)
