@@ -159,6 +159,7 @@ def test_index_against_whole_histories(history: list[tuple[bytes, bool, bool]], 
         visited = [packed for packed in all_ if main_of(packed) <= when]
         for packed in visited[-data.draw(st.integers(0, 3)) :]:  # a scan may begin after a key's first record
             gone[key] += index.prune(key, packed, after_main(when - 1), after_main(when))
+    index.prune_finished()
     index.check_invariants()
     for key, all_ in twin.items():
         newest = [p for p in all_ if main_of(p) <= when][-1:]

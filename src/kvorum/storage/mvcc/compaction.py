@@ -162,41 +162,38 @@ class Compaction:
             self._recent = after_main(max(store.finished_compact_revision - 1, 0))
             if hasher is None or store.finished_compact_revision <= 0:
                 self._pass.position = self._recent
-        if hasher is not None and self._pass.position < self._recent:
-            for revisions, stored in self._pass.step(self._recent, 2 * _SCAN_RECORDS):
-                if unkept := hasher.add(revisions, stored):
-                    self._prune([revisions[at] for at in unkept], [stored[at] for at in unkept])
-            return 0
-        visited = 0
-        for revisions, stored in self._pass.step(self._bound, count):
+        is_recent, visited = self._pass.position >= self._recent, 0
+        end, count = (self._bound, count) if is_recent else (self._recent, _SCAN_RECORDS)
+        for revisions, stored in self._pass.step(end, count):
+            unkept = self._prune(revisions, stored)
             if hasher is not None:
-                hasher.add(revisions, stored)
-            self._prune(revisions, stored)
-            visited += len(revisions)
+                hasher.add(revisions, stored, unkept)
+            visited += len(revisions) if is_recent else 0
         store.compaction_work += visited
         self._scanned = self._pass.position >= self._bound
         if self._scanned and hasher is not None:
             self._keep_hash(hasher)
         return visited
 
-    def _prune(self, revisions: list[bytes], stored: list[bytes]) -> None:
-        """Move the records that are not kept, and older ones of their keys, from the index to the backlog."""
+    def _prune(self, revisions: list[bytes], stored: list[bytes]) -> list[int]:
+        """Move the records that are not kept, and older ones of their keys, from the index to the backlog.
+
+        Returns their positions in the batch.
+        """
         index, compacted = self._store.index, after_main(self.revision - 1)
-        group: list[bytes] = []
-        values: list[bytes] = []
+        unkept: list[int] = []
         for at, packed in enumerate(revisions):
             gone = index.prune(key_of_stored(stored[at]), packed, compacted, self._bound)
-            if gone.endswith(packed):
-                gone = gone[:-REVISION_BYTES]
-                group.append(packed)
-                values.append(stored[at])
-                if len(group) == _DELETE_RECORDS:
-                    self._add_group(group, values)
-                    group, values = [], []
             if len(gone):
-                self._collect(gone)
-        if group:
-            self._add_group(group, values)
+                if gone.endswith(packed):
+                    unkept.append(at)
+                if gone != packed:
+                    self._collect(gone.removesuffix(packed))
+        index.prune_finished()
+        for first in range(0, len(unkept), _DELETE_RECORDS):
+            group = unkept[first : first + _DELETE_RECORDS]
+            self._add_group([revisions[at] for at in group], [stored[at] for at in group])
+        return unkept
 
     def _add_group(self, revisions: list[bytes], stored: list[bytes]) -> None:
         assert revisions[-1] < self._bound, "a compaction deletes nothing after its revision"

@@ -18,7 +18,7 @@ read lock instead, and all writes wait.) If a snapshot replaces
 the store during a job, the job begins again with the new contents. A HashKV uses the current revision if its
 own revision no longer exists.
 
-A compaction hashes each record before it removes that one (``compaction.py``). All members compact at the
+A compaction hashes each record before it deletes it (``compaction.py``). All members compact at the
 same revisions, so they can compare these hashes later. The newest are kept in ``Store.compaction_hashes``.
 For them, a tombstone of the revision R is a record that the compaction keeps, as in etcd since 3.5.16.
 
@@ -86,7 +86,7 @@ def _hash_records(keys: list[bytes], stored: list[bytes], crc: int) -> int:
 
 @final
 class KeyHasher:
-    """Hashes the records up to a revision. The index must not be compacted above ``compact_revision``."""
+    """Hashes the records up to a revision. For ``step``, compactions above ``compact_revision`` wait."""
 
     __slots__ = (
         "_crc",
@@ -111,6 +111,7 @@ class KeyHasher:
         self._lower = after_main(max(compact_revision, 0))
         self._pass: Final = HistoryPass(store.backend)
         self._is_compaction: Final = is_compaction
+        """If so, the last compaction is complete, and has kept all records up to its revision."""
         self._has_begun = False
         self._revision = revision
         self._keeps = False
@@ -120,37 +121,39 @@ class KeyHasher:
 
     def step(self, records: int = SLICE_RECORDS) -> bool:
         """Hash the next records; return True when done."""
-        for revisions, stored in self._pass.step(self._upper, records):
-            self.add(revisions, stored)
-        return self._pass.position >= self._upper
+        index, upper = self._store.index, self._upper
+        # Without a compaction, the index has every record. A key without a past then has only this one.
+        is_all_indexed = not self._store.compacting
+        for revisions, stored in self._pass.step(upper, records):
+            unkept: list[int] = []
+            for at in range(bisect_left(revisions, self._lower)):
+                packed, key = revisions[at], key_of_stored(stored[at])
+                if packed[11] & 1 or (
+                    (not is_all_indexed or index.has_past(key)) and index.newest_before(key, upper) != packed
+                ):
+                    unkept.append(at)
+            self.add(revisions, stored, unkept)
+        return self._pass.position >= upper
 
-    def add(self, revisions: list[bytes], stored: list[bytes]) -> list[int]:
-        """Hash the next batch of a ``HistoryPass``. Returns the positions of records that do not count."""
+    def add(self, revisions: list[bytes], stored: list[bytes], unkept: list[int]) -> None:
+        """Hash the next batch of a ``HistoryPass``.
+
+        ``unkept`` has the ascending positions of the records that a compaction at the revision removes. Those
+        above the compact revision may be left out, because they count anyway.
+        """
         if not self._has_begun:  # not earlier: a log entry must not depend on this read
             self._begin()
-        old = bisect_left(revisions, self._lower)
-        left_out: list[int] = []
-        keys: list[bytes] = []
-        values: list[bytes] = []
-        index = self._store.index
-        # Unless a compaction is ahead, the index has every record, so a key without a past has only one.
-        is_all_indexed = self._is_compaction or not self._store.compacting
         for at, packed in enumerate(revisions):
-            value = stored[at]
-            if not self._keeps:
-                self._look_for_kept(packed, value)
-            if at < old:
-                key = key_of_stored(value)
-                if packed[11] & 1 or (
-                    (not is_all_indexed or index.has_past(key))
-                    and index.newest_before(key, self._upper) != packed
-                ):
-                    left_out.append(at)
-                    continue
-            keys.append(etcd_key(packed))
-            values.append(value)
-        self._crc = _hash_records(keys, values, self._crc)
-        return left_out
+            if self._keeps:
+                break
+            self._look_for_kept(packed, stored[at])
+        if unkept and revisions[0] < self._lower:
+            revisions, stored = revisions.copy(), stored.copy()
+            for at in reversed(unkept):
+                if revisions[at] < self._lower:
+                    revisions.pop(at)
+                    stored.pop(at)
+        self._crc = _hash_records([etcd_key(packed) for packed in revisions], stored, self._crc)
 
     def _begin(self) -> None:
         """Look for a kept record where one is most likely. Before the first compaction, none is needed."""
@@ -168,7 +171,8 @@ class KeyHasher:
         if is_put and index.newest_before(key, self._upper) == packed:
             self._keeps = True
         elif not self._keeps_tombstone and (
-            packed >= self._lower or (is_put and index.newest_before(key, self._lower) == packed)
+            packed >= self._lower
+            or (is_put and (self._is_compaction or index.newest_before(key, self._lower) == packed))
         ):
             record = etcd_key(packed) + stored[:-CHECKSUM_BYTES]
             self._crc_if_none_kept = crc32c(record, self._crc_if_none_kept)

@@ -71,14 +71,22 @@ def create_revision_in(state: bytes) -> int:
     return int.from_bytes(state[:8] if len(state) < UPDATED_BYTES else state[12:20], "big")
 
 
+def _varint_at(state: bytes, at: int) -> bytes:
+    """Return a number of eight bytes as a varint. Compiled, this arithmetic creates no integer objects."""
+    if state[at] or state[at + 1] or state[at + 2] or state[at + 3]:
+        return varint(int.from_bytes(state[at : at + 8], "big"))
+    return varint(state[at + 4] << 24 | state[at + 5] << 16 | state[at + 6] << 8 | state[at + 7])
+
+
 def key_value_in(key: bytes, state: bytes) -> bytes:
     """Return a key's KeyValue without its value. The state has all other fields."""
-    size, mod = varint(len(key)), varint(main_of(state))
+    size, mod = varint(len(key)), _varint_at(state, 0)
     if len(state) < UPDATED_BYTES:
-        return b"\n%b%b\x10%b\x18%b\x20\x01%b" % (size, key, mod, mod, state[REVISION_BYTES:])
-    origin: tuple[int, int] = unpack_origin(state)
-    create, version = varint(origin[0]), varint(origin[1])
-    return b"\n%b%b\x10%b\x18%b\x20%b%b" % (size, key, create, mod, version, state[UPDATED_BYTES:])
+        kv, end = b"\n%b%b\x10%b\x18%b\x20\x01" % (size, key, mod, mod), REVISION_BYTES
+    else:
+        create, version = _varint_at(state, 12), _varint_at(state, 20)
+        kv, end = b"\n%b%b\x10%b\x18%b\x20%b" % (size, key, create, mod, version), UPDATED_BYTES
+    return kv if len(state) == end else kv + state[end:]
 
 
 def version_in(state: bytes) -> int:
@@ -112,13 +120,14 @@ def _loaded_state(revision: bytes, kv: bytes, at: int, end: int) -> tuple[bytes,
 class KeyIndex:
     """Keys in order, each with its revisions. A range is [key, end); ``end`` None means no upper bound."""
 
-    __slots__ = ("_dead", "_head", "_live", "_past")
+    __slots__ = ("_dead", "_forgotten", "_head", "_live", "_past")
 
     def __init__(self) -> None:
         self._head: LargeDict[bytes] = LargeDict()
         self._past: LargeDict[bytes | bytearray] = LargeDict()
         self._live = KeySet()
         self._dead = KeySet()
+        self._forgotten: Final[list[bytes]] = []
 
     # --- writing ----------------------------------------------------------------------------------------
 
@@ -333,7 +342,7 @@ class KeyIndex:
         The compacted main revision is [compacted, bound). As in etcd since 3.5.16 (``key_index.go``), the
         newest revision before the bound is kept. A tombstone is kept only if it has the compacted revision
         itself, so that watchers that begin there see the deletion. Returns the removed revisions,
-        concatenated.
+        concatenated. Call ``prune_finished`` before any other method.
         """
         part = hash(key) & MASK
         pasts = self._past.parts[part]
@@ -347,14 +356,14 @@ class KeyIndex:
             gone, rest = bytes(past[:cut]), bytes(past[cut : cut + 2 * REVISION_BYTES])
         if rest.startswith(revision):
             rest = rest[REVISION_BYTES:]
-            following = rest or self._head.parts[part].get(key, bound)
-            if following < bound or (revision[11] & 1 and revision < compacted):
+            is_old_tombstone = revision[11] & 1 == 1 and revision < compacted
+            if is_old_tombstone or (rest if len(rest) else self._head.parts[part].get(key, bound)) < bound:
                 gone = gone + revision if cut else revision
                 cut += REVISION_BYTES
         if cut == len(past):
             del pasts[key]
-            if key not in self._head.parts[part]:
-                self._dead.remove(key)
+            if past[-1] & 1 and key not in self._head.parts[part]:
+                self._forgotten.append(key)
         elif isinstance(past, bytes):
             pasts[key] = past[cut:]
         elif len(past) - cut > _PACKED_PAST_BYTES:
@@ -362,6 +371,16 @@ class KeyIndex:
         else:
             pasts[key] = bytes(past[cut:])
         return gone
+
+    def prune_finished(self) -> None:
+        """Forget the deleted keys that have lost their last revision, at once if they were a range."""
+        keys = self._forgotten
+        if len(keys) > 1 and self._dead.page(keys[0], None, len(keys)) == keys:
+            self._dead.remove_page(keys)
+        else:
+            for key in keys:
+                self._dead.remove(key)
+        keys.clear()
 
     # --- loading ------------------------------------------------------------------------------------------
 

@@ -76,6 +76,10 @@ def _split(data: bytes) -> list[bytes]:
 
 def _without(data: bytes, revisions: list[bytes]) -> bytes:
     """Remove ascending revisions from concatenated ones."""
+    run = b"".join(revisions)
+    first = data.find(revisions[0])
+    if first >= 0 and not first % REVISION_BYTES and data[first : first + len(run)] == run:
+        return data[:first] + data[first + len(run) :]
     kept: list[bytes] = []
     start = 0
     for packed in revisions:
