@@ -45,12 +45,13 @@ def sync_path(path: str | os.PathLike[str]) -> None:
         os.close(handle)
 
 
-def drop_cache(handle: int) -> None:
+def drop_cache(handle: int, offset: int = 0, size: int = 0) -> None:
     """Ask Linux to forget the clean pages of an open file that no process has mapped.
 
     After a failed sync, these pages may differ from the medium, and the file system's state for them may be
-    wrong, too. Later reads and writes then start from what the medium has.
+    wrong, too. Later reads and writes then start from what the medium has. A ``size`` of 0 means the rest of
+    the file.
     """
     if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
         with suppress(OSError):  # it is only advice
-            os.posix_fadvise(handle, 0, 0, os.POSIX_FADV_DONTNEED)
+            os.posix_fadvise(handle, offset, size, os.POSIX_FADV_DONTNEED)

@@ -61,7 +61,7 @@ from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
 from kvorum.storage.mvcc.file_format import FORMAT_KEY as FORMAT_KEY
 from kvorum.storage.mvcc.file_format import FORMAT_VERSION as FORMAT_VERSION
 from kvorum.storage.mvcc.lmdb.library import cause_of, open_file
-from kvorum.storage.mvcc.lmdb.walk import check_structure
+from kvorum.storage.mvcc.lmdb.walk import check_structure, writable_ranges
 from kvorum.storage.mvcc.records import RecordFile, TableRecords
 from kvorum.storage.mvcc.sync_record import Sync, SyncRecord, needs_roll_back, roll_back
 from kvorum.storage.mvcc.syncs import MAX_UNSYNCED_COMMITS, Syncs
@@ -202,7 +202,7 @@ class Table:
 def recover_file(path: str) -> None:
     """Undo the unsynced commits of a crashed member, before LMDB opens the file. Raises as ``roll_back``."""
     if _may_have_record(path):
-        roll_back(path)
+        roll_back(path, writable_ranges)
 
 
 def has_unsynced_commits(path: str) -> bool:

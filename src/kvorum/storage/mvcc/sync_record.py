@@ -109,8 +109,11 @@ def needs_roll_back(path: str) -> bool:
         return not is_current and _try_lock(file.fileno())
 
 
-def roll_back(path: str) -> None:
+def roll_back(path: str, writable_ranges: Callable[[str], list[tuple[int, int]]] | None = None) -> None:
     """Undo the commits that a member had not synced when it crashed. Call it before LMDB opens the file.
+
+    ``writable_ranges`` is that of ``lmdb/walk.py``. Only these ranges can differ from the disk, so the rest
+    of the file stays in the kernel's cache.
 
     Raises:
         DamagedDatabaseError: the record is damaged.
@@ -129,7 +132,8 @@ def roll_back(path: str) -> None:
         os.pwrite(handle, first, 0)
         os.pwrite(handle, second, page_bytes)
         sync_data(handle)
-        drop_cache(handle)
+        for offset, size in [(0, 0)] if writable_ranges is None else writable_ranges(path):
+            drop_cache(handle, offset, size)
     forget_record(path)
 
 

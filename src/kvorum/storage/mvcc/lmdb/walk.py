@@ -10,12 +10,13 @@ It needs one byte of memory for each page. The contents of values are left to th
 earlier version of itself has replaced passes if that version has as many keys, all in the same range.
 """
 
+import mmap
 from collections.abc import Collection, Iterator
 from contextlib import closing
 from typing import Final, NamedTuple, final
 
 from kvorum.base.steps import Steps, finish
-from kvorum.storage.mvcc.errors import DamagedDatabaseError
+from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
 from kvorum.storage.mvcc.lmdb.pages import (
     META_PAGES,
     NO_PAGE,
@@ -29,6 +30,8 @@ from kvorum.storage.mvcc.lmdb.pages import (
 _MAX_DEPTH: Final = 32
 """LMDB's limit."""
 _PAGES_PER_STEP: Final = 64
+_FOLIO_BYTES: Final = mmap.PAGESIZE * (mmap.PAGESIZE // 8)
+"""The largest unit of Linux's page cache, a huge page. The kernel drops a unit only as a whole."""
 
 
 class Lost(NamedTuple):
@@ -87,6 +90,24 @@ def check_in_steps(
             walk.check_all_pages_found()
     except PageError as error:
         raise DamagedDatabaseError(file.path, f"{error}{part}") from error
+
+
+def writable_ranges(path: str) -> list[tuple[int, int]]:
+    """Return offset and size of all parts of a file to which commits after its newest one may have written.
+
+    These are the meta pages, the free pages and everything after the last page, or the whole file if it is
+    damaged. A size of 0 means the rest of the file.
+    """
+    try:
+        with closing(PageFile(path)) as file:
+            walk = Walk(file, file.newest_meta())
+            finish(walk.check_free_list())
+    except (PageError, BackendError, OSError):
+        return [(0, 0)]
+    pages = _FOLIO_BYTES // file.page_bytes
+    last = file.pages // pages
+    folios = [at for at in range(last) if not at or 1 in walk.found[at * pages : (at + 1) * pages]]
+    return [(at * _FOLIO_BYTES, _FOLIO_BYTES) for at in folios] + [(last * _FOLIO_BYTES, 0)]
 
 
 @final
