@@ -30,7 +30,7 @@ from kvorum.telemetry.metrics import Histogram, histogram
 
 COMPACTION_SECONDS_PER_PUT: Final = 0.0001
 """A slice of a compaction takes this long for each put since the last one. Removing a revision takes a
-quarter of that, so the compaction gains on a client that writes a lot."""
+tenth of that, so the compaction gains on a client that writes a lot."""
 COMPACTION_SLICE_SECONDS: Final = 0.003
 """Length of one slice of removing compacted revisions on an idle loop. Requests wait for a few slices."""
 

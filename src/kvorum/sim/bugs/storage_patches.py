@@ -114,7 +114,7 @@ def finish_any_commit(original: Function) -> Function:
 
 def keep_unsynced_commits(_original: Function) -> Function:
     """Open a database as the crash has left it."""
-    return lambda path: None
+    return lambda path, writable_ranges: None
 
 
 def do_not_wait(_original: Function) -> Function:

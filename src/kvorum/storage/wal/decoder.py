@@ -337,7 +337,8 @@ def _first_nonzero(segment: bytes, at: int) -> int:
     """
     size = len(_ZEROS)
     for start in range(at, len(segment), size):
-        block = segment[start : start + size]
-        if block != _ZEROS and any(block):
+        zeros = _ZEROS if start + size <= len(segment) else bytes(len(segment) - start)
+        if not segment.startswith(zeros, start):
+            block = segment[start : start + size]
             return start + len(block) - len(block.lstrip(b"\0"))
     return -1
