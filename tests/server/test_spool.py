@@ -183,6 +183,27 @@ def test_a_large_pool_does_not_let_responses_fill_a_connection(spool: Spool) -> 
     assert memory_of(spool.keep_for_write(bytes(900_000), 900_000)) < 5000
 
 
+def test_blocks_are_read_together_wherever_they_are(spool: Spool) -> None:
+    chance, held = random.Random(2), []
+    for _ in range(60):
+        data = chance.randbytes(chance.randrange(5000, 400_000))
+        held.append((spool.for_read()(data, LATE), data))
+        if chance.random() < 0.2:
+            spool.return_space()
+        if len(held) > 4:
+            (piece, data), found = held.pop(chance.randrange(5)), b""
+            while len(piece):
+                found += piece.read(chance.randrange(400_000))
+            assert found == data
+
+
+def test_each_of_the_blocks_that_are_read_together_is_verified(spool: Spool) -> None:
+    piece = spool.for_read()(bytes(200_000), LATE)
+    os.pwrite(spool._file.fileno(), b"x", 70_000)
+    with pytest.raises(errors.EtcdError, match="wrong checksum"):
+        piece.read(200_000)
+
+
 def test_a_damaged_block_is_not_sent(spool: Spool) -> None:
     piece = spool.for_read()(bytes(100_000), LATE)
     os.pwrite(spool._file.fileno(), b"x", 70_000)

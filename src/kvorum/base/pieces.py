@@ -21,8 +21,8 @@ class DeferredPiece(Protocol):
     def __len__(self) -> int:
         """Return the number of bytes that have not been read."""
 
-    def read(self) -> bytes:
-        """Return the next bytes, at least one.
+    def read(self, wanted_bytes: int = 0) -> bytes:
+        """Return the next bytes, at least one. A caller that can use ``wanted_bytes`` gets more at once.
 
         Raises:
             EtcdError: DATA_LOSS: the disk has failed. RESOURCE_EXHAUSTED: a read has lost its space.

@@ -28,7 +28,7 @@ class PieceReader:
         """Whether no piece is deferred."""
         return all(isinstance(piece, bytes) for piece in self._pieces)
 
-    def read(self) -> bytes:
+    def read(self, wanted_bytes: int = 0) -> bytes:
         """Return the next bytes, which takes about a millisecond at most. Returns b"" at the end.
 
         Raises:
@@ -40,7 +40,7 @@ class PieceReader:
         if isinstance(piece, bytes):
             part = piece
         else:
-            part = piece.read()
+            part = piece.read(wanted_bytes)
             if len(piece):
                 return part
         self._pieces.popleft()

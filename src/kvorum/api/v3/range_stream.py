@@ -194,4 +194,4 @@ class RangeStreams:
 def _send(call: StreamCall, message: PieceReader) -> None:
     if failpoint.enabled:
         failpoint.hit("beforeRangeStreamChunk")
-    call.queue_pieces([*iter(message.read, b"")])
+    call.queue_pieces([*iter(partial(message.read, message.length), b"")])

@@ -230,7 +230,7 @@ class Outbound:
         self.loading[stream] = rest  # behind the others
         for _ in range(_PARTS_PER_LOAD):
             before = rest.memory_bytes
-            part = rest.read()
+            part = rest.read(min(min(stream.send_window, self.send_window), self.send_budget))
             self.unsent += rest.memory_bytes - before
             is_last = rest.done
             if is_last:

@@ -67,7 +67,7 @@ class _Block:
     size: int
     checksum: int
     data: bytes = b""
-    """The contents of a block that is in memory. Its offset and checksum are not used."""
+    """The contents of a block that is in memory. Its offset and checksum are 0."""
 
 
 @final
@@ -369,7 +369,7 @@ class Spool:
         response.uses_file = True
         view = memoryview(data)
         parts = [view[at : at + _BLOCK_BYTES] for at in range(0, len(data), _BLOCK_BYTES)]
-        offsets = sorted([self._allocate() for _ in parts])
+        offsets = self._allocate(len(parts))
         blocks = [_Block(at, len(part), crc32c(part)) for at, part in zip(offsets, parts, strict=True)]
         self._used.update({block.offset: block for block in blocks})
         response.blocks.update(blocks)
@@ -385,31 +385,36 @@ class Spool:
                 _write(self._file.fileno(), part, offset)
         return piece
 
-    def _allocate(self) -> int:
+    def _allocate(self, count: int) -> list[int]:
+        """Return the offsets of ``count`` blocks, in ascending order."""
         with self._lock:
-            self.used_bytes += _BLOCK_BYTES
-            if self._free:
-                return self._free.pop()
-            self.file_bytes += _BLOCK_BYTES
-            return self.file_bytes - _BLOCK_BYTES
+            self.used_bytes += count * _BLOCK_BYTES
+            offsets = sorted([self._free.pop() for _ in range(min(count, len(self._free)))])
+            end = self.file_bytes
+            self.file_bytes += (count - len(offsets)) * _BLOCK_BYTES
+            return [*offsets, *range(end, self.file_bytes, _BLOCK_BYTES)]
 
-    def take(self, response: _Response, block: _Block) -> bytes:
-        """Read a block and free it. Raises as ``DeferredPiece.read``."""
+    def take(self, response: _Response, blocks: list[_Block]) -> bytes:
+        """Read and free a block in memory, or adjacent ones in the file. Raises as ``DeferredPiece.read``."""
         response.check()
         response.progress_at = self._clock()
-        if data := block.data:
-            self.free(response, [block])
+        if data := blocks[0].data:
+            self.free(response, blocks)
             return data
         assert self._file is not None, "the file is open while a block is in use"
         try:
-            data = os.pread(self._file.fileno(), block.size, block.offset)
-            if crc32c(data) != block.checksum:
-                raise OSError(errno.EIO, "wrong checksum")
+            start = blocks[0].offset
+            data = os.pread(self._file.fileno(), blocks[-1].offset + blocks[-1].size - start, start)
+            view = memoryview(data)
+            for block in blocks:
+                at = block.offset - start
+                if crc32c(view[at : at + block.size]) != block.checksum:
+                    raise OSError(errno.EIO, "wrong checksum")
         except OSError as error:
             text = f"etcdserver: cannot read the temporary file of a large response: {error.strerror}"
             raise EtcdError(DATA_LOSS, text) from None
         finally:
-            self.free(response, [block])
+            self.free(response, blocks)
         return data
 
     def free(self, response: _Response, blocks: list[_Block]) -> None:
@@ -476,8 +481,16 @@ class _SpooledPiece:
     def __len__(self) -> int:
         return self._left
 
-    def read(self) -> bytes:
-        data = self._spool.take(self._response, self._blocks.pop())
+    def read(self, wanted_bytes: int = 0) -> bytes:
+        rest = self._blocks
+        taken = [rest.pop()]
+        while (
+            rest
+            and len(taken) * _BLOCK_BYTES < wanted_bytes
+            and rest[-1].offset == taken[-1].offset + _BLOCK_BYTES
+        ):
+            taken.append(rest.pop())
+        data = self._spool.take(self._response, taken)
         self._left -= len(data)
         return data
 
