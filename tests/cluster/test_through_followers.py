@@ -7,7 +7,9 @@ follower's requests.
 import queue
 import urllib.request
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from random import Random
 from typing import Any, Final, cast, final
 
 import grpc
@@ -17,6 +19,7 @@ from kvorum import errors
 from kvorum.proto import rpc_pb2 as pb
 from tests.support import process
 from tests.support.client import Client, refused_with
+from tests.support.clients.streams import KeepAliveCall
 from tests.support.cluster import LOOSE, Cluster, forming
 from tests.support.waiting import wait_until
 
@@ -72,6 +75,28 @@ def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     programs = [process.kvorum(), process.etcd(), process.kvorum()]
     with forming(tmp_path_factory.mktemp("mixed"), programs, LOOSE) as cluster:
         yield cluster
+
+
+@pytest.mark.parametrize(("leader", "asked"), [(1, 0), (0, 0), (0, 2)])
+def test_simultaneous_lease_calls_get_their_own_responses(mixed: Cluster, leader: int, asked: int) -> None:
+    mixed.lead(mixed.members[leader])
+    client = mixed.client(mixed.members[asked])
+    ttls = {client.grant(ttl).ID: ttl for ttl in range(100, 105)} | {GONE: 0, 0: 0, -1: 0}
+    random = Random(1)
+    streams = {KeepAliveCall(client): random.choices([*ttls], k=count) for count in range(12)}
+    for stream, leases in streams.items():
+        stream.send(*(pb.LeaseKeepAliveRequest(ID=lease) for lease in leases))
+        stream.half_close()
+    for stream, leases in streams.items():
+        with stream:
+            if len(leases) % 4 != 1:  # the others are cancelled
+                responses = [(response.ID, response.TTL) for response in iter(stream.take, None)]
+                assert responses == [(lease, ttls[lease]) for lease in leases]
+    with ThreadPoolExecutor(len(ttls)) as threads:
+        for lease, left in zip(ttls, threads.map(client.time_to_live, ttls), strict=True):
+            assert (left.ID, left.grantedTTL, left.TTL == -1) == (lease, ttls[lease], not ttls[lease])
+    for lease in filter(ttls.get, ttls):
+        client.revoke(lease)
 
 
 @pytest.mark.parametrize(("leader", "follower"), [(0, 2), (0, 1), (1, 0)])

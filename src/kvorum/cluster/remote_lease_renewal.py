@@ -3,14 +3,14 @@
 etcd sends one HTTP request for each renewal. Kvorum's members collect the renewals that arrive during a
 request, and send them together in the next one, to a path of their own. A leader that does not know this path
 gets single requests. Nothing here waits for a leader: a call without an answer returns None, and
-``server/leases/keeper.py`` retries it. That module also limits the number of single requests.
-Source: etcd ``server/lease/leasehttp/http.go``.
+``server/leases/keeper.py`` retries it. That module also limits the number of single requests. Requests
+for the time to live are collected in the same way. Source: etcd ``server/lease/leasehttp/http.go``.
 """
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Sequence
-from typing import Final, final
+from collections.abc import Callable, Sequence
+from typing import Final, Generic, TypeVar, final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -25,6 +25,7 @@ from kvorum.proto.rpc_pb2 import (
     LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 )
+from kvorum.proto.wire import fields
 from kvorum.runtime.callbacks import settle
 
 LEASE_ATTEMPT_SECONDS: Final = 2.0
@@ -39,35 +40,39 @@ BATCH_PATH: Final = "/leases/kvorum"
 The request is a LeaseCheckpointRequest with the lease IDs. The response is another one with the TTLs: 0 for a
 lease that does not exist, RENEW_SINGLY for one whose renewal has to wait.
 """
+TTL_BATCH_PATH: Final = "/leases/kvorum-ttl"
+"""The path for the time to live of several leases. The request is the same. The response consists of one
+LeaseInternalResponse after the other."""
 
 GONE: Final = 0
 RENEW_SINGLY: Final = -1
 """Instead of a TTL: renew this lease by a request of its own, because the leader has to wait for it or does
 not support batches."""
+_CALLS_PER_BATCH: Final = 500
+"""The response wakes all tasks of a batch in the same turn of the loop."""
 _BATCHES_NOT_SENT: Final = 1000
 """Batches that a leader does not get after it has refused one. Then Kvorum may have replaced etcd there."""
 LEASE_NOT_FOUND_TTL: Final = -1
 """The TTL in the TimeToLive response for a lease that does not exist."""
 
 Ttls = list[int | None]
-_Waiting = tuple[asyncio.Future[Ttls], Sequence[int]]
+T = TypeVar("T")
+
+
+class NoBatchesError(Exception):
+    """The leader runs etcd or an older release, and takes only single requests."""
 
 
 @final
 class LeaderLeases:
-    """The leader's leases, as seen from a follower.
-
-    Invariant: at most one batch is being sent. Renewals that arrive meanwhile form the next batch.
-    """
+    """The leader's leases, as seen from a follower."""
 
     def __init__(self, to_leader: LeaderClient) -> None:
         self._to_leader: Final = to_leader
-        self._queue: Final[OrderedDict[asyncio.Future[Ttls], Sequence[int]]] = OrderedDict()
-        self._sender: asyncio.Task[None] | None = None
-        self._leader_without_batches = 0
-        """The ID of the leader that only supports single requests; 0 for none."""
-        self._not_sent = 0
-        """The number of batches that it has not got since it refused one."""
+        self._renewals: Final = _Batches[int](to_leader, BATCH_PATH, read_renewals)
+        self._queries: Final = _Batches[LeaseTimeToLiveResponse](
+            to_leader, TTL_BATCH_PATH, read_times_to_live
+        )
 
     @property
     def has_leader(self) -> bool:
@@ -95,14 +100,15 @@ class LeaderLeases:
         most = limits.MAX_LEASES_PER_REQUEST
         if len(lease_ids) > most:
             return [*await self.renew_many(lease_ids[:most]), *await self.renew_many(lease_ids[most:])]
-        answered: asyncio.Future[Ttls] = asyncio.get_running_loop().create_future()
-        self._queue[answered] = lease_ids
-        if self._sender is None:
-            self._sender = asyncio.get_running_loop().create_task(self._send())
-        try:
-            return await answered
-        finally:  # the renewals of cancelled streams must not delay those of others
-            self._queue.pop(answered, None)
+        ttls = await self._renewals.ask(lease_ids)
+        return [RENEW_SINGLY] * len(lease_ids) if ttls is None else ttls
+
+    async def time_to_live_in_batch(self, lease_id: int) -> LeaseTimeToLiveResponse | None:
+        """Return what ``time_to_live`` does. Raises NoBatchesError if that method has to be used."""
+        found = await self._queries.ask([lease_id])
+        if found is None:
+            raise NoBatchesError
+        return found[0]
 
     async def time_to_live(self, lease_id: int) -> LeaseTimeToLiveResponse | None:
         """Return a lease's remaining TTL, without a header; None to retry."""
@@ -111,57 +117,93 @@ class LeaderLeases:
         return None if answer is None else read_time_to_live(answer.status, answer.body, lease_id)
 
     def close(self) -> None:
-        """Cancel the current batch, because the member stops."""
+        """Cancel the current batches, because the member stops."""
+        self._renewals.close()
+        self._queries.close()
+
+
+@final
+class _Batches(Generic[T]):
+    """The batches for one path. ``read`` returns the results in a response, given its status and body.
+
+    Invariant: at most one batch is being sent. Leases that arrive meanwhile form the next batch.
+    """
+
+    def __init__(
+        self, to_leader: LeaderClient, path: str, read: Callable[[int, bytes, Sequence[int]], list[T | None]]
+    ) -> None:
+        self._to_leader: Final = to_leader
+        self._path: Final = path
+        self._read: Final = read
+        self._queue: Final[OrderedDict[asyncio.Future[list[T | None] | None], Sequence[int]]] = OrderedDict()
+        self._sender: asyncio.Task[None] | None = None
+        self._leader_without_batches = 0
+        """The ID of the leader that only supports single requests; 0 for none."""
+        self._not_sent = 0
+        """The number of batches that it has not got since it refused one."""
+
+    async def ask(self, lease_ids: Sequence[int]) -> list[T | None] | None:
+        """Return each lease's result, which is None to retry. Returns None if the leader lacks the path."""
+        answered: asyncio.Future[list[T | None] | None] = asyncio.get_running_loop().create_future()
+        self._queue[answered] = lease_ids
+        if self._sender is None:
+            self._sender = asyncio.get_running_loop().create_task(self._send())
+        try:
+            return await answered
+        finally:  # the leases of cancelled calls must not delay those of others
+            self._queue.pop(answered, None)
+
+    def close(self) -> None:
+        """Cancel the current batch."""
         if self._sender is not None:
             self._sender.cancel()
 
-    # --- batches ------------------------------------------------------------------------------------------
-
     async def _send(self) -> None:
-        taken: list[_Waiting] = []
+        taken = []
         try:
             while self._queue:
                 taken = self._take()
-                lease_ids = [lease_id for _, part in taken for lease_id in part]
-                ttls = iter(await self._renew_together(lease_ids))
+                results = await self._post([lease_id for _, part in taken for lease_id in part])
+                start = 0
                 for answered, part in taken:
-                    settle(answered, [next(ttls) for _ in part])
+                    settle(answered, None if results is None else results[start : start + len(part)])
+                    start += len(part)
         finally:
             self._sender = None
             for answered, part in (*taken, *self._queue.items()):
-                no_ttls: Ttls = [None] * len(part)
-                settle(answered, no_ttls)  # has no effect on futures that already have a result
+                if not answered.done():
+                    answered.set_result([None] * len(part))
             self._queue.clear()
 
-    def _take(self) -> list[_Waiting]:
+    def _take(self) -> list[tuple[asyncio.Future[list[T | None] | None], Sequence[int]]]:
         """Remove and return the queued calls for the next batch: at least one, within the size limit."""
-        taken: list[_Waiting] = []
+        taken: list[tuple[asyncio.Future[list[T | None] | None], Sequence[int]]] = []
         size = 0
-        while self._queue:
+        while self._queue and len(taken) < _CALLS_PER_BATCH:
             size += len(next(iter(self._queue.values())))
             if taken and size > limits.MAX_LEASES_PER_REQUEST:
                 break
             taken.append(self._queue.popitem(last=False))
         return taken
 
-    async def _renew_together(self, lease_ids: Sequence[int]) -> Ttls:
+    async def _post(self, lease_ids: Sequence[int]) -> list[T | None] | None:
         leader = self._to_leader.leader()
         if leader is not None and leader.id == self._leader_without_batches:
             self._not_sent += 1
             if self._not_sent <= _BATCHES_NOT_SENT:
-                return [RENEW_SINGLY] * len(lease_ids)
+                return None
         self._not_sent = 0
         request = LeaseCheckpointRequest(checkpoints=[LeaseCheckpoint(ID=one) for one in lease_ids])
         answer = await self._to_leader.post(
-            BATCH_PATH, request.SerializeToString(), LEASE_ATTEMPT_SECONDS, optional=True
+            self._path, request.SerializeToString(), LEASE_ATTEMPT_SECONDS, optional=True
         )
         if answer is None:
             return [None] * len(lease_ids)
         if answer.status == 404:
             self._leader_without_batches = leader.id if leader is not None else 0
-            return [RENEW_SINGLY if self._leader_without_batches else None] * len(lease_ids)
+            return None if self._leader_without_batches else [None] * len(lease_ids)
         self._leader_without_batches = 0
-        return read_renewals(answer.status, answer.body, lease_ids)
+        return self._read(answer.status, answer.body, lease_ids)
 
 
 def read_renewal(status: int, body: bytes, lease_id: int) -> int | None:
@@ -184,6 +226,20 @@ def read_renewals(status: int, body: bytes, lease_ids: Sequence[int]) -> Ttls:
     if status != 200 or [one.ID for one in renewed] != list(lease_ids):
         return [None] * len(lease_ids)
     return [one.remaining_TTL for one in renewed]
+
+
+def read_times_to_live(
+    status: int, body: bytes, lease_ids: Sequence[int]
+) -> list[LeaseTimeToLiveResponse | None]:
+    """Return the responses in a batch, or None for each lease if the batch is unusable."""
+    try:
+        parts = [part for _, part in fields(body) if isinstance(part, bytes)]
+        responses = [LeaseTimeToLiveResponse.FromString(part) for part in parts]
+    except (DecodeError, ValueError):
+        responses = []
+    if status != 200 or [response.ID for response in responses] != list(lease_ids):
+        return [None] * len(lease_ids)
+    return [*responses]
 
 
 def read_time_to_live(status: int, body: bytes, lease_id: int) -> LeaseTimeToLiveResponse | None:

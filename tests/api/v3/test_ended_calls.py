@@ -34,7 +34,7 @@ from kvorum.raft.types import Entry
 from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.tokens import _SimpleToken
 from kvorum.storage.mvcc.records import TableRecords
-from kvorum.telemetry.metrics.registry import Histogram
+from kvorum.telemetry.metrics import Histogram
 from tests.net.grpc.grpc_kit import prefixed
 from tests.net.http2.engine_kit import REQUEST
 from tests.state.auth.test_gate import LEASE, REQUESTS

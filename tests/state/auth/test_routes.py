@@ -120,6 +120,7 @@ HTTP: Final = {
         "POST /leases": OPEN,
         "POST /leases/internal": OPEN,
         "POST /leases/kvorum": OPEN,
+        "POST /leases/kvorum-ttl": OPEN,
         "POST /members/kvorum/v2/compare": OPEN,
         "POST /members/promote/": OPEN,
         "POST /members/standing": OPEN,

@@ -28,7 +28,14 @@ from kvorum.cluster.forward import (
 )
 from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.cluster.reconfigure import Reconfigure
-from kvorum.cluster.remote_lease_renewal import BATCH_PATH, GONE, INTERNAL_PATH, LEASES_PATH, RENEW_SINGLY
+from kvorum.cluster.remote_lease_renewal import (
+    BATCH_PATH,
+    GONE,
+    INTERNAL_PATH,
+    LEASES_PATH,
+    RENEW_SINGLY,
+    TTL_BATCH_PATH,
+)
 from kvorum.errors import EtcdError
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
@@ -40,7 +47,7 @@ from kvorum.proto.rpc_pb2 import (
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
 )
-from kvorum.proto.wire import varint
+from kvorum.proto.wire import delimited, varint
 from kvorum.runtime import failpoint
 from kvorum.runtime.timers import pause
 from kvorum.server.leases.keeper import Leases, NotPrimaryError
@@ -74,6 +81,16 @@ async def _each(pieces: list[Piece]) -> AsyncIterator[bytes]:
         yield joined([piece])
 
 
+def _lease_ids(request: HttpRequest) -> list[int] | HttpResponse:
+    """Return the leases of a batch, or its refusal."""
+    if has_more_fields(request.body, limits.MAX_LEASES_PER_REQUEST):
+        return error_response(413, TOO_MANY_LEASES)
+    try:
+        return [lease.ID for lease in LeaseCheckpointRequest.FromString(request.body).checkpoints]
+    except DecodeError:
+        return error_response(400, CANNOT_READ)
+
+
 @final
 @dataclass(kw_only=True, eq=False)
 class PeerApi:
@@ -104,6 +121,7 @@ class PeerApi:
             (LEASES_PATH, self.renew),
             (INTERNAL_PATH, self.time_to_live),
             (BATCH_PATH, self.renew_many),
+            (TTL_BATCH_PATH, self.times_to_live),
         ):
             http.route("POST", path, handler, max_body_bytes=LEASE_BODY_BYTES)
 
@@ -201,21 +219,18 @@ class PeerApi:
         A lease whose renewal would have to wait gets the answer RENEW_SINGLY. The follower then renews it by
         ``/leases``.
         """
-        if has_more_fields(request.body, limits.MAX_LEASES_PER_REQUEST):
-            return error_response(413, TOO_MANY_LEASES)
-        try:
-            asked = LeaseCheckpointRequest.FromString(request.body).checkpoints
-        except DecodeError:
-            return error_response(400, CANNOT_READ)
+        asked = _lease_ids(request)
+        if isinstance(asked, HttpResponse):
+            return asked
         if failpoint.enabled:
             failpoint.hit("beforeServeHTTPLeaseRenew")
         try:
-            ttls = await self.leases.renew_together([one.ID for one in asked])
+            ttls = await self.leases.renew_together(asked)
         except NotPrimaryError:
             return error_response(400, NOT_PRIMARY)
         renewed = [
-            LeaseCheckpoint(ID=one.ID, remaining_TTL=RENEW_SINGLY if ttl is None else ttl)
-            for one, ttl in zip(asked, ttls, strict=True)
+            LeaseCheckpoint(ID=lease_id, remaining_TTL=RENEW_SINGLY if ttl is None else ttl)
+            for lease_id, ttl in zip(asked, ttls, strict=True)
         ]
         return HttpResponse(
             200, LeaseCheckpointRequest(checkpoints=renewed).SerializeToString(), (PROTOBUF_CONTENT,)
@@ -227,14 +242,9 @@ class PeerApi:
             asked = LeaseInternalRequest.FromString(request.body).LeaseTimeToLiveRequest
         except DecodeError:
             return error_response(400, CANNOT_READ)
-        if not await self._caught_up():
-            return error_response(408, NOT_CAUGHT_UP)
+        if (refusal := await self._refusal_to_describe()) is not None:
+            return refusal
         leases = self.leases
-        if not await leases.confirm_leadership() or not leases.lessor.primary:
-            # etcd would answer with a TTL of 292 years.
-            return error_response(400, NOT_PRIMARY)
-        if failpoint.enabled:
-            failpoint.hit("beforeLookupWhenForwardLeaseTimeToLive")
         if asked.ID not in leases.lessor:
             return error_response(404, LEASE_NOT_FOUND)
         if asked.keys:
@@ -253,6 +263,28 @@ class PeerApi:
         return HttpResponse(
             200, joined(pieces) if len(pieces) <= _FEW_PIECES else _each(pieces), (PROTOBUF_CONTENT,)
         )
+
+    async def times_to_live(self, request: HttpRequest) -> HttpResponse:
+        """Answer ``/leases/kvorum-ttl`` with the remaining TTLs of many leases."""
+        asked = _lease_ids(request)
+        if isinstance(asked, HttpResponse):
+            return asked
+        if (refusal := await self._refusal_to_describe()) is not None:
+            return refusal
+        described = (self.leases.describe(lease_id, keys=False).SerializeToString() for lease_id in asked)
+        body = b"".join(delimited(_RESPONSE_TAG, response) for response in described)
+        return HttpResponse(200, body, (PROTOBUF_CONTENT,))
+
+    async def _refusal_to_describe(self) -> HttpResponse | None:
+        """Return None once this member is confirmed as the leader, and its leases are up to date."""
+        if not await self._caught_up():
+            return error_response(408, NOT_CAUGHT_UP)
+        if not await self.leases.confirm_leadership() or not self.leases.lessor.primary:
+            # etcd would answer with a TTL of 292 years.
+            return error_response(400, NOT_PRIMARY)
+        if failpoint.enabled:
+            failpoint.hit("beforeLookupWhenForwardLeaseTimeToLive")
+        return None
 
     def _describe_in_steps(self, lease_id: int) -> Steps[list[Piece]]:
         """Return a lease's TTL and keys, once the leases have the keys of the store's revision."""

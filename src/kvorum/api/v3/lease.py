@@ -83,9 +83,26 @@ class LeaseService:
             self.reader.linearizable.wait(partial(self._answer_in_steps, call, request.ID))
         elif lessor.primary and self.leases.is_alone() and not self._is_changing(request):
             self._reply_ttl(call, self.leases.describe(request.ID, request.keys))
+        elif lessor.primary and not request.keys:
+            answer = partial(self._answer_as_leader, call, request, self.reader.timers.time())
+            self.reader.linearizable.wait(lambda error: call.run_deferred(partial(answer, error)), len(body))
         else:
-            answer = partial(self._answer_for_leader, call, request, self.gate.users.revision)
-            self.blocking_calls.start(call, self._ttl_from_leader(call, request), result_of=answer)
+            self._ask_leader(call, request)
+
+    def _answer_as_leader(
+        self, call: UnaryCall, request: LeaseTimeToLiveRequest, asked_at: float, error: EtcdError | None
+    ) -> None:
+        """Answer after the first attempt to confirm the leadership. Only further attempts need a task."""
+        if error is None and self.leases.is_confirmed_primary(asked_at):
+            self._reply_ttl(call, self.leases.describe(request.ID, keys=False))
+        elif isinstance(error, errors.ERR_TIMEOUT):
+            call.fail(error.code, error.message)
+        else:
+            self._ask_leader(call, request)
+
+    def _ask_leader(self, call: UnaryCall, request: LeaseTimeToLiveRequest) -> None:
+        answer = partial(self._answer_for_leader, call, request, self.gate.users.revision)
+        self.blocking_calls.start(call, self._ttl_from_leader(call, request), result_of=answer)
 
     def _is_changing(self, request: LeaseTimeToLiveRequest) -> bool:
         """Return whether a long write may have changed the answer only in part."""

@@ -19,6 +19,7 @@ import ssl
 import sys
 from collections import deque
 from collections.abc import AsyncIterator, Callable
+from functools import lru_cache
 from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
@@ -318,7 +319,7 @@ class HttpClient:
         Raises:
             OSError: as for `request`.
         """
-        key = parse_url(url) if isinstance(url, str) else url
+        key = _parsed_url(url) if isinstance(url, str) else url
         may_retry = isinstance(body, bytes) and (repeatable or method in SAFE_METHODS)
         while True:
             if failpoint.enabled and failpoint.listed("peerUnreachable", key.address):
@@ -471,6 +472,11 @@ class HttpClient:
         self._open.pop(connection, None)
         self._closing.pop(connection, None)
         self._closed.set()
+
+
+@lru_cache(maxsize=16)  # a member sends most requests to its few peers
+def _parsed_url(url: str) -> Url:
+    return parse_url(url)
 
 
 def _request_head(method: str, url: Url, path: str, headers: Headers, body: Body, size: int | None) -> bytes:

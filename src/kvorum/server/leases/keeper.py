@@ -23,7 +23,12 @@ from kvorum import errors
 from kvorum.base import limits
 from kvorum.base.pieces import Keep, Piece, PieceWriter, keep_in_memory
 from kvorum.base.steps import Steps
-from kvorum.cluster.remote_lease_renewal import LEASE_NOT_FOUND_TTL, RENEW_SINGLY, LeaderLeases
+from kvorum.cluster.remote_lease_renewal import (
+    LEASE_NOT_FOUND_TTL,
+    RENEW_SINGLY,
+    LeaderLeases,
+    NoBatchesError,
+)
 from kvorum.errors import EtcdError
 from kvorum.proto.rpc_pb2 import (
     LeaseCheckpoint,
@@ -318,10 +323,17 @@ class Leases:
             started = self._timers.time()
             if not await self._catch_up(is_health_check=is_health_check):
                 break
-            if self._timers.time() - started <= self._election_seconds:
+            if self._is_recent(started):
                 return self._position.is_leader
         await self._checkpoint()  # not after a success, because the wait would make it too old
         return False
+
+    def _is_recent(self, asked_at: float) -> bool:
+        return self._timers.time() - asked_at <= self._election_seconds
+
+    def is_confirmed_primary(self, asked_at: float) -> bool:
+        """Return whether a linearizable read, which has just succeeded, confirms this member's lessor."""
+        return self._is_recent(asked_at) and self._position.is_leader and self.lessor.primary
 
     async def renew(self, lease_id: int, client: object = None, *, is_single: bool = False) -> int:
         """Renew one lease, waiting as long as necessary for a leader, a log entry, or the lease's revocation.
@@ -526,8 +538,11 @@ class Leases:
                 return self.describe(lease_id, keys=False)
             remote = self.leader_leases
             if remote is not None and remote.has_leader:
-                look = partial(remote.time_to_live, lease_id)
-                response = await self._ask_leader(self._queries, client, deadline, look)
+                try:
+                    response = await remote.time_to_live_in_batch(lease_id)
+                except NoBatchesError:
+                    look = partial(remote.time_to_live, lease_id)
+                    response = await self._ask_leader(self._queries, client, deadline, look)
                 if response is not None and (not keys or await self._catch_up()):
                     return response
             await self._wait_to_retry(deadline)

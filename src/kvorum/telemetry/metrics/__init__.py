@@ -6,9 +6,10 @@ other one: each metric has a function that returns its value (`Metrics.bind`). T
 integers, which are counted where events happen.
 """
 
+from kvorum.telemetry.metrics.buckets import Histogram
 from kvorum.telemetry.metrics.calls import bind_calls
 from kvorum.telemetry.metrics.process import bind_process
-from kvorum.telemetry.metrics.registry import Histogram, Labels, Metrics, MetricValue, Source, histogram
+from kvorum.telemetry.metrics.registry import Labels, Metrics, MetricValue, Source, histogram
 
 __all__ = [
     "MetricValue",

@@ -6,47 +6,15 @@ would append ``_total`` to names that etcd has without it, and takes ten times a
 and buckets come from ``catalogue.py``. Only bound metrics are exposed.
 """
 
-from bisect import bisect_left
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import cache
 from typing import Final, TypeAlias, final
 
+from kvorum.telemetry.metrics.buckets import Histogram
 from kvorum.telemetry.metrics.catalogue import CATALOGUE, HISTOGRAM, Metric
 
 Labels: TypeAlias = tuple[str, ...]
 """Label values, in the alphabetical order of the label names in the catalogue."""
-
-
-@final
-class Histogram:
-    """Counts observations by bucket. An observation takes about a quarter of a microsecond.
-
-    Only one thread may write. A concurrent reader may see counts and sum that differ by one observation.
-
-    Invariant: ``len(counts) == len(bounds) + 1``. The last count is for values above every bound.
-    """
-
-    __slots__ = ("bounds", "counts", "total")
-
-    def __init__(self, bounds: Sequence[float]) -> None:
-        self.bounds: Final = list(bounds)
-        self.counts: Final = [0] * (len(bounds) + 1)
-        self.total = 0.0
-
-    def observe(self, value: float) -> None:
-        """Count one value, in the metric's unit (mostly seconds)."""
-        self.counts[bisect_left(self.bounds, value)] += 1
-        self.total += value
-
-    def observe_many(self, value: float, count: int) -> None:
-        """Count the same value several times."""
-        self.counts[bisect_left(self.bounds, value)] += count
-        self.total += value * count
-
-    @property
-    def count(self) -> int:
-        """Number of observed values."""
-        return sum(self.counts)
 
 
 MetricValue: TypeAlias = float | Histogram
