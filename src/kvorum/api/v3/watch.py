@@ -11,9 +11,9 @@ If the client half-closes the stream, its watches go on, as in etcd. Source: etc
 ``server/etcdserver/api/v3rpc/watch.go``.
 """
 
-import time
 from collections import deque
 from functools import partial
+from time import perf_counter
 from typing import Final, final
 
 from kvorum.api.gate import Gate
@@ -141,17 +141,17 @@ class WatchService:
     def read_request(self, feed: _Feed) -> None:
         """Carry out a stream's next request. Raises EtcdError if it cannot be parsed."""
         call, stream = feed.call, feed.stream
-        began = time.perf_counter()
+        began = perf_counter()
         body = call.take_some(1)[0]
         responds_now = not (stream.ready or call.unread or stream.queued_bytes)
         if responds_now:
             stream.ready = True  # so that the hub schedules no flush
         self._handle(call, stream, body)
-        self._times.control.observe(time.perf_counter() - began)
         if responds_now:
             stream.ready = False
-            self._drain(feed)
-        if stream.backlogged:
+            self._write(feed)
+        self._times.control.observe(perf_counter() - began)
+        if stream.queued_bytes and stream.backlogged:
             feed.is_paused = True
             call.pause()
 
@@ -227,11 +227,17 @@ class WatchService:
         return bool(ready)
 
     def _drain(self, feed: _Feed) -> None:
-        """Write until the queue is empty or the call accepts no more."""
+        """Write a stream's responses, and measure the time."""
+        began, queued_events = perf_counter(), self._hub.queued_events
+        if self._write(feed):
+            events = queued_events - self._hub.queued_events
+            self._times.observe(perf_counter() - began, max(events, 1))
+
+    def _write(self, feed: _Feed) -> int:
+        """Write until the queue is empty or the call accepts no more. Returns the number of responses."""
         call, stream = feed.call, feed.stream
-        began = time.perf_counter()
-        queued_events, writes = self._hub.queued_events, 0
-        while stream.queue:
+        writes = 0
+        while stream.queued_bytes:
             if failpoint.enabled:
                 failpoint.hit("beforeSendWatchResponse")
             written = _write_some(call, stream)
@@ -246,9 +252,7 @@ class WatchService:
             call.resume()
         if feed.blocked or self._behind:
             self._note_room(feed)
-        if writes:
-            events = queued_events - self._hub.queued_events
-            self._times.observe(time.perf_counter() - began, max(events, 1))
+        return writes
 
     def _note_room(self, feed: _Feed) -> None:
         """Note since when a client has not made room in its queue."""
@@ -283,5 +287,5 @@ def _write_some(call: StreamCall, stream: WatchStream) -> int:
     first = stream.first()
     if isinstance(first, LongResponse):
         return int(call.write_pieces(first.head, first.events))
-    few = stream.next_batch(limits.STREAM_BATCH_BYTES)
+    few = [first] if first and len(stream.queue) == 1 else stream.next_batch(limits.STREAM_BATCH_BYTES)
     return len(few) if call.write_batch(few) else 0
