@@ -79,6 +79,7 @@ def test_every_commit_of_a_valid_file_passes(tmp_path: Path, release: dict[str, 
             with copy.open("wb") as file:
                 env.copyfd(file.fileno(), compact=True)
         check_structure(str(copy))
+        check_structure(str(path), may_map=True)
         assert salvaged(path) == salvaged(copy) == (contents, {name: [] for name in TABLES})
         path.unlink()
 
@@ -106,8 +107,9 @@ def test_a_zeroed_page_loses_only_the_keys_that_are_named(tmp_path: Path, releas
                 missing[key] = contents[name][key]
         if missing:
             damaged += 1
-            with pytest.raises(DamagedDatabaseError, match=f"page {at // PAGE} is zeroed .in the table"):
-                check_structure(str(path))
+            for may_map in (False, True):
+                with pytest.raises(DamagedDatabaseError, match=f"page {at // PAGE} is zeroed .in the table"):
+                    check_structure(str(path), may_map=may_map)
         if missing and at in branches:
             adopted += 1
             with DamagedFile(str(path)) as file:
