@@ -157,7 +157,7 @@ class Scan:
         """
         self._check_replaced()
         keys = self._unvisited or self._next_keys(limit)
-        index = self.store.index
+        index, backend = self.store.index, self.store.backend
         kvs: list[bytes] = []
         size = visited = 0
         at_head = self._at_head
@@ -165,8 +165,8 @@ class Scan:
             key = keys[visited]
             if state is not None and (at_head or state < self._bound):
                 kvs.append(key_value_in(key, state))
-            elif found := index.get_at(key, self.main):
-                kv = self.store.record(found)
+            elif (found := index.newest_before(key, self._bound)) and not is_tombstone(found):
+                kv = backend.keys.require(backend.txn, found)
                 size += len(kv)
                 kvs.append(without_value(kv))
             size += len(key)
