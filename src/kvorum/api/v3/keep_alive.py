@@ -189,7 +189,7 @@ class _SharedAttempt:
             self._spent.append((counted, stream.call.connection))
 
     def leave(self, stream: _KeepAliveStream) -> None:
-        """Remove a stream that has ended. An attempt that nobody waits for must not delay others."""
+        """Remove a stream that has ended. An attempt without streams must not delay others."""
         del self._streams[stream]
         if self.has_begun and not self._streams and self._task is not None:
             self._task.cancel()

@@ -328,8 +328,6 @@ class Backend:
         self.commit_seconds = 0.0
         """How long the last commit took."""
         self.pending = self.pending_bytes = self.size = self._in_use = 0
-        self._measured = -1, 0
-        """``pending`` when ``size_in_use`` was computed in this transaction, and the result."""
         self.key_value_bytes = 0
         """The size of all values in the key table. The store counts them when it loads or changes them."""
         self.holds = 0
@@ -379,6 +377,7 @@ class Backend:
         self.size = (info["last_pgno"] + 1) * self._page_bytes
         self._in_use = 0
         self._measured = -1, 0
+        """``pending`` when ``size_in_use`` was computed in this transaction, and the result."""
         self._map_bytes = info["map_size"]
         wanted = 2 * self.size + (1 if self.snapshots else 2) * self._headroom  # readers must begin again
         self.must_grow = self._map_bytes < wanted

@@ -244,9 +244,10 @@ class LocalClient:
 
     def is_only_key(self, prefix: bytes, created: CreatedKey) -> bool:
         """Return True if the index shows that a key is the only one with its prefix, which saves a scan."""
+        view = self.reader.view()
         return (
-            self.reader.view().at_head
-            and len(self.reader.store.index.keys(prefix, prefix_end(prefix), 2)) == 1
+            view.at_head
+            and view.range(prefix, prefix_end(prefix) or b"\0", count_only=True).count == 1
             and self.exists(*created)
         )
 
