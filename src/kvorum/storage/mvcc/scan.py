@@ -27,6 +27,7 @@ FETCHED_AT_ONCE: Final = 64
 """The maximum number of KeyValues in a small range, which is read without a scan."""
 _KEYS_PER_CHANGE: Final = 5
 """A count at an old revision visits this many keys in the index in the time in which it reads one change."""
+_SAMPLE_DISTANCE: Final = 31
 _RECORDS_PER_KEY: Final = 3
 """An unordered scan reads all records of the store if there are at most this many per key of its range.
 
@@ -156,7 +157,20 @@ class Scan:
         The index has all other fields, so only keys that have changed since the scan's revision need records.
         """
         self._check_replaced()
-        keys = self._unvisited or self._next_keys(limit)
+        if not self._unread:
+            keys = self._unvisited or self._next_keys(limit)
+            if self._at_head or not self._have_most_changed(keys):
+                return self._read_from_index(keys)
+            self._unread, self._unvisited = self.store.index.existing_at(keys, self._bound), []
+            self.seen += len(self._unread)
+        return [without_value(kv) for kv in self.read()] if self._unread else []
+
+    def _have_most_changed(self, keys: list[bytes]) -> bool:
+        """Estimate from a sample whether it is faster to read the records of all keys as a batch."""
+        sample = [self.store.index.state(key) for key in keys[::_SAMPLE_DISTANCE]]
+        return 2 * len([state for state in sample if state is None or state >= self._bound]) > len(sample)
+
+    def _read_from_index(self, keys: list[bytes]) -> list[bytes]:
         index, backend = self.store.index, self.store.backend
         kvs: list[bytes] = []
         size = visited = 0
