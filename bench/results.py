@@ -144,7 +144,7 @@ def _both_builds(row: Sequence[str] | None) -> str:
 
 
 def with_headlines(readme: str, results: str) -> str:
-    """Return the README with the current figures. Its length does not depend on how many rows etcd wins."""
+    """Return the README with the current numbers. Its length does not depend on how many rows etcd wins."""
     rows, ratios = _compared(results), costs(results)
     for label, text in {
         "- **Compiled**, after `make install`:": _standing([row.compiled for row in ratios]),

@@ -165,7 +165,7 @@ STANDING: Final = (
     ),
     Row(
         "lease-expiry",
-        "p99 latency: 500 puts/s while 10,000 leases with a key each expire",
+        "p99 latency: 500 puts/s while 2,000 leases with a key each expire",
         COST,
         "ms",
         1.0,

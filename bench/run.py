@@ -5,7 +5,8 @@ import os
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -117,13 +118,30 @@ def run(
     """
     work.mkdir(parents=True, exist_ok=True)
     for part in parts:
-        for server in turns(servers, rounds or part.rounds):
+        # A start takes as long as an isolated row, so the servers of such a round start at the same time.
+        order, together = [*turns(servers, rounds or part.rounds)], len(servers) if part.isolates_rows else 1
+        for first in range(0, len(order), together):
+            yield from _run_in_turn(part, order[first : first + together], sizes, work, failed)
+
+
+def _run_in_turn(
+    part: Part, servers: Sequence[Server], sizes: Sizes, work: Path, failed: Callable[[str], None]
+) -> Iterator[tuple[Row, Server, Sample]]:
+    """Start the members of these servers. When all serve, measure and end one server after the other."""
+
+    def start(server: Server, cleanup: ExitStack) -> Bench:
+        folder = cleanup.enter_context(TemporaryDirectory(dir=work))
+        return cleanup.enter_context(started(part, server, sizes, Path(folder)))
+
+    with ExitStack() as stack:
+        cleanups = {server.name: stack.enter_context(ExitStack()) for server in servers}
+        with ThreadPoolExecutor(len(servers)) as pool:
+            starts = {server.name: pool.submit(start, server, cleanups[server.name]) for server in servers}
+        for server in servers:
             step = "its start"
             try:
-                with (
-                    TemporaryDirectory(dir=work) as folder,
-                    started(part, server, sizes, Path(folder)) as bench,
-                ):
+                with cleanups[server.name]:
+                    bench = starts[server.name].result()
                     for row in part.rows:
                         step = f"the row {row.name}"
                         sample = row.measure(bench)

@@ -65,11 +65,6 @@ def latency(report: Report) -> Sample:
     return Sample(report.p50_ms, report.p50_ms, report.p99_ms)
 
 
-def many(bench: Bench) -> Load:
-    """Return a load with 1,024 requests in flight."""
-    return Load(bench.sizes.many, clients=16, streams=64)
-
-
 def single(bench: Bench) -> Load:
     """Return the load with one request in flight."""
     return Load(bench.sizes.single, clients=1, streams=1)

@@ -1,4 +1,4 @@
-"""The parts behind the README's Kubernetes figures: one load on a new member, at the default log level."""
+"""The parts behind the README's Kubernetes numbers: one load on a new member, at the default log level."""
 
 from functools import partial
 from typing import Final

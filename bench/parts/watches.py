@@ -208,8 +208,7 @@ def _idle(bench: Bench) -> tuple[Sample, Sample]:
         fleet = open_watches(bench, IDLE_PREFIX, [messages.watch(key) for key in keys])
         with Loop(fleet) as loop:
             kept["idle-rss"] = Sample((bench.member.rss_bytes() - before) / 2**20)
-            report = checked.write(bench, checked.many(bench), messages.PUT_PATH, messages.put(0))
-            kept["idle-puts"] = checked.rate(report)
+            kept["idle-puts"] = checked.put_many(bench)
             _check_idle(bench, loop, fleet, keys)
     return kept["idle-rss"], kept["idle-puts"]
 
