@@ -161,6 +161,24 @@ def test_a_state_gives_numbers_of_any_size(create: int, mod: int, version: int) 
     assert key_value_in(b"k", struct.pack(">Q4xQQ", mod, create, version)) == wanted.SerializeToString()
 
 
+def test_batches_of_large_values_leave_no_key_out(tmp_path: Path) -> None:
+    store, chance = Store.open(str(tmp_path / "db"), clock=lambda: 0.0), random.Random(1)
+    keys = [b"%04d" % number for number in range(3 * STEP_KEYS)]
+    with store.write() as txn:
+        for key in keys:
+            txn.put(key, bytes(chance.randrange(6000)))
+    requests = [
+        RangeRequest(key=b"\0", range_end=b"\0", revision=2, limit=limit, keys_only=keys_only)
+        for limit, keys_only in product((0, 500, 1100), (False, True))
+    ]
+    wanted = [expected(store, request) for request in requests]
+    with store.write() as txn:
+        for key in keys[400:1000]:
+            txn.put(key, b"")
+    assert [RangeResponse.FromString(execute(store.read(), request)[1]) for request in requests] == wanted
+    store.close()
+
+
 def test_a_step_reads_few_long_keys(tmp_path: Path) -> None:
     store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
     with store.write() as txn:

@@ -185,11 +185,12 @@ class _Page:
             self._pass_on(scan.read_without_values(limit))
             return
         # Each piece of the response is finished while its bytes are in the processor's cache.
-        size = 0
+        size = keys = 0
         while size + GATHERED_BYTES <= STEP_BYTES:
-            kvs = scan.read(limit, GATHERED_BYTES + _PIECE_MARGIN_BYTES)
+            kvs = scan.read(min(self.room + 1, limit), GATHERED_BYTES + _PIECE_MARGIN_BYTES)
             self._pass_on(kvs)
-            if self.more or not scan.has_unread:
+            keys += len(kvs)
+            if self.more or not scan.has_unread or keys >= STEP_KEYS:
                 break
             size += sum(map(len, kvs))
 

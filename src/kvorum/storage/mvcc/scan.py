@@ -147,6 +147,8 @@ class Scan:
             StoreReplacedError: a snapshot has replaced the store; begin again.
         """
         revisions = self._unread or self.step(limit)
+        if 0 < len(self._unread) < min(len(self.fetched), limit) and not self._at_end:
+            revisions += self.step(limit - len(revisions))  # a short batch would be copied once more
         kvs = self._fetch(revisions, most_bytes)
         self._unread = revisions[len(kvs) :]
         return kvs
