@@ -37,7 +37,7 @@ from kvorum.base.steps import interruptible
 from kvorum.proto.wire import varint
 from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES
 from kvorum.storage.mvcc.keyvalue import key_end, key_of, lease_field, parse_after_key
-from kvorum.storage.mvcc.revision import REVISION_BYTES, after_main, is_tombstone, main_of
+from kvorum.storage.mvcc.revision import REVISION_BYTES, after_main, is_tombstone
 from kvorum.storage.mvcc.revision_list import RevisionList
 
 _PACKED_PAST_BYTES: Final = 16 * REVISION_BYTES
