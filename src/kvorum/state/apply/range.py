@@ -14,7 +14,7 @@ from kvorum import errors
 from kvorum.base.pieces import GATHERED_BYTES, Keep, Piece, PieceWriter, keep_in_memory
 from kvorum.base.steps import Steps
 from kvorum.proto.rpc_pb2 import RangeRequest
-from kvorum.proto.wire import varint
+from kvorum.proto.wire import SHORT, SHORT_VARINTS, varint
 from kvorum.state.apply.operations import RangeOp
 from kvorum.state.apply.value_order import ITEM_BYTES, SORTED_BYTES, sorted_by_value
 from kvorum.storage.mvcc.index import create_revision_in, version_in
@@ -336,7 +336,11 @@ def encode_fields(tag: bytes, kvs: list[bytes], tail: bytes = b"") -> bytes:
     parts: list[bytes] = []
     for kv in kvs:
         size = len(kv)
-        parts.append(heads[size] if size < _SHORT_FIELD_BYTES else tag + varint(size))
+        if size < _SHORT_FIELD_BYTES:
+            parts.append(heads[size])
+        else:
+            parts.append(tag)
+            parts.append(SHORT_VARINTS[size] if size < SHORT else varint(size))
         parts.append(kv)
     parts.append(tail)
     return b"".join(parts)
