@@ -252,6 +252,14 @@ def test_batches_are_limited() -> None:
     run(scenario)
 
 
+def test_renewals_of_many_streams_need_one_round_trip() -> None:
+    async def scenario(follower: Follower) -> None:
+        await asyncio.gather(*(follower.leader_leases.renew_many([lease]) for lease in range(1, 1201)))
+        assert paths(follower) == [(BATCH_PATH, 1200)]
+
+    run(scenario)
+
+
 def test_leases_that_must_wait_are_renewed_singly() -> None:
     async def scenario(follower: Follower) -> None:
         follower.network.ttls = {1: 10, 2: 20, 3: 30}

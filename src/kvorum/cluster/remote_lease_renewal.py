@@ -48,8 +48,6 @@ GONE: Final = 0
 RENEW_SINGLY: Final = -1
 """Instead of a TTL: renew this lease by a request of its own, because the leader has to wait for it or does
 not support batches."""
-_CALLS_PER_BATCH: Final = 500
-"""The response wakes all tasks of a batch in the same turn of the loop."""
 _BATCHES_NOT_SENT: Final = 1000
 """Batches that a leader does not get after it has refused one. Then Kvorum may have replaced etcd there."""
 LEASE_NOT_FOUND_TTL: Final = -1
@@ -179,7 +177,7 @@ class _Batches(Generic[T]):
         """Remove and return the queued calls for the next batch: at least one, within the size limit."""
         taken: list[tuple[asyncio.Future[list[T | None] | None], Sequence[int]]] = []
         size = 0
-        while self._queue and len(taken) < _CALLS_PER_BATCH:
+        while self._queue:
             size += len(next(iter(self._queue.values())))
             if taken and size > limits.MAX_LEASES_PER_REQUEST:
                 break
