@@ -8,8 +8,9 @@ import grpc
 import pytest
 
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
-from kvorum.errors import ERR_NO_LEADER, ERR_STOPPED, EtcdError
+from kvorum.errors import DATA_LOSS, ERR_NO_LEADER, ERR_STOPPED, EtcdError
 from kvorum.net.grpc.server import StreamCall
+from kvorum.server.position import WRONG_DATA
 from tests.net.grpc.grpc_kit import SECONDS, RawClient, Running, channel, running
 from tests.support.waiting import wait_until
 
@@ -20,6 +21,7 @@ class Member:
 
     election_seconds = 1.0
     stalled_seconds = 0.0
+    has_wrong_data = False
 
     def __init__(self) -> None:
         self.leader = 1
@@ -55,7 +57,7 @@ class World:
         self.standing = LongLivedStreams(
             self.member, self.member, self.member.election_seconds, lambda: self.member.stalled_seconds
         )
-        server.ask(lambda: server.server.stream("/test.Svc/Stand", self.stand))
+        server.ask(lambda: server.server.stream("/v3lockpb.Test/Stand", self.stand))
 
     async def stand(self, call: StreamCall) -> None:
         with self.standing.track(call):
@@ -70,7 +72,7 @@ class World:
     def open(self, client: grpc.Channel, *metadata: tuple[str, str]) -> Any:
         """Open a stream."""
         done = threading.Event()
-        call = client.stream_stream("/test.Svc/Stand")(_until(done), timeout=SECONDS, metadata=metadata)
+        call = client.stream_stream("/v3lockpb.Test/Stand")(_until(done), timeout=SECONDS, metadata=metadata)
         call.done_requests = done
         return call
 
@@ -83,6 +85,13 @@ def _until(done: threading.Event) -> Iterator[bytes]:
 def ended_with(call: Any, error: EtcdError) -> None:
     assert (call.code().value[0], call.details()) == (error.code, error.message)
     call.done_requests.set()
+
+
+def test_a_stream_is_refused_if_the_data_turns_out_wrong_before_its_handler_runs(server: Running) -> None:
+    world = World(server)
+    world.member.has_wrong_data = True
+    with channel(server) as client:
+        ended_with(world.open(client), EtcdError(DATA_LOSS, WRONG_DATA))
 
 
 def test_streams_that_require_a_leader_end_after_three_election_timeouts(server: Running) -> None:

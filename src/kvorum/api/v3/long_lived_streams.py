@@ -9,13 +9,14 @@ whose disk hangs cannot follow its leader, so it counts as a member without one.
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Final, final
+from typing import Final, Protocol, final
 
-from kvorum.cluster.forward import Follower
-from kvorum.errors import ERR_NO_LEADER, ERR_STOPPED, EtcdError
+from kvorum.api.gate import DATA_METHODS
+from kvorum.errors import DATA_LOSS, ERR_NO_LEADER, ERR_STOPPED, EtcdError
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.runtime.tasks import lanes
 from kvorum.runtime.timers import Timers
+from kvorum.server.position import WRONG_DATA
 
 MAX_NO_LEADER_ELECTIONS: Final = 3
 """Election timeouts without a leader after which streams that require a leader end (etcd:
@@ -25,13 +26,20 @@ LEADER_METADATA: Final = "hasleader"
 LEADER_REQUIRED: Final = "true"
 
 
+class _Position(Protocol):
+    """The fields of ``MemberPosition`` on which streams depend."""
+
+    leader: int
+    has_wrong_data: bool
+
+
 @final
 class LongLivedStreams:
     """All open streams of a member."""
 
     def __init__(
         self,
-        position: Follower,
+        position: _Position,
         timers: Timers,
         election_seconds: float,
         stalled_seconds: Callable[[], float],
@@ -66,10 +74,12 @@ class LongLivedStreams:
         """Track a call until ``remove``.
 
         Raises:
-            EtcdError: ERR_NO_LEADER, ERR_STOPPED.
+            EtcdError: ERR_NO_LEADER, ERR_STOPPED, or the data has turned out wrong since the call's checks.
         """
         if self._stopped:
             raise ERR_STOPPED
+        if self._position.has_wrong_data and call.method.startswith(DATA_METHODS):
+            raise EtcdError(DATA_LOSS, WRONG_DATA)
         needs_leader = requires_leader(call)
         if needs_leader:
             if not self._position.leader or self._disk_hangs():
