@@ -179,6 +179,21 @@ def test_batches_of_large_values_leave_no_key_out(tmp_path: Path) -> None:
     store.close()
 
 
+def test_a_few_large_values_are_not_read_twice(tmp_path: Path) -> None:
+    store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
+    with store.write() as txn:
+        for key in KEYS:
+            txn.put(key, bytes(STEP_BYTES // 2))
+    request = range_of(RangeRequest(key=b"\0", range_end=b"\0", revision=2))
+    for _ in ("as written", "as loaded"):
+        begun = store.ranges
+        assert ranges.execute_if_small(store.read(), request) is None
+        assert store.ranges == begun
+        store.close()
+        store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
+    store.close()
+
+
 def test_a_step_reads_few_long_keys(tmp_path: Path) -> None:
     store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
     with store.write() as txn:

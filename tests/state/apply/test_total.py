@@ -116,8 +116,8 @@ def test_a_range_that_fails_on_one_member_does_not_refuse_the_writes() -> None:
             raise ValueError("a bug")
         return True
 
-    read = pb.RequestOp(request_range=pb.RangeRequest(key=b"a", range_end=b"z", keys_only=True))
-    body = pb.TxnRequest(success=[put(b"k"), read]).SerializeToString()
+    in_steps = pb.RangeRequest(key=b"a", range_end=b"z", sort_target=pb.RangeRequest.VALUE)
+    body = pb.TxnRequest(success=[put(b"k"), pb.RequestOp(request_range=in_steps)]).SerializeToString()
     with replica() as there:
         there._applier.is_awaited = fail_during_the_range
         with pytest.raises(Exception, match="a range of a transaction with writes has failed"):

@@ -29,7 +29,7 @@ from kvorum.storage.mvcc.scan import StoreReplacedError as StoreReplacedError
 from kvorum.storage.mvcc.sorting import MOST_TOP_ITEMS, TopItems
 from kvorum.storage.mvcc.sorting import Sorter as Sorter
 from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError
-from kvorum.storage.mvcc.view import ReadView, has_few_keys
+from kvorum.storage.mvcc.view import ReadView, fits_one_step
 from kvorum.storage.mvcc.write import WriteTxn
 
 _NONE: Final = int(RangeRequest.SortOrder.NONE)
@@ -77,7 +77,7 @@ def execute_if_small(view: Readable, r: RangeOp) -> bytes | None:
     if not r.range_end:
         return _one(view, r)
     if r.sort_target or r.sort_order == _DESCEND or r.revision or r.keys_only or r.is_bounded:
-        is_small = view.at_head and has_few_keys(view.store, r.key, r.range_end, r.revision)
+        is_small = view.at_head and fits_one_step(view.store, r.key, r.range_end, r.revision, r.limit)
         return _execute_in_one_step(view, r) if is_small and r.sort_target != _VALUE else None
     if r.count_only:
         if not view.at_head:
@@ -88,7 +88,7 @@ def execute_if_small(view: Readable, r: RangeOp) -> bytes | None:
 
 
 def _execute_in_one_step(view: Readable, r: RangeOp) -> bytes | None:
-    """Return the response, or None if large values or many changes need a second step."""
+    """Return the response, or None if a count at an old revision needs a second step."""
     kvs: list[bytes] = []
     steps = find_in_steps(view, r, partial(_collect, kvs))
     try:

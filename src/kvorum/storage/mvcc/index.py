@@ -120,7 +120,7 @@ def _loaded_state(revision: bytes, kv: bytes, at: int, end: int) -> tuple[bytes,
 class KeyIndex:
     """Keys in order, each with its revisions. A range is [key, end); ``end`` None means no upper bound."""
 
-    __slots__ = ("_dead", "_forgotten", "_head", "_live", "_past")
+    __slots__ = ("_dead", "_forgotten", "_head", "_live", "_past", "largest_bytes")
 
     def __init__(self) -> None:
         self._head: LargeDict[bytes] = LargeDict()
@@ -128,6 +128,8 @@ class KeyIndex:
         self._live = KeySet()
         self._dead = KeySet()
         self._forgotten: Final[list[bytes]] = []
+        self.largest_bytes = 0
+        """The size of the largest KeyValue that has been loaded or written."""
 
     # --- writing ----------------------------------------------------------------------------------------
 
@@ -407,6 +409,8 @@ class KeyIndex:
             kv = stored[number]
             end = len(kv) - CHECKSUM_BYTES
             size += end
+            if end > self.largest_bytes:
+                self.largest_bytes = end
             if not end:  # the mark of ``Store.skip_revisions``
                 self.put(b"", revision)
                 continue

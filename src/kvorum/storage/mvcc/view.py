@@ -8,7 +8,14 @@ from typing import TYPE_CHECKING, Final, TypedDict, final
 from kvorum.base.steps import finish
 from kvorum.storage.mvcc.keyvalue import without_value
 from kvorum.storage.mvcc.revision import after_main, main_of
-from kvorum.storage.mvcc.scan import FETCHED_AT_ONCE, Scan, StoreReplacedError, fetch_batch, main_of_read
+from kvorum.storage.mvcc.scan import (
+    FETCHED_AT_ONCE,
+    STEP_BYTES,
+    Scan,
+    StoreReplacedError,
+    fetch_batch,
+    main_of_read,
+)
 
 if TYPE_CHECKING:
     from kvorum.storage.mvcc.store import Store
@@ -101,10 +108,12 @@ def read_key(store: Store, current: int, key: bytes, revision: int) -> bytes | N
     return None if found is None else store.record(found)
 
 
-def has_few_keys(store: Store, key: bytes, range_end: bytes, revision: int) -> bool:
-    """Return whether a range visits few keys at a revision, or at the head if that is 0."""
-    end = None if range_end == b"\0" else range_end
-    return (store.index.count_known(key, end) if revision else store.index.count(key, end)) <= FETCHED_AT_ONCE
+def fits_one_step(store: Store, key: bytes, range_end: bytes, revision: int, limit: int) -> bool:
+    """Return whether a range is sure to read few keys and bytes at a revision, or at the head if it is 0."""
+    index, end = store.index, None if range_end == b"\0" else range_end
+    keys = index.count_known(key, end) if revision else index.count(key, end)
+    records = min(keys, limit + 1) if limit > 0 else keys
+    return keys <= FETCHED_AT_ONCE and records * index.largest_bytes <= STEP_BYTES // 2
 
 
 def read_small_range(

@@ -118,6 +118,8 @@ class WriteTxn:
             size = len(kv)
             self.size_bytes += size + RECORD_OVERHEAD_BYTES
             self._backend.key_value_bytes += size
+            if size > self._index.largest_bytes:
+                self._index.largest_bytes = size
         except lmdb.Error as error:
             raise self._backend.fail("write", error) from error
 
