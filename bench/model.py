@@ -40,7 +40,7 @@ class Sizes:
     """
 
     seconds: float = 1.0
-    method_seconds: float = 0.3
+    method_seconds: float = 0.5
     many: int = 60_000
     single: int = 1_000
     keys: int = 1_000_000
