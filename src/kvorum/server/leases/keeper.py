@@ -540,9 +540,9 @@ class Leases:
             if remote is not None and remote.has_leader:
                 try:
                     response = await remote.time_to_live_in_batch(lease_id)
-                    await self._checkpoint()
+                    await checkpoint(lanes().requests, client)  # the woken calls take turns by client
                 except NoBatchesError:
-                    await self._checkpoint()
+                    await checkpoint(lanes().requests, client)
                     look = partial(remote.time_to_live, lease_id)
                     response = await self._ask_leader(self._queries, client, deadline, look)
                 if response is not None and (not keys or await self._catch_up()):
