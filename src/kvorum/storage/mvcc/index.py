@@ -449,6 +449,7 @@ class KeyIndex:
         self._past, other._past = other._past, self._past
         self._live, other._live = other._live, self._live
         self._dead, other._dead = other._dead, self._dead
+        self.largest_bytes, other.largest_bytes = other.largest_bytes, self.largest_bytes
 
     def clear_gradually(self) -> None:
         """Remove all keys one by one: to drop a million keys at once takes a fraction of a second."""
