@@ -12,11 +12,11 @@ stream and repeats the unanswered renewals. Source of behaviour: etcd ``server/p
 
 import asyncio
 from collections import OrderedDict
+from collections.abc import Awaitable, Callable
 from typing import Final, final
 
 from kvorum.client.transport.calls import ClientStream as MemberStream
 from kvorum.errors import ERR_USER_EMPTY, RESOURCE_EXHAUSTED, EtcdError
-from kvorum.net.grpc.connection import StreamHandler
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.kv import parsed
@@ -45,7 +45,9 @@ class _ClientStream:
 class KeepAlive:
     """Serves the Lease service's keepalive streams. ``forward`` forwards a stream to a member unchanged."""
 
-    def __init__(self, upstream: Upstream, leader: Leader, forward: StreamHandler) -> None:
+    def __init__(
+        self, upstream: Upstream, leader: Leader, forward: Callable[[StreamCall], Awaitable[None]]
+    ) -> None:
         self._upstream: Final = upstream
         self._leader: Final = leader
         self._forward: Final = forward

@@ -7,12 +7,12 @@ the call here, and this ends the call to the member.
 
 import asyncio
 import functools
-from collections.abc import Awaitable, Callable
-from typing import Final, TypeAlias, final
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Final, TypeAlias, final
 
 from kvorum.client.transport.calls import ClientStream
 from kvorum.errors import INTERNAL, RESOURCE_EXHAUSTED, EtcdError
-from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
+from kvorum.net.grpc.connection import UnaryHandler
 from kvorum.net.grpc.messages import StatusError
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
@@ -56,7 +56,7 @@ class Passthrough:
         self._tasks.discard(task)
         self._long_requests.used -= size
 
-    def stream(self, method: str) -> StreamHandler:
+    def stream(self, method: str) -> Callable[[StreamCall], Coroutine[Any, Any, None]]:
         """Return the handler of a method with streams."""
 
         async def handler(call: StreamCall) -> None:

@@ -492,9 +492,9 @@ def begin_term_at_any_empty_entry(_original: Function) -> Function:
     return begin_term
 
 
-def treat_tombstones_as_older(_original: Function) -> Function:
+def treat_tombstones_as_older(original: Function) -> Function:
     """Treat the tombstones of the compacted revision as older ones."""
-    return lambda packed: 0
+    return lambda index, key, revision, compacted, bound: original(index, key, revision, bound, bound)
 
 
 def send_early_progress(_original: Function) -> Function:

@@ -529,7 +529,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "forget-tombstones": Bug(
         "a compaction removes the deletions of its own revision (etcd issue 19179)",
-        ((index, "main_of", bug_patches.treat_tombstones_as_older),),
+        ((index.KeyIndex, "prune", bug_patches.treat_tombstones_as_older),),
         ("watch",), 30, {**_WATCHES, "watchers": 6, "compactions": True, "seconds": 5.0},
     ),
     "progress-of-the-future": Bug(
