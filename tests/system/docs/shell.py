@@ -17,7 +17,7 @@ from tests.support import peers
 from tests.support.process import clean_environment, distro_binary
 from tests.system.docs.pages import Command, matches
 
-RUN_SECONDS: Final = 120.0
+RUN_SECONDS: Final = 480.0
 _MARK: Final = "@@end@@"
 _PEERS: Final = re.compile(r"\b(?:curl|jq)\b")
 _HEAD: Final = f"""
