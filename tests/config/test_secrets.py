@@ -16,6 +16,7 @@ from kvorum.telemetry.redaction import without_credentials, without_secrets
 from tests.state.auth.users import http_ask
 from tests.support import process
 from tests.support.process import Member
+from tests.support.turns import check_cpu_time
 
 
 @pytest.mark.parametrize(
@@ -61,7 +62,7 @@ def test_redaction_takes_linear_time() -> None:
     started = time.process_time()
     for text in ("://" * 100_000 + "@", "@" + "://" * 100_000, "://" + "@" * 300_000, "a" * 300_000 + "://@"):
         without_credentials(text)
-    assert time.process_time() - started < 5
+    check_cpu_time(time.process_time() - started, 5)
 
 
 def test_a_member_reveals_no_secret(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.responses import SharedResponse
 from kvorum.proxy.grpc.watch_broadcast import ClientWatcher, WatchBroadcast, WatchBroadcasts
 from tests.support.examples import examples
-from tests.support.turns import fixed_work
+from tests.support.turns import check_cpu_time, fixed_work
 
 pytestmark = pytest.mark.long
 
@@ -102,7 +102,7 @@ def test_a_request_with_thousands_of_ranges_is_handled_quickly() -> None:
         cache.keep(cache.begin(request.key, request), b"answer")
     began = time.thread_time()
     cache.invalidate_each([(b"a%d" % number, b"b") for number in range(4000)])
-    assert time.thread_time() - began < fixed_work()
+    check_cpu_time(time.thread_time() - began, fixed_work())
     cache.check_invariants()
 
 

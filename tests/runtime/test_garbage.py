@@ -27,7 +27,7 @@ from tests.state.watch.reader import header
 from tests.state.watch.test_hub import watch
 from tests.support.client import Client, op_delete, op_put
 from tests.support.inside import running_inside
-from tests.support.turns import fixed_work
+from tests.support.turns import check_cpu_time, fixed_work
 
 pytestmark = pytest.mark.long
 
@@ -130,7 +130,8 @@ def test_most_collections_scan_few_objects(
     monkeypatch.setattr("kvorum.runtime.garbage.MIN_BLOCKS_TO_SCAN_AGAIN", 10_000_000)
     keep_collections_short()
     kept: list[list[list[int]]] = [[[]] for _ in range(1_500_000)]
-    assert 0 < longest_collection() < fixed_work()
+    assert longest_collection() > 0
+    check_cpu_time(longest_collection(), fixed_work())
     assert len(kept) == 1_500_000
 
 
@@ -145,7 +146,7 @@ def test_excluded_objects_take_no_time(monkeypatch: pytest.MonkeyPatch) -> None:
     began = time.thread_time()
     for _ in range(10):
         gc.collect()
-    assert time.thread_time() - began < fixed_work()
+    check_cpu_time(time.thread_time() - began, fixed_work())
     assert len(kept) == 1_500_000
 
 

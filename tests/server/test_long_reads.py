@@ -68,7 +68,7 @@ def inside(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inside]:
 def test_a_long_read_does_not_block_the_loop(inside: Inside, fields: dict[str, Any]) -> None:
     with Client(inside.endpoint) as client, watched_turns(inside) as turns:
         client.range(b"k", b"l", **fields)
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 @pytest.mark.parametrize(("seconds", "distance"), [(1000.0, 1 + SHARES["long"].rest_turns), (0.0, 1)])
@@ -201,7 +201,7 @@ def test_an_election_among_all_keys_does_not_block_the_loop(inside: Inside) -> N
         assert next(observed).kv == leader.kv
         assert leader.kv.key == b"k/000000"
         observed.cancel()
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_an_observer_of_a_large_election_is_answered_between_writes(inside: Inside) -> None:
@@ -308,7 +308,7 @@ def test_a_client_that_does_not_read_gets_one_large_response_at_a_time(inside: I
                 answered += sum(isinstance(event, ResponseReceived) for event in events)
         client.delete(b"big/", b"big0")
     assert answered == 1
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_gets_wait_until_their_client_reads(inside: Inside) -> None:
@@ -344,7 +344,7 @@ def test_a_stream_of_ranges_alternates_with_others(inside: Inside) -> None:
     with Client(inside.endpoint) as client, watched_turns(inside) as turns:
         parts = client.range_stream(b"k", b"l")
     assert sum(len(part.range_response.kvs) for part in parts) == parts[-1].range_response.count
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_a_stream_of_ranges_has_no_large_chunk_after_many_short_keys(inside: Inside) -> None:
@@ -431,7 +431,7 @@ def test_a_followers_request_for_a_lease_with_many_keys_does_not_block(
                 body = answer.read()
         inside.call(detach)
         client.revoke(8)
-    assert turns.longest < turns.allowed
+    turns.check()
     lease = LeaseInternalResponse.FromString(body).LeaseTimeToLiveResponse
     assert (lease.ID, lease.grantedTTL, list(lease.keys)) == (8, 600, sorted(keys))
 

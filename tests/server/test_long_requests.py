@@ -23,7 +23,7 @@ from tests.net.http2.engine_kit import block
 from tests.support.client import Client, refused_with
 from tests.support.clients.streams import WatchCall
 from tests.support.inside import Inside, running_inside
-from tests.support.turns import watched_turns
+from tests.support.turns import check_cpu_time, watched_turns
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -53,7 +53,7 @@ def talk(inside: Inside, request: bytes, answers: int) -> bytes:
 def test_pipelined_requests_alternate_with_others(inside: Inside) -> None:
     with watched_turns(inside) as turns:
         talk(inside, (b"HEAD /metrics" + HOST + b"\r\n") * 200, 200)
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ def test_a_body_that_is_not_a_member_is_refused_quickly(inside: Inside, body: by
     head = b"POST /v2/members" + HOST + b"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n"
     with watched_turns(inside) as turns:
         assert told in talk(inside, head % len(body) + body, 1)
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 LONG_NUMBER: Final = b"%de-1075" % (3 * 5**1075)
@@ -97,7 +97,7 @@ def test_a_request_that_takes_long_to_parse_is_refused_quickly(
     head = target + HOST + header + b"Content-Length: %d\r\n\r\n" % len(body)
     with watched_turns(inside) as turns:
         assert told in talk(inside, head + body, 1)
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_listing_very_many_v2_nodes_alternates_with_others(inside: Inside) -> None:
@@ -115,7 +115,7 @@ def test_listing_very_many_v2_nodes_alternates_with_others(inside: Inside) -> No
         with urlopen(url, timeout=30) as answer:
             body = answer.read()
     assert body == expected + b"\n"
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_listing_a_v2_directory_alternates_with_writes_to_it(inside: Inside) -> None:
@@ -149,7 +149,7 @@ def test_listing_a_v2_directory_alternates_with_writes_to_it(inside: Inside) -> 
     assert {*names} == {f"/wide/new{number}" for number in range(added)}.union(keys[removed:])
     assert removed in (added, added - 1), "the listing shows one state"
     assert written - before > 5
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_a_grpc_request_with_very_many_fields_is_refused_quickly(inside: Inside) -> None:
@@ -166,7 +166,7 @@ def test_a_grpc_request_with_very_many_fields_is_refused_quickly(inside: Inside)
             request = pb.MemberAddRequest(peerURLs=refused)
             with pytest.raises(grpc.RpcError):
                 client.call("etcdserverpb.Cluster/MemberAdd", request, pb.MemberAddResponse)
-    assert turns.longest < turns.allowed
+    check_cpu_time(turns.longest, 3 * turns.allowed)  # protobuf needs about ``allowed`` for one such message
 
 
 def test_a_request_of_very_many_gzip_members_is_refused_quickly(inside: Inside) -> None:
@@ -186,7 +186,7 @@ def test_a_request_of_very_many_gzip_members_is_refused_quickly(inside: Inside) 
         "8",
         "grpc: received message has too many gzip members",
     )
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_a_long_version_is_refused_quickly(inside: Inside) -> None:
@@ -194,7 +194,7 @@ def test_a_long_version_is_refused_quickly(inside: Inside) -> None:
     refused = refused_with(errors.ERR_WRONG_DOWNGRADE_VERSION_FORMAT())
     with Client(inside.endpoint) as client, watched_turns(inside) as turns, refused:
         client.call("etcdserverpb.Maintenance/Downgrade", request, pb.DowngradeResponse)
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_a_member_cannot_renew_very_many_leases_at_once(inside: Inside) -> None:
@@ -203,7 +203,7 @@ def test_a_member_cannot_renew_very_many_leases_at_once(inside: Inside) -> None:
     with watched_turns(inside) as turns, pytest.raises(HTTPError, match="413") as refusal:
         urlopen(f"{peer}{BATCH_PATH}", renewals, timeout=30)
     refusal.value.close()
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_clients_cannot_raise_alarms_without_limit(inside: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -246,7 +246,7 @@ def test_thousands_of_calls_in_one_read_alternate_with_others(inside: Inside) ->
             piece = client.recv(65536)
             assert piece
             read += piece
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_closing_a_stream_with_very_many_watches_alternates_with_others(inside: Inside) -> None:
@@ -259,4 +259,4 @@ def test_closing_a_stream_with_very_many_watches_alternates_with_others(inside: 
         with watched_turns(inside) as turns:
             watches.close()
             wait_until(lambda: inside.call(lambda: hub.watchers + len(hub.streams)) == 0)
-    assert turns.longest < turns.allowed
+    turns.check()

@@ -29,7 +29,7 @@ from tests.support.client import Client, op_delete, op_put, refused_with
 from tests.support.clients.streams import WatchCall
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.lanes import one_step_a_turn
-from tests.support.turns import watched_turns, with_large_values
+from tests.support.turns import check_cpu_time, watched_turns
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -116,7 +116,7 @@ def test_a_deletion_is_visible_completely_or_not_at_all(inside: Inside) -> None:
         assert deleted.header.revision == before + 1
         assert counts <= {0, KEYS}
         assert KEYS in counts
-        assert turns.longest < turns.allowed
+        turns.check()
         assert client.range(b"k", b"l").count == 0
     inside.call(inside.node.store.check_invariants)
 
@@ -132,7 +132,7 @@ def test_watchers_of_a_large_revision_do_not_block_the_loop(inside: Inside) -> N
             assert live.take().events[0].kv.value == b"next"
             late.create(b"k", b"l", prev_kv=True, start_revision=revision)
             assert late.take().events == deleted.events
-        assert turns.longest < turns.allowed
+        turns.check()
         assert [event.kv.key for event in deleted.events] == [b"k%06d" % number for number in range(KEYS)]
         assert {(event.kv.mod_revision, event.prev_kv.value) for event in deleted.events} == {
             (revision, b"v")
@@ -154,7 +154,7 @@ def test_many_overlapping_watches_do_not_block_the_loop(inside: Inside) -> None:
             assert other.events(1)[0].kv.mod_revision == revision
             client.txn(success=[op_put(b"k%06d" % number, b"") for number in range(100)])
             assert other.events(1)[0].kv.mod_revision == revision + 1
-        assert turns.longest < turns.allowed
+        turns.check()
         got = many.take()
         assert [event.kv.key for event in got.events] == [b"k%06d" % n for n in range(got.watch_id, KEYS)]
         client.delete(b"k", b"l")
@@ -195,7 +195,6 @@ def test_events_for_very_many_watches_take_several_turns(inside: Inside) -> None
     assert max(after - before for before, after in pairwise(totals)) < watches
 
 
-@with_large_values
 def test_long_keys_do_not_block_the_loop(inside: Inside) -> None:
     names = [b"long%02d" % number + bytes(1_000_000) for number in range(40)]
     with Client(inside.endpoint) as client, WatchCall(client) as watch:
@@ -235,7 +234,6 @@ def test_an_observer_of_an_election_gets_a_large_revision_in_several_turns(insid
     assert max(turns) < KEYS / 2
 
 
-@with_large_values
 def test_large_values_are_deleted_a_few_at_a_time(inside: Inside) -> None:
     """Their previous values are read for the response."""
     with Client(inside.endpoint) as client:
@@ -255,11 +253,11 @@ def test_revoking_a_lease_deletes_its_keys(inside: Inside) -> None:
             looked = client.time_to_live(LEASE, keys=True)
         assert list(looked.keys) == [b"k%06d" % number for number in range(KEYS)]
         assert (looked.ID, looked.grantedTTL) == (LEASE, 600)
-        assert turns.longest < turns.allowed
+        turns.check()
         before = client.status().header.revision
         with watched_turns(inside) as turns:
             assert client.revoke(LEASE).header.revision == before + 1
-        assert turns.longest < turns.allowed
+        turns.check()
         assert client.range(b"k", b"l").count == 0
         assert LEASE not in client.leases()
     inside.call(inside.node.lessor.check_invariants)
@@ -275,13 +273,13 @@ def test_a_transaction_that_fails_at_its_end_changes_nothing(inside: Inside) -> 
         with watched_turns(inside) as turns:
             inside.call(lambda: inside.node.proposer.propose(request_numbers.TXN, body, applied.set_result))
             assert applied.result(WAIT_SECONDS).error == ERR_KEY_NOT_FOUND()
-        assert turns.longest < turns.allowed
+        turns.check()
         found = client.range(b"k", b"l", count_only=True)
         assert (found.count, found.header.revision) == (KEYS, before)
         compare = pb.Compare(key=b"k", range_end=b"l", target=pb.Compare.CompareTarget.VERSION, version=2)
         with watched_turns(inside) as turns:
             answer = client.txn([compare], [op_put(b"x", b"")], [op_delete(b"k", b"l")])
-        assert turns.longest < turns.allowed
+        turns.check()
         assert not answer.succeeded
         assert answer.responses[0].response_delete_range.deleted == KEYS
     inside.call(inside.node.store.check_invariants)
@@ -487,7 +485,7 @@ def test_many_entries_at_once_hold_up_nothing(inside: Inside) -> None:
             bodies = (prefixed(deletion.SerializeToString()) for deletion in deletions)
             generator.run(inside.endpoint, DELETE_PATH, bodies, connections=1, in_flight=KEYS // 250)
         assert client.range(b"k", b"l").count == 0
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_passwords_in_log_entries_hold_up_nothing(inside: Inside) -> None:
@@ -501,4 +499,4 @@ def test_passwords_in_log_entries_hold_up_nothing(inside: Inside) -> None:
         )
     stored = inside.call(lambda: inside.node.auth.store.known_user("old").password)
     assert matches_now(b"second", stored)
-    assert turns.longest < turns.allowed / 3  # to hash one password takes about ``allowed``
+    check_cpu_time(turns.longest, turns.allowed / 3)  # to hash one password takes about ``allowed``

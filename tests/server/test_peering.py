@@ -84,7 +84,7 @@ def test_messages_for_another_member_do_not_block_the_loop(tmp_path: Path) -> No
 
         with watched_turns(inside) as turns:
             assert asyncio.run(post()) == 500
-        assert turns.longest < turns.allowed
+        turns.check()
 
 
 def test_unknown_senders_are_not_recorded(tmp_path: Path) -> None:

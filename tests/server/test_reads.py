@@ -21,7 +21,7 @@ from kvorum.server.reads.linearizable import (
 from kvorum.telemetry.logging import Logger
 from tests.support.client import Client
 from tests.support.inside import running_inside
-from tests.support.turns import fixed_work, least_time
+from tests.support.turns import check_cpu_time, fixed_work, least_time
 from tests.support.waiting import wait_until
 
 
@@ -94,7 +94,7 @@ def test_waiting_reads_are_searched_for_health_checks_once() -> None:
     for _ in range(20_000):
         c.ask("a")
         c.reads.confirmed(c.request(0.0), 5)
-    assert least_time(lambda: c.reads.run_health_checks(5)) < fixed_work() / 100
+    check_cpu_time(least_time(lambda: c.reads.run_health_checks(5)), fixed_work() / 100)
     c.reads.run(5)  # answers a part of the searched reads
     c.reads.wait(HealthCheck(lambda error: c.answers.append(("healthy", error))))
     c.reads.confirmed(c.request(0.0), 6)

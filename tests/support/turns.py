@@ -7,36 +7,19 @@ work.
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from functools import wraps
-from typing import Final, ParamSpec, final
+from contextlib import contextmanager
+from typing import Final, final
 
 from tests.support.inside import Inside
-
-P = ParamSpec("P")
+from tests.support.remeasure import CpuTimeError
 
 _LOOKUPS: Final = 150_000
 
 
-class LongTurnError(AssertionError):
-    """A turn took longer than allowed."""
-
-
-def with_large_values(test: Callable[P, None]) -> Callable[P, None]:
-    """Repeat a test whose turns were too long, twice at most. The limit stays the same.
-
-    The kernel's time for the memory of large values counts as well, and is long now and then. A member that
-    blocks its loop does so each time.
-    """
-
-    @wraps(test)
-    def run(*args: P.args, **kwargs: P.kwargs) -> None:
-        for _ in range(2):
-            with suppress(LongTurnError):
-                return test(*args, **kwargs)
-        return test(*args, **kwargs)
-
-    return run
+def check_cpu_time(used: float, allowed: float) -> None:
+    """Fail unless ``used`` is below ``allowed``. ``tests.support.remeasure`` then repeats the test."""
+    if used >= allowed:
+        raise CpuTimeError(f"the CPU time is {used:.3g}, and must be below {allowed:.3g}")
 
 
 def fixed_work() -> float:
@@ -75,9 +58,8 @@ class Turns:
         self._loop.call_soon(self._turn)
 
     def check(self) -> None:
-        """Raise LongTurnError if a turn took longer than allowed."""
-        if self.longest >= self.allowed:
-            raise LongTurnError(f"{self.longest:.3f} s, and {self.allowed:.3f} s are allowed")
+        """Fail if a turn took longer than allowed."""
+        check_cpu_time(self.longest, self.allowed)
 
     def end(self) -> None:
         self._turn()

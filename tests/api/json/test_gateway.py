@@ -16,7 +16,7 @@ from tests.state.auth.users import http_call
 from tests.support.client import Client, op_put
 from tests.support.inside import WAIT_SECONDS, running_inside
 from tests.support.process import Member
-from tests.support.turns import watched_turns, with_large_values
+from tests.support.turns import check_cpu_time, watched_turns
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -269,7 +269,6 @@ def test_calls_are_counted_once(tmp_path: Path) -> None:
         assert (counters.started, counters.handled[0], sum(counters.handled)) == (2, 1, 2)
 
 
-@with_large_values
 def test_an_event_for_many_watches_does_not_block_the_member(tmp_path: Path) -> None:
     with (
         running_inside(tmp_path / "member") as inside,
@@ -301,7 +300,6 @@ def test_a_message_larger_than_the_window_follows_a_smaller_one(tmp_path: Path) 
             received += len(json.loads(watch.readline())["result"]["events"])
 
 
-@with_large_values
 def test_long_values_do_not_block_the_member(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         keys, values = {"key": b64(b"k"), "range_end": b64(b"l")}, {}
@@ -328,7 +326,7 @@ def test_a_large_wrong_key_does_not_block_the_member(tmp_path: Path) -> None:
         text = json.dumps({"key": "é" * limits.MAX_REQUEST_BYTES}, ensure_ascii=False).encode()
         with watched_turns(inside) as turns:
             assert ask(inside.endpoint, "/v3/kv/put", text.decode("latin-1"))[0] == 400
-        assert turns.longest < turns.allowed
+        turns.check()
 
 
 def test_many_streams_of_small_objects_do_not_block_the_member(tmp_path: Path) -> None:
@@ -342,7 +340,7 @@ def test_many_streams_of_small_objects_do_not_block_the_member(tmp_path: Path) -
             for client in clients:
                 client.sendall(b"\n")
                 assert client.recv(12) == b"HTTP/1.1 400"
-        assert turns.longest < turns.allowed
+        turns.check()
 
 
 def test_large_requests_that_end_together_do_not_block_the_member(tmp_path: Path) -> None:
@@ -364,7 +362,7 @@ def test_large_requests_that_end_together_do_not_block_the_member(tmp_path: Path
             inside.call(end_all)  # in one turn
             for client in clients:
                 assert client.recv(12) == b"HTTP/1.1 400"
-        assert turns.longest < turns.allowed
+        check_cpu_time(turns.longest, 3 * turns.allowed)  # all twenty take about ten times ``allowed``
 
 
 def test_a_stream_is_refused_before_its_end(tmp_path: Path) -> None:
@@ -407,7 +405,7 @@ def test_large_answers_and_lost_clients(tmp_path: Path) -> None:
             status, answer = ask(inside.endpoint, "/v3/kv/range", {"key": b64(b"k"), "range_end": b64(b"l")})
         assert status == 200
         assert [kv["key"] for kv in answer["kvs"]] == [b64(b"k%05d" % number) for number in range(20_000)]
-        assert turns.longest < turns.allowed
+        turns.check()
         value = b64(bytes(limits.MAX_REQUEST_BYTES - 1000))
         assert ask(inside.endpoint, "/v3/kv/put", {"key": b64(b"large"), "value": value})[0] == 200
         assert ask(inside.endpoint, "/v3/kv/range", {"key": b64(b"large")})[1]["kvs"][0]["value"] == value

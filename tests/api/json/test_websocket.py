@@ -235,7 +235,7 @@ def test_many_small_frames_do_not_block_the_member(inside: Inside) -> None:
             client.socket.sendall(b"\x81\x80\0\0\0\0" * 30_000)  # empty messages
             say(client, {"ID": 99})
             assert hear(client)["result"]["ID"] == "99"
-        assert turns.longest < turns.allowed
+        turns.check()
 
 
 @pytest.mark.parametrize("text", ['"', "{", "\n"])
@@ -244,7 +244,7 @@ def test_a_large_message_does_not_block_the_member(inside: Inside, text: str) ->
         with watched_turns(inside) as turns:
             client.send(text * limits.MAX_REQUEST_BYTES)
             assert client.ping().wait(WAIT_SECONDS)
-        assert turns.longest < turns.allowed
+        turns.check()
 
 
 def test_a_websocket_waits_until_the_client_has_read_earlier_answers(

@@ -14,7 +14,7 @@ from kvorum.net.http1.forms import media_type
 from kvorum.net.http1.types import HttpRequest
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.request import V2Request
-from tests.support.turns import least_time
+from tests.support.turns import check_cpu_time, least_time
 
 NOW = 1_700_000_000_000_000_000
 FORM = "application/x-www-form-urlencoded"
@@ -209,10 +209,8 @@ def test_a_broken_escape_is_not_searched_among_all_of_a_long_value() -> None:
     valid = b"value=" + b"%41" * 500_000
     broken = valid + b"%zz"
     assert refusal("PUT", body=broken) == (210, 'invalid URL escape "%zz"')
-    assert any(  # the speed of a busy machine can change between two measurements
-        least_time(lambda: refusal("PUT", body=broken)) < 2 * least_time(lambda: parsed("PUT", body=valid))
-        for _ in range(5)
-    )
+    parsing = least_time(lambda: parsed("PUT", body=valid))
+    check_cpu_time(least_time(lambda: refusal("PUT", body=broken)), 2 * parsing)
 
 
 def test_a_form_is_not_decoded_beyond_its_first_error() -> None:

@@ -22,7 +22,7 @@ from kvorum.net.http1.connection import HttpConnection
 from tests.net.http1.serving import read_until
 from tests.support.inside import Inside, running_inside
 from tests.support.lanes import one_step_a_turn
-from tests.support.turns import watched_turns, with_large_values
+from tests.support.turns import check_cpu_time, watched_turns
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -63,7 +63,6 @@ def test_a_listing_with_a_quorum_runs_in_steps_also_with_wait(inside: Inside) ->
         assert len(json.load(answer)["node"]["nodes"]) == 5000
 
 
-@with_large_values
 def test_events_with_long_keys_are_written_in_several_turns(inside: Inside) -> None:
     store = inside.node.v2.store
     keys = [f"/1/_long/{number}\b" + "\udcff" * 40_000 for number in range(60)]
@@ -196,7 +195,7 @@ def test_listing_long_keys_alternates_with_others(inside: Inside) -> None:
     url = f"http://{inside.endpoint}/v2/keys/{directory}?sorted=true"
     with watched_turns(inside) as turns, urlopen(url, timeout=30) as answer:
         assert len(answer.read()) > 40_000_000
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_a_large_json_document_is_written_quickly(inside: Inside) -> None:
@@ -205,19 +204,16 @@ def test_a_large_json_document_is_written_quickly(inside: Inside) -> None:
         for _ in range(2):  # the second answer has the previous value as well
             answer = put(inside, "document", b"value=" + document)
     assert answer.count(b'{\\"name\\":\\"value\\"},') == 2 * document.count(b"{")
-    assert turns.longest < 2 * turns.allowed
+    check_cpu_time(turns.longest, 2 * turns.allowed)
 
 
 def test_the_longest_form_is_decoded_within_the_longest_pause(inside: Inside) -> None:
     """Each byte of the value is escaped. That one turn takes about as long as the limit of other tests."""
     value = bytes(range(256)) * (1_400_000 // 256)
-    ratios = []
-    for _ in range(3):
-        with watched_turns(inside) as turns:
-            answer = put(inside, "escaped", f"value=%{value.hex('%')}".encode())
-        ratios.append(turns.longest / turns.allowed)
+    with watched_turns(inside) as turns:
+        answer = put(inside, "escaped", f"value=%{value.hex('%')}".encode())
     assert json_string(value.decode("utf-8", "surrogateescape")).encode() in answer
-    assert min(ratios) < 2
+    check_cpu_time(turns.longest, 2 * turns.allowed)
 
 
 def test_large_binary_values_alternate_with_others(inside: Inside) -> None:
@@ -244,7 +240,7 @@ def test_large_binary_values_alternate_with_others(inside: Inside) -> None:
         assert answers[name] == b'{"action":"set","node":%b,"prevNode":%b}\n' % (new, old)
     assert answers["binary"] == b'{"action":"get","node":%b}\n' % new
     assert new in answers["?recursive=true"]
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_many_clients_that_continue_to_read_a_long_value_take_turns(
@@ -271,7 +267,7 @@ def test_many_clients_that_continue_to_read_a_long_value_take_turns(
         with watched_turns(inside) as turns:
             inside.call(resume)
             wait_until(lambda: not any(each._current for each in waiting), "the rest of the answers")
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_a_long_listing_is_refused_if_its_user_loses_the_permission(
@@ -346,14 +342,12 @@ def with_json(line: bytes, body: bytes) -> bytes:
     return line + HOST + b"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n" % len(body) + body
 
 
-@with_large_values
 def test_requests_that_waited_for_the_leader_continue_in_several_turns(inside: Inside) -> None:
     store = inside.node.v2.store
     inside.call(lambda: [store.set(f"/1/_some/{number}", False, "x", 0) for number in range(490)])
     assert burst(inside, b"GET /v2/keys/_some?quorum=true" + HOST + b"\r\n", 300) == {b"200"}
 
 
-@with_large_values
 def test_many_changes_of_members_are_parsed_in_several_turns(inside: Inside) -> None:
     request = with_json(b"POST /v2/members", b'{"x":[' + b"1," * 1000 + b"1]}")
     assert burst(inside, request, 200) == {b"400"}

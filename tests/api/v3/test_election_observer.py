@@ -12,7 +12,7 @@ from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.runtime.memory import Pool
 from kvorum.storage.mvcc.keyvalue import encode
 from tests.support.examples import examples
-from tests.support.turns import fixed_work
+from tests.support.turns import check_cpu_time, fixed_work
 
 BOUND = 200
 
@@ -169,7 +169,7 @@ def test_a_long_key_is_not_compared_for_each_observer() -> None:
         started = time.thread_time()
         for leadership in observers:
             leadership.key_changed(key, kv)
-        assert time.thread_time() - started < fixed_work()
+        check_cpu_time(time.thread_time() - started, fixed_work())
         assert all(leadership.take() == (election.revision, kv) for leadership in observers)
 
 

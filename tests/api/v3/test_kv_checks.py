@@ -19,6 +19,7 @@ from kvorum.proto.rpc_pb2 import (
 )
 from kvorum.state.apply.decode import delete_of, put_of, range_of, txn_of
 from tests.support.examples import examples
+from tests.support.turns import check_cpu_time
 
 
 def error_of(check, *arguments):
@@ -153,4 +154,4 @@ def test_many_keys_and_ranges_are_checked_in_a_moment() -> None:
     opened = txn_of(TxnRequest(success=[*deletes, *puts]))
     began = time.thread_time()
     assert error_of(kv_checks.check_txn, opened, 10_000) is None
-    assert time.thread_time() - began < 0.3, "25 million comparisons take seconds"
+    check_cpu_time(time.thread_time() - began, 0.3)  # 25 million comparisons take seconds

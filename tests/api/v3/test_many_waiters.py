@@ -17,7 +17,7 @@ from kvorum.proto import v3lock_pb2 as lpb
 from tests.net.grpc.grpc_kit import prefixed
 from tests.support.client import Client, op_put
 from tests.support.inside import Inside, running_inside
-from tests.support.turns import fixed_work, watched_turns
+from tests.support.turns import check_cpu_time, fixed_work, watched_turns
 from tests.support.waiting import wait_until
 from tests.system.e2e.turns import Party
 
@@ -56,12 +56,12 @@ def test_locks(inside: Inside) -> None:
         with watched_turns(inside) as turns:
             calling = begin(inside, "/v3lockpb.Lock/Lock", body)
             wait_until(lambda: inside.node.key_observers.size == CALLS - 1, "the calls")
-        assert turns.longest < turns.allowed
+        turns.check()
         with watched_turns(inside) as turns:
             assert client.delete(b"lock/", b"lock0").deleted == CALLS
             wait_until(lambda: not inside.node.key_observers.size, "the end of the calls")
             calling.join()
-        assert turns.longest < turns.allowed
+        turns.check()
 
 
 def test_observers_of_an_election(inside: Inside) -> None:
@@ -74,7 +74,7 @@ def test_observers_of_an_election(inside: Inside) -> None:
             client.put(b"election/1", b"second")
             client.delete(b"election/1")
             client.put(b"election/2", b"third")
-        assert turns.longest < turns.allowed
+        turns.check()
 
 
 def test_observers_are_not_told_of_other_candidates(inside: Inside) -> None:
@@ -83,7 +83,7 @@ def test_observers_are_not_told_of_other_candidates(inside: Inside) -> None:
     with Client(inside.endpoint) as client, watched_turns(inside) as turns:
         client.txn(success=[op_put(b"election/%d" % number, b"") for number in range(128)])
         assert client.delete(b"election/", b"election0").deleted == 128
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_observers_share_a_long_value(inside: Inside) -> None:
@@ -95,7 +95,7 @@ def test_observers_share_a_long_value(inside: Inside) -> None:
             client.put(b"election/1", bytes(1_400_000))
             for _ in range(20):
                 client.put(b"other", b"")
-        assert turns.longest < turns.allowed
+        turns.check()
 
 
 def test_a_campaign_does_not_wait_for_observers(inside: Inside) -> None:
@@ -109,7 +109,7 @@ def test_a_campaign_does_not_wait_for_observers(inside: Inside) -> None:
         party.grant(1)
         before = inside.call(time.thread_time)
         assert party.campaign(b"other", 1, b"").answer()[0] == "elected"
-        assert inside.call(time.thread_time) - before < 5 * fixed_work()
+        check_cpu_time(inside.call(time.thread_time) - before, 5 * fixed_work())
 
 
 def test_a_value_reaches_many_observers_in_several_turns(inside: Inside) -> None:

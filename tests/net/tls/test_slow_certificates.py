@@ -19,6 +19,7 @@ from tests.net.http1.serving import serving
 from tests.net.tls.test_connections import routes
 from tests.net.tls.test_parts import sized
 from tests.support.certificates import Authority
+from tests.support.turns import check_cpu_time
 
 pytestmark = pytest.mark.long
 
@@ -78,7 +79,7 @@ def test_from_a_server(tmp_path: Path) -> None:
         before = time.thread_time()
         with pytest.raises(HandshakeError, match="x509"):
             asyncio.run(connect(tls, own, "slow:1"))
-        assert time.thread_time() - before < LOOP_SECONDS
+        check_cpu_time(time.thread_time() - before, LOOP_SECONDS)
 
 
 def test_a_slow_server_has_one_thread_and_delays_no_other(tmp_path: Path) -> None:

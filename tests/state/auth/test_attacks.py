@@ -76,7 +76,7 @@ def test_a_user_who_reads_a_very_large_role_does_not_block_the_loop(tmp_path: Pa
         with watched_turns(inside) as turns:
             assert len(user.auth("RoleGet", role="many").perm) == len(permissions)
         users.close()
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_a_call_that_waited_longer_than_its_token_leaves_the_queue_of_a_lock(tmp_path: Path) -> None:
@@ -394,4 +394,4 @@ def test_renewals_of_a_large_lease_do_not_block_the_loop(tmp_path: Path) -> None
             answers = list(renew(iter([request] * 200), metadata=users.log_in("user").metadata))
         users.close()
     assert [answer.TTL for answer in answers] == [600] * 200
-    assert turns.longest < turns.allowed
+    turns.check()

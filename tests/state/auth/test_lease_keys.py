@@ -18,7 +18,7 @@ from tests.state.auth.users import Users
 from tests.support.client import op_put
 from tests.support.inside import running_inside
 from tests.support.tables import MemoryTable, MemoryTables
-from tests.support.turns import fixed_work, watched_turns
+from tests.support.turns import check_cpu_time, fixed_work, watched_turns
 
 pytestmark = pytest.mark.long
 
@@ -87,7 +87,7 @@ def test_many_keys_are_compared_with_many_permissions_only_once() -> None:
         keys.remove(names[number])
         keys.add(names[number])
         assert permitted.has_all(keys)
-    assert time.thread_time() - started < 2 * first
+    check_cpu_time(time.thread_time() - started, 2 * first)
     keys.add(b"other")
     assert not permitted.has_all(keys)
 
@@ -117,7 +117,7 @@ def test_leases_with_many_keys_do_not_block_the_loop(tmp_path: Path) -> None:
         without_keys = Lessor(inside.node.store.table(b"lease"), minimum_ttl=1)
         inside.call(lambda: lessor.restore(without_keys))  # the store does not have the keys
         made.close()
-    assert turns.longest < turns.allowed
+    turns.check()
 
 
 def test_new_keys_cost_no_more_than_a_check_of_all_ranges() -> None:
@@ -130,4 +130,4 @@ def test_new_keys_cost_no_more_than_a_check_of_all_ranges() -> None:
             keys.add(b"0/%d" % number)
     started = time.thread_time()
     assert all(map(permitted.has_all, leases))
-    assert time.thread_time() - started < 2 * fixed_work()
+    check_cpu_time(time.thread_time() - started, 2 * fixed_work())

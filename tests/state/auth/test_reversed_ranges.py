@@ -13,7 +13,7 @@ from tests.conftest import StartMember
 from tests.state.auth.users import AuthClient, Kind, Users
 from tests.support import process
 from tests.support.process import Member
-from tests.support.turns import fixed_work
+from tests.support.turns import check_cpu_time, fixed_work
 
 KEYS: Final = [b"a", b"b", b"b\0", b"c", b"d", b"e", b"f", b"g", b"h"]
 REVERSED: Final = [(key, end) for key, end in product(KEYS, KEYS) if end <= key]
@@ -70,4 +70,4 @@ def test_checks_among_many_permissions_are_short() -> None:
     tree = SearchTree(ranges, sorts_ends=True)
     started = time.thread_time()
     assert all(tree.finds(b"y", b"x") for _ in range(1000))
-    assert time.thread_time() - started < fixed_work()
+    check_cpu_time(time.thread_time() - started, fixed_work())

@@ -21,7 +21,7 @@ from kvorum.storage.snapshot.schema import from_etcd, to_etcd
 from tests.state.auth import model
 from tests.support.examples import examples
 from tests.support.tables import MemoryTables
-from tests.support.turns import fixed_work
+from tests.support.turns import check_cpu_time, fixed_work
 
 WRITE: Final = Permission.Type.WRITE
 KEYS: Final = st.sampled_from([b"", b"\0", b"a", b"aa", b"b", b"b\0", b"c", b"d", b"\xff"])
@@ -188,7 +188,7 @@ def test_adjacent_ranges_of_two_roles_are_merged_once() -> None:
         who = Identity(user, store.revision)
         assert store.refuses_write(who, b"000000", b"040000") is None
         assert store.refuses_write(who, b"000000", b"040001") is not None
-    assert time.thread_time() - began < 3 * fixed_work()
+    check_cpu_time(time.thread_time() - began, 3 * fixed_work())
 
 
 def test_requests_without_a_user_are_rejected_once_enabled() -> None:

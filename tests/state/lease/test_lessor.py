@@ -19,7 +19,7 @@ from kvorum.state.lease.lessor import LEASE_REVOKE_BURST, MAX_LEASE_CHECKPOINTS_
 from kvorum.state.lease.types import NotPrimaryError, TimeToLive, choose_id, minimum_ttl
 from tests.support.colliding import colliding_numbers, cost_of_collisions
 from tests.support.tables import MemoryTable
-from tests.support.turns import fixed_work
+from tests.support.turns import check_cpu_time, fixed_work
 
 
 def lessor(table: MemoryTable | None = None, interval: float | None = None, primary: bool = True) -> Lessor:
@@ -270,7 +270,7 @@ def test_an_election_takes_many_short_turns() -> None:
         for _ in range(50):
             measure(leases.continue_election)
             measure(partial(leases.expired, 100.0))
-    assert max(turns) < 1.5 * fixed_work()
+    check_cpu_time(max(turns), 1.5 * fixed_work())
 
 
 def test_renewals_do_not_touch_the_heap() -> None:
@@ -305,7 +305,7 @@ def test_a_list_of_all_leases_is_made_quickly() -> None:
         leases.grant(lease_id, 60, 0.0)
     began = time.thread_time()
     names = leases.names()
-    assert time.thread_time() - began < fixed_work() / 4
+    check_cpu_time(time.thread_time() - began, fixed_work() / 4)
     assert sorted(map(number_of, names)) == [*range(1, 100_001)]
 
 
@@ -319,7 +319,7 @@ def test_keys_are_attached_quickly_after_a_snapshot() -> None:
     keys = group_keys(attached)
     began = time.thread_time()
     leases.reattach(attached, keys)
-    assert time.thread_time() - began < fixed_work()
+    check_cpu_time(time.thread_time() - began, fixed_work())
     leases.check_invariants()
 
 
@@ -330,10 +330,10 @@ def test_chosen_ids_do_not_slow_leases_down() -> None:
     for lease_id in ids[1:]:  # no lease has the ID 0
         leases.grant(lease_id, 60, 0.0)
     for search in (leases.__contains__, leases.needs_reset, leases.attached):
-        assert cost_of_collisions(search, missing) < 20
+        check_cpu_time(cost_of_collisions(search, missing), 20)
     attached = LargeDict({b"%d" % lease_id: lease_id for lease_id in ids[1:]}.items())
     leases.reattach(attached, group_keys(attached))
-    assert cost_of_collisions(leases.attached, missing) < 20
+    check_cpu_time(cost_of_collisions(leases.attached, missing), 20)
 
 
 def test_chosen_ttls_do_not_slow_an_election_down() -> None:
@@ -341,7 +341,7 @@ def test_chosen_ttls_do_not_slow_an_election_down() -> None:
     spread = Spread(0.0, len(ttls))
     for ttl in ttls:
         spread.choose(ttl)
-    assert cost_of_collisions(spread.choose, missing) < 20
+    check_cpu_time(cost_of_collisions(spread.choose, missing), 20)
 
 
 @pytest.mark.long

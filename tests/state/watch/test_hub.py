@@ -18,7 +18,7 @@ from tests.state.watch.invariants import check_hub
 from tests.state.watch.reader import header
 from tests.support.colliding import colliding_numbers, cost_of_collisions
 from tests.support.memory import limit_pool
-from tests.support.turns import fixed_work
+from tests.support.turns import check_cpu_time, fixed_work
 
 
 class HubWithStore:
@@ -110,7 +110,7 @@ def test_chosen_ids_do_not_slow_a_stream_down() -> None:
     ids, missing = colliding_numbers()
     for watch_id in ids:
         watch(stream, b"k", watch_id=watch_id)
-    assert cost_of_collisions(stream.cancel, missing) < 20
+    check_cpu_time(cost_of_collisions(stream.cancel, missing), 20)
 
 
 def test_a_compacted_start_ends_with_the_compact_revision_and_keeps_its_id() -> None:
@@ -200,7 +200,7 @@ def test_a_progress_request_takes_the_same_time_for_any_number_of_watches() -> N
     began = time.thread_time()
     for _ in range(1000):
         stream.request_progress()
-    assert time.thread_time() - began < fixed_work()
+    check_cpu_time(time.thread_time() - began, fixed_work())
     assert not responses_of(stream)
     for _ in range(1000):
         setup.put(b"other")
@@ -596,7 +596,7 @@ def test_very_many_watchers_continue_quickly_after_a_snapshot() -> None:
     setup.history.apply([(b"%d" % number, b"v") for number in range(100)])
     began = time.thread_time()
     setup.hub.restore(setup.history.revision)
-    assert time.thread_time() - began < fixed_work() / 2
+    check_cpu_time(time.thread_time() - began, fixed_work() / 2)
     check_hub(setup.hub, streams)
     setup.catch_up()
     assert setup.hub.events == 300 - 3

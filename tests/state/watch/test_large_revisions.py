@@ -20,7 +20,7 @@ from tests.state.watch.history import MemoryHistory
 from tests.state.watch.invariants import check_hub
 from tests.state.watch.reader import header
 from tests.state.watch.test_hub import HubWithStore, keys, responses_of, watch
-from tests.support.turns import least_time
+from tests.support.turns import check_cpu_time, least_time
 
 pytestmark = pytest.mark.long
 
@@ -206,7 +206,7 @@ def test_all_watchers_begin_to_catch_up_in_a_short_step(is_snapshot: bool, start
         setup.hub.restore(2)
     else:
         setup.hub.notify(2, changes)
-    assert time.thread_time() - began < creating / 400
+    check_cpu_time(time.thread_time() - began, creating / 400)
     assert stream.slow_watchers == 30_000
 
 
@@ -342,4 +342,4 @@ def test_a_large_response_is_measured_once_for_all_watchers(fragment: bool) -> N
             return least_time(lambda: [batch.fragments(0, next(ids), events * 15_000) for _ in range(1000)])
         return least_time(lambda: [batch.message(0, next(ids)) for _ in range(1000)])
 
-    assert time_for(2000) < 4 * time_for(4)
+    check_cpu_time(time_for(2000), 4 * time_for(4))

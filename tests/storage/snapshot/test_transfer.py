@@ -48,7 +48,7 @@ from kvorum.storage.v2.tables import Records
 from kvorum.telemetry.log_outputs import FdOutput
 from kvorum.telemetry.logging import JSON, Logger
 from tests.storage.v2.clock import Clock
-from tests.support.turns import fixed_work
+from tests.support.turns import check_cpu_time, fixed_work
 
 pytestmark = pytest.mark.long
 
@@ -176,7 +176,7 @@ def test_very_many_leases_are_installed_in_a_moment(members: Callable[[], Snapsh
         await own.sink.receive(message, pieces_of(content, size=1 << 20))
         started = time.thread_time()
         lessor.restore(own.sink.install(message.snapshot.metadata.index).leases)
-        assert time.thread_time() - started < fixed_work()
+        check_cpu_time(time.thread_time() - started, fixed_work())
 
     run(test())
     assert (len(lessor), lessor.keys(7)) == (100_000, [b"key"])

@@ -15,7 +15,7 @@ from kvorum.storage.v2.deep_json import parse, parse_deep
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.paths import clean, is_hidden
 from kvorum.storage.v2.times import format_time, parse_time
-from tests.support.turns import least_time
+from tests.support.turns import check_cpu_time, least_time
 
 FACTS = Path(__file__).parents[3] / "tests" / "facts" / "v2_errors.csv"
 EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
@@ -98,7 +98,7 @@ def test_hidden_paths(watched: str, path: str, hidden: bool) -> None:
 def test_a_deep_key_is_not_cleaned_again_for_each_watcher() -> None:
     path = "/.name" * 1000  # the dots make `clean` visit each part
     checking = least_time(lambda: [is_hidden("/", path) for _ in range(100)])
-    assert checking < least_time(lambda: [clean(path) for _ in range(100)]) / 3
+    check_cpu_time(checking, least_time(lambda: [clean(path) for _ in range(100)]) / 3)
 
 
 JSON = st.recursive(
