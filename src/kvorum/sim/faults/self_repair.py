@@ -230,9 +230,10 @@ class RepairFaults:
         self._at_any_time(member, "has a bit flipped in a small file", flip)
 
     def _lose_database_write(self, member: SimulatedMember) -> None:
+        """Return a page to older contents. As in ``_flip_page``, that can damage LMDB's structure."""
         if (copy := self._copies.get(member.name)) is not None:
             lose = partial(member.volume.lose_write_of_database, copy, self._dice)
-            self._at_any_time(member, "loses a write of its database", lose)
+            self._when_stopped(member, "loses a write of its database", lose)
 
     def _old_copy(self, member: SimulatedMember) -> None:
         if (copy := self._copies.get(member.name)) is not None:
