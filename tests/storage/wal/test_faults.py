@@ -10,8 +10,10 @@ import pytest
 from kvorum.raft.types import Entry, HardState
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.errors import WalError, WalFailedError
+from kvorum.storage.wal.expected import Expected
 from kvorum.storage.wal.memdisk import MemoryDisk
 from kvorum.storage.wal.record import WalSnapshot
+from kvorum.storage.wal.recovery import recover
 from kvorum.storage.wal.segments import exists
 from kvorum.storage.wal.wal import Wal
 from tests.storage.wal.logs import (
@@ -207,3 +209,17 @@ def test_a_restart_after_a_failed_sync_leaves_no_hole_in_the_log(size: int) -> N
     assert disk.crash(random.Random(0)).content(last_path(disk)) == disk.content(last_path(disk))
     save(log.wal, None, [later])
     assert reopen(disk.crash(random.Random(0))).entries == [*entries, unwritten, later]
+
+
+def test_a_torn_first_write_of_a_segment_is_not_taken_for_a_truncation():
+    disk = MemoryDisk()
+    wal = create(disk, segment_bytes=SEGMENT_BYTES)
+    filling = entry(1, SEGMENT_BYTES)
+    wal.flush(wal.prepare(HardState(2, VOTE, 0), [filling]))
+    wal.write_unsynced(wal.prepare(None, [entry(2, 900)]))
+    for seed in range(20):
+        after = disk.crash(random.Random(seed))
+        log = recover(
+            WAL_DIR, WalSnapshot(), disk=after, segment_bytes=SEGMENT_BYTES, expected=Expected(SEGMENT_BYTES)
+        )
+        assert log.entries[0] == filling

@@ -544,10 +544,10 @@ class Wal:
         self.make_next_segment()
         fresh = self._next_segment
         assert fresh is not None
-        if self._unsafe_no_fsync:
-            disk.pwrite(fresh.handle, batch.next_head, 0)
-        else:
-            disk.write_durable(fresh.handle, batch.next_head, 0)
+        disk.pwrite(fresh.handle, batch.next_head, 0)
+        if not self._unsafe_no_fsync:
+            # The preallocated size must be durable too, or a torn write could look like a truncation.
+            disk.fdatasync(fresh.handle)
         self.bytes_written += len(batch.next_head)
         if failpoint.enabled:
             failpoint.hit("wal_cut_before_rename")
