@@ -73,7 +73,7 @@ def test_a_member_that_dies_shows_its_log(tmp_path: Path) -> None:
 def test_only_an_exceeded_cpu_time_is_measured_again(tmp_path):
     (tmp_path / "test_sample.py").write_text("""
 import pytest
-from tests.support.remeasure import CpuTimeError
+from tests.remeasure import CpuTimeError
 
 attempts = []
 
@@ -94,7 +94,7 @@ def test_slow(shared):
 def test_wrong(shared):
     assert shared
 """)
-    words = sys.executable, "-m", "pytest", "-q", "-n1", "-p", "tests.support.remeasure", tmp_path
+    words = sys.executable, "-m", "pytest", "-q", "-n1", "-p", "tests.remeasure", tmp_path
     result = subprocess.run(words, cwd=Path(__file__).parents[1], capture_output=True, text=True, check=False)
     assert "r.rrFF" in result.stdout
     assert "2 failed, 1 passed, 3 remeasured" in result.stdout

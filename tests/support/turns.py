@@ -10,14 +10,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, final
 
+from tests.remeasure import CpuTimeError
 from tests.support.inside import Inside
-from tests.support.remeasure import CpuTimeError
 
 _LOOKUPS: Final = 150_000
 
 
 def check_cpu_time(used: float, allowed: float) -> None:
-    """Fail unless ``used`` is below ``allowed``. ``tests.support.remeasure`` then repeats the test."""
+    """Fail unless ``used`` is below ``allowed``. ``tests.remeasure`` then repeats the test."""
     if used >= allowed:
         raise CpuTimeError(f"the CPU time is {used:.3g}, and must be below {allowed:.3g}")
 
