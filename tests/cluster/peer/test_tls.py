@@ -1,11 +1,13 @@
 """Peer connections over TLS with client certificates: between two of our members, and with a real etcd."""
 
 import ssl
+import time
 from pathlib import Path
 from typing import TypeAlias
 
 import pytest
 
+from kvorum.base import limits
 from kvorum.raft.types import MSG_HEARTBEAT, MSG_HEARTBEAT_RESP, MSG_SNAP, MSG_VOTE, MSG_VOTE_RESP, Message
 from tests.cluster.peer.fake_member import FakeMember, Pieces
 from tests.cluster.peer.test_etcd import PATIENT, beside
@@ -57,6 +59,22 @@ def test_two_members_over_tls(run: Run, tls: Contexts) -> None:
             a.outgoing = Pieces(SNAPSHOT, database(2_000_000))
             a.transport.send([Message(MSG_SNAP, to=B, from_=A, term=4)])
             await a.until(lambda: a.snapshots == [(B, True)])
+
+    run(talk())
+
+
+def test_a_handshake_may_take_longer_than_a_stream_may_be_silent(run, tls):
+    """Otherwise a peer with too little CPU time would spend all of it on handshakes that are abandoned."""
+    delays = [limits.PEER_READ_SECONDS + 0.1]
+    tls[0].sni_callback = lambda *_: time.sleep(delays.pop() if delays else 0)
+
+    async def talk():
+        url = "https://127.0.0.1:0"
+        async with FakeMember(A, url=url, tls=tls) as a, FakeMember(B, url=url, tls=tls) as b:
+            a.transport.add_peer(B, [b.url])
+            b.transport.add_peer(A, [a.url])
+            await a.until(lambda: len(a.logged("established TCP streaming")) >= 4)
+            assert not a.logged("failed to dial")
 
     run(talk())
 

@@ -412,6 +412,7 @@ def test_a_burst_of_clients_waits_and_none_is_dropped(
 
 def test_only_a_batch_of_hellos_overtakes_a_begun_handshake(server, authority, monkeypatch):
     monkeypatch.setattr(handshake_queue, "_HELLO_BATCH", 1)
+    monkeypatch.setattr(handshake_queue, "_HELLO_BATCH_SECONDS", 600)
     queue = server.listener._handshake_queue
     assert queue is not None
     hello, *_ = client_hello(authority.context())

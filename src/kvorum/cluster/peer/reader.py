@@ -84,8 +84,9 @@ class StreamReader:
     async def _read_one_stream(self) -> None:
         """Open a stream, and read it until it is lost."""
         url = self._link.picker.pick()
+        handshake_seconds = limits.TLS_HANDSHAKE_SECONDS if url.secure else 0
         try:
-            async with asyncio.timeout(limits.PEER_READ_SECONDS):
+            async with asyncio.timeout(handshake_seconds + limits.PEER_READ_SECONDS):
                 response = await self._dial(url)
         except (OSError, MemberRemovedError, ValueError) as error:
             self._link.picker.unreachable(url)
@@ -123,7 +124,9 @@ class StreamReader:
 
     async def _dial(self, url: Url) -> Response:
         """Request the stream. Raises OSError, ValueError or MemberRemovedError."""
-        response = await self._link.streams.open("GET", url, self._path, headers=self._headers)
+        response = await self._link.streams.open(
+            "GET", url, self._path, headers=self._headers, answer_seconds=limits.PEER_READ_SECONDS
+        )
         try:
             if response.status == 200 and supports_streams(response.header("x-server-version")):
                 return response

@@ -52,6 +52,8 @@ _WAITING_HELLOS: Final = 128
 """While so many wait, the listener accepts nothing. The time limit does not run in the kernel's backlog."""
 _HELLO_BATCH: Final = 128
 """Hellos that may overtake a begun handshake. Their clients then compute while the member does."""
+_HELLO_BATCH_SECONDS: Final = 0.25
+"""For how long they may. With little CPU time, a whole batch would outlast the clients' timeouts."""
 _STALLED_SHARE: Final = 0.3
 """A handshake that has taken this share of the time limit must give its place to a waiting one."""
 _TOO_MANY: Final = "too many handshakes"
@@ -148,6 +150,7 @@ class HandshakeQueue:
         """Those of them that have received more bytes."""
         self._batched = 0
         """The number of steps since ``_ready`` was empty."""
+        self._batch_ends_at = 0.0
         self._stall_timer: asyncio.TimerHandle | None = None
         self._is_reloading = False
         self._sweeper: asyncio.TimerHandle | None = None
@@ -191,6 +194,8 @@ class HandshakeQueue:
     def can_proceed(self, handshake: "PendingHandshake") -> None:
         """Schedule the next step of a handshake: its ClientHello is complete, or more bytes have arrived."""
         if handshake in self._begun:
+            if not self._ready:
+                self._batch_ends_at = asyncio.get_running_loop().time() + _HELLO_BATCH_SECONDS
             self._ready.append(handshake)
         else:
             self._silent.pop(handshake, None)
@@ -221,12 +226,13 @@ class HandshakeQueue:
     def _next(self) -> "PendingHandshake | None":
         """Return whose turn it is. After a batch of hellos, all handshakes that have begun go first."""
         self._batched = self._batched + 1 if self._ready else 0
-        is_batching = self._hellos and self._batched <= _HELLO_BATCH and len(self._begun) < self._bound
+        loop = asyncio.get_running_loop()
+        is_in_batch = self._batched <= _HELLO_BATCH and loop.time() < self._batch_ends_at
+        is_batching = self._hellos and is_in_batch and len(self._begun) < self._bound
         while self._ready and not is_batching:
             handshake = self._ready.popleft()
             if handshake in self.pending:
                 return handshake
-        loop = asyncio.get_running_loop()
         if not self._hellos or not self._make_place(loop):
             return None
         handshake = next(iter(self._hellos))
@@ -337,7 +343,7 @@ class PendingHandshake(asyncio.Protocol):
         if len(self._buffer) > limits.TLS_HANDSHAKE_BYTES:
             self.refuse(f"tls: {len(self._buffer)} bytes before the handshake")
         elif self._hello_complete:
-            self._wait_for_turn()
+            self._queue.can_proceed(self)  # reading continues, to notice a client that gives up meanwhile
 
     def eof_received(self) -> bool:
         """Refuse the connection, because the client closed it."""
