@@ -395,13 +395,12 @@ def test_a_timeout_does_not_repeat_the_request(run: Run) -> None:
     run(talk())
 
 
-def test_idle_connections_are_few_and_expire(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_connections_are_few_and_expire(run: Run) -> None:
     async def talk() -> None:
         async with serving() as (url, _), asking() as client:
             await asyncio.gather(*(client.get(url, "/echo") for _ in range(20)))
             assert len(client._open) == PEER_IDLE_CONNECTIONS
-        monkeypatch.setattr(limits, "PEER_IDLE_SECONDS", 0.05)
-        async with serving() as (url, http), asking() as client:
+        async with serving() as (url, http), asking(idle_seconds=0.05) as client:
             await client.get(url, "/echo")
             async with asyncio.timeout(10):
                 await http._empty.wait()

@@ -5,6 +5,7 @@ import secrets
 from collections.abc import Callable
 from typing import Final, final
 
+from kvorum.base.limits import PEER_STATUS_IDLE_SECONDS
 from kvorum.cluster.discovery import resolve_cluster
 from kvorum.config.settings import Config
 from kvorum.member.migrate import import_etcd_member
@@ -36,7 +37,9 @@ class Opening:
         self._config: Final = config
         self._log: Final = log
         self._archiving: Final = starting.archiving
-        self._client: Final = HttpClient(tls=tls, local_host=starting.local_host, keeps_dialing=True)
+        self._client: Final = HttpClient(
+            tls=tls, local_host=starting.local_host, idle_seconds=PEER_STATUS_IDLE_SECONDS, keeps_dialing=True
+        )
         host = RepairHost(
             client=self._client,
             files=FileSystem(OsDisk(synced=not config.unsafe_no_fsync)),

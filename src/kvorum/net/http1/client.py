@@ -188,6 +188,7 @@ class HttpClient:
     Args:
         tls: for ``https`` and ``unixs`` URLs.
         keep_alive: whether connections are used again.
+        idle_seconds: for how long an unused connection is kept.
         connect_seconds: longest wait for a connection. A TLS handshake has its own limit after that.
         local_host: the local IP address of connections; empty for the kernel's choice.
         connect: opens a TCP connection.
@@ -200,6 +201,7 @@ class HttpClient:
         *,
         tls: ClientTls | ssl.SSLContext | None = None,
         keep_alive: bool = True,
+        idle_seconds: float = limits.PEER_IDLE_SECONDS,
         connect_seconds: float | None = limits.PEER_CONNECT_SECONDS,
         local_host: str = "",
         connect: Connect = connect,
@@ -211,6 +213,7 @@ class HttpClient:
         self._connect_tcp: Final = connect
         self._tls: Final = ClientTls.of(tls) if isinstance(tls, ssl.SSLContext) else tls
         self._keep_alive: Final = keep_alive
+        self._idle_seconds: Final = idle_seconds
         self._connect_seconds: Final = connect_seconds
         self._local: Final = (local_host, 0) if local_host else None
         self._idle: Final[dict[Url, list[tuple[ClientConnection, asyncio.TimerHandle]]]] = {}
@@ -348,7 +351,7 @@ class HttpClient:
         idle = self._idle.setdefault(key, [])
         if self._keep_alive and connection.usable and len(idle) < PEER_IDLE_CONNECTIONS:
             loop = asyncio.get_running_loop()
-            timer = loop.call_later(limits.PEER_IDLE_SECONDS, self._expire, key, connection)
+            timer = loop.call_later(self._idle_seconds, self._expire, key, connection)
             idle.append((connection, timer))
         else:
             self._drop(connection)
