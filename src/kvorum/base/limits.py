@@ -330,8 +330,6 @@ PEER_RESPONSE_HEADER_BYTES: Final = 64 * 1024
 """Status line and headers of such a response."""
 PEER_IDLE_SECONDS: Final = PEER_PROBE_SECONDS + 0.5
 """How long an unused connection stays open: until the next probe, but less than etcd's five seconds."""
-PEER_STATUS_IDLE_SECONDS: Final = 15.0
-"""The same for self-repair, which asks only every ten election timeouts in an idle cluster."""
 
 # --- v2 store (v2/store) ------------------------------------------------------------------------------------
 V2_HISTORY_EVENTS: Final = 1000

@@ -63,8 +63,9 @@ def test_two_members_over_tls(run: Run, tls: Contexts) -> None:
     run(talk())
 
 
-def test_a_handshake_may_take_longer_than_a_stream_may_be_silent(run, tls):
+def test_a_handshake_may_take_longer_than_a_stream_may_be_silent(run, tls, monkeypatch):
     """Otherwise a peer with too little CPU time would spend all of it on handshakes that are abandoned."""
+    monkeypatch.setattr(limits, "TLS_HANDSHAKE_SECONDS", 600)
     delays = [limits.PEER_READ_SECONDS + 0.1]
     tls[0].sni_callback = lambda *_: time.sleep(delays.pop() if delays else 0)
 

@@ -32,6 +32,8 @@ Urls = tuple[str, ...]
 _MAX_CALLERS: Final = 32
 _IDLE_SURVEYS: Final = 10
 """An idle, healthy cluster makes one in so many surveys. A member whose status changes calls at once."""
+IDLE_CONNECTION_TIMEOUTS: Final = 1.5 * _IDLE_SURVEYS
+"""Election timeouts for which an unused connection is kept, so that a survey needs no TLS handshake."""
 _MAX_TEXT: Final = 500
 """The longest part of a refusal that is shown, because any server may have sent it."""
 

@@ -5,10 +5,10 @@ import secrets
 from collections.abc import Callable
 from typing import Final, final
 
-from kvorum.base.limits import PEER_STATUS_IDLE_SECONDS
 from kvorum.cluster.discovery import resolve_cluster
 from kvorum.config.settings import Config
 from kvorum.member.migrate import import_etcd_member
+from kvorum.member.self_repair.exchange import IDLE_CONNECTION_TIMEOUTS
 from kvorum.member.self_repair.records import FileSystem
 from kvorum.member.self_repair.report import RepairReporter
 from kvorum.member.self_repair.shell import RepairHost, SelfRepair
@@ -37,8 +37,9 @@ class Opening:
         self._config: Final = config
         self._log: Final = log
         self._archiving: Final = starting.archiving
+        idle_seconds = IDLE_CONNECTION_TIMEOUTS * config.election_timeout_ms / 1000
         self._client: Final = HttpClient(
-            tls=tls, local_host=starting.local_host, idle_seconds=PEER_STATUS_IDLE_SECONDS, keeps_dialing=True
+            tls=tls, local_host=starting.local_host, idle_seconds=idle_seconds, keeps_dialing=True
         )
         host = RepairHost(
             client=self._client,
