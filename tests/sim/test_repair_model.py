@@ -117,6 +117,12 @@ def test_a_clone(kinds: tuple[str, ...]) -> None:
 
 
 @pytest.mark.long
+def test_a_member_whose_mistyped_name_was_corrected_keeps_its_id() -> None:
+    kinds = "latent: all have the same damage, and host 1", "name: host 1", "force: host 3"
+    searched(usual_bound(3)._replace(kinds=kinds))
+
+
+@pytest.mark.long
 def test_a_forced_member_does_not_displace_a_restored_quorum_with_a_shorter_log() -> None:
     searched(
         SearchBound(

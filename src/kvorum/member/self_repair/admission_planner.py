@@ -7,7 +7,7 @@ from typing import final
 from kvorum.base import limits
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import Change, MemberInfo
-from kvorum.member.self_repair.comparison import missing_proof
+from kvorum.member.self_repair.comparison import differ, missing_proof
 from kvorum.member.self_repair.status import JoinRequest, PeerStatus, is_permanent_learner
 from kvorum.raft.quorum import majority
 from kvorum.telemetry.logging import hex_id
@@ -125,7 +125,7 @@ def _check_dead(request: JoinRequest, view: LeaderView, member: MemberInfo) -> N
     has_left = set(member.peer_urls) == set(request.peer_urls) or (
         there and there.joins_as == request.member_id
     )
-    if not has_left and there is not None and there.name == member.name:
+    if not has_left and there is not None and _is_process_of(member, there, view.own):
         raise JoinRefusedError(
             f"a member named {member.name} is alive at {member.peer_urls[0]}: check --name"
         )
@@ -138,6 +138,11 @@ def _check_dead(request: JoinRequest, view: LeaderView, member: MemberInfo) -> N
         raise JoinRefusedError(
             f"the member {member.name} ({hex_id(member.id)}) is still connected to the cluster"
         )
+
+
+def _is_process_of(member: MemberInfo, process: PeerStatus, leader: PeerStatus) -> bool:
+    """Return whether a process has a member's name, or its files under a name that is not published yet."""
+    return process.name == member.name or (process.member_id == member.id and not differ(leader, process))
 
 
 def _check_spare(view: LeaderView, member: MemberInfo) -> None:
