@@ -49,3 +49,7 @@ def test_two_histories_that_meet_both_serve_until_the_operator_chooses() -> None
     meeting, choice = _trace(1, "force").split("operator: connects", 1)[1].split("operator: stops", 1)
     assert "restarts" not in meeting
     assert "choose a history" in choice
+
+
+def test_a_drill_on_a_forced_survivor_follows_the_advice_of_the_refusal() -> None:
+    assert "deletes the file identity" in _trace(9, "force", "drill")

@@ -18,6 +18,7 @@ from kvorum.sim.operator.comparison import TOLERATED_SECONDS, Service
 from kvorum.sim.operator.hosts import Hosts, initial_cluster, keys_in
 from kvorum.sim.operator.writes import NOTICE_SECONDS, WriteChecker
 from kvorum.sim.trace import ViolationError
+from kvorum.storage.layout import IDENTITY_FILE
 from kvorum.storage.mvcc.store import Store
 
 EXCHANGE_SECONDS: Final = 3.0
@@ -364,8 +365,11 @@ class OperatorTasks:
 
     # --- second clusters ------------------------------------------------------------------------------------
 
-    async def _run_second_cluster(self, host: SimulatedMember, *, is_forced: bool) -> None:
-        """Run a host as a cluster of its own, and write to it. The first cluster must not be disturbed."""
+    async def _run_second_cluster(self, host: SimulatedMember, *, is_forced: bool) -> bool:
+        """Run a host as a cluster of its own, and write to it. The first cluster must not be disturbed.
+
+        Returns whether the host has started.
+        """
         hosts = self._hosts
         others = {member: member.running for member in hosts.members if member is not host}
         hosts.separate.setdefault(host, hosts.keys_of(host))
@@ -380,7 +384,9 @@ class OperatorTasks:
             for member, running in others.items():
                 if member.running is not running:
                     raise ViolationError("quorum-stopped", f"{member.name} has stopped beside {host.name}")
+        has_started = host.running is not None
         hosts.stop(host)
+        return has_started
 
     async def force_a_copy(self) -> None:
         """Make a test cluster with real data: force a copy under a new name, address and token."""
@@ -401,7 +407,11 @@ class OperatorTasks:
         hosts.isolate(host)
         real = host.volume.copy()
         host.volume.restore(real, leaves_trace=True)
-        await self._run_second_cluster(host, is_forced=True)
+        if not await self._run_second_cluster(host, is_forced=True):
+            # A copy of a forced survivor refuses the flag, which may be left over, and advises this.
+            hosts.note(f"operator: deletes the file identity of {host.name}")
+            host.volume.unlink(str(host.config.member_path / IDENTITY_FILE))
+            await self._run_second_cluster(host, is_forced=True)
         hosts.bring_back(host)
         await self._run_second_cluster(host, is_forced=False)
         del hosts.separate[host]
