@@ -126,8 +126,9 @@ def _check_dead(request: JoinRequest, view: LeaderView, member: MemberInfo) -> N
         there and there.joins_as == request.member_id
     )
     if not has_left and there is not None and _is_process_of(member, there, view.own):
+        renamed = "" if there.name == member.name else f", where it was started as {there.name}"
         raise JoinRefusedError(
-            f"a member named {member.name} is alive at {member.peer_urls[0]}: check --name"
+            f"a member named {member.name} is alive at {member.peer_urls[0]}{renamed}: check --name"
         )
     if not has_left and view.absences.get(member.id, 0) < limits.REPLACE_AFTER_CHECKS:
         seconds = limits.REPLACE_AFTER_CHECKS * view.election_seconds
