@@ -125,6 +125,8 @@ class SimulatedMember:
         """Whether the member was asked to stop and has not ended yet."""
         self.waits_for_directory = False
         """Whether the member has failed below a mount, and begins again only when its own files are back."""
+        self.start_error = ""
+        """Why the last start with self-repair has failed, if it has."""
         self.removed = False
         """Whether the member was removed from the cluster. It never starts again."""
         self.calls: Final[dict[object, Callable[[], None]]] = {}

@@ -107,7 +107,9 @@ class SimulatedRepair:
         try:
             parts = await self.shell.enter(self.http)
             opened(parts, self._bootstrap.open_store, self._is_forced)
+            member.start_error = ""
         except (*DISK_ERRORS, DamageError, BootstrapError) as error:
+            member.start_error = str(error)
             text = f"{member.name} cannot start: {error}".replace(cluster.directory, "")
             if not (member.machine.has_fault or cluster.repair_checker.is_harmed(member)):
                 raise ViolationError("recovery", text) from error

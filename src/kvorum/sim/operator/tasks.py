@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, final
 
+from kvorum.member.self_repair.advice import UNCERTAIN_FORCE
 from kvorum.proto.rpc_pb2 import RangeRequest
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.operator import backups
@@ -365,11 +366,8 @@ class OperatorTasks:
 
     # --- second clusters ------------------------------------------------------------------------------------
 
-    async def _run_second_cluster(self, host: SimulatedMember, *, is_forced: bool) -> bool:
-        """Run a host as a cluster of its own, and write to it. The first cluster must not be disturbed.
-
-        Returns whether the host has started.
-        """
+    async def _run_second_cluster(self, host: SimulatedMember, *, is_forced: bool) -> None:
+        """Run a host as a cluster of its own, and write to it. The first cluster must not be disturbed."""
         hosts = self._hosts
         others = {member: member.running for member in hosts.members if member is not host}
         hosts.separate.setdefault(host, hosts.keys_of(host))
@@ -384,9 +382,7 @@ class OperatorTasks:
             for member, running in others.items():
                 if member.running is not running:
                     raise ViolationError("quorum-stopped", f"{member.name} has stopped beside {host.name}")
-        has_started = host.running is not None
         hosts.stop(host)
-        return has_started
 
     async def force_a_copy(self) -> None:
         """Make a test cluster with real data: force a copy under a new name, address and token."""
@@ -407,8 +403,8 @@ class OperatorTasks:
         hosts.isolate(host)
         real = host.volume.copy()
         host.volume.restore(real, leaves_trace=True)
-        if not await self._run_second_cluster(host, is_forced=True):
-            # A copy of a forced survivor refuses the flag, which may be left over, and advises this.
+        await self._run_second_cluster(host, is_forced=True)
+        if UNCERTAIN_FORCE in host.start_error:  # it is a copy of a forced survivor, so follow the advice
             hosts.note(f"operator: deletes the file identity of {host.name}")
             host.volume.unlink(str(host.config.member_path / IDENTITY_FILE))
             await self._run_second_cluster(host, is_forced=True)
