@@ -35,8 +35,9 @@ def last_resort(survivors: Sequence[Survivor]) -> str:
     if not survivors[0].is_damaged:
         return (
             f"{condition} continue from the best survivor, which is {name}: stop it, keep a copy of its data"
-            " directory, and start it once with --force-new-cluster. Give that flag to no other member, and"
-            " make sure that their --initial-cluster has its current address."
+            " directory, and start it once with --force-new-cluster. Give that flag to no other member, but"
+            " move their data directories away, and make sure that their --initial-cluster has its current"
+            " address."
         )
     intact = next((one.name for one in survivors if not one.is_damaged), "")
     instead = f"start {intact} once with --force-new-cluster" if intact else "restore a backup"

@@ -159,7 +159,7 @@ class Change:
     member: MemberInfo | None = None
     is_promotion: bool = False
     may_return: bool = False
-    """Whether a removed member may join anew by itself, under another ID."""
+    """Whether a removed member may join anew by itself, under another ID, unless there is a ``fork``."""
     fork: tuple[int, int] | None = None
     """For ``--force-new-cluster``, the term and index of the last entry that the survivor had."""
 

@@ -108,8 +108,8 @@ class Cluster:
         self.members: Final[dict[int, MemberInfo]] = {}
         self.removed: Final[set[int]] = set()
         self.returning: dict[int, tuple[int, ...]] = {}
-        """The last removed members that may join anew, because no operator has removed them by ID. Each has
-        the ``fork`` of its removal, or an empty tuple."""
+        """The last removed members that no operator has removed by ID. Each has the ``fork`` of the forced
+        start that has removed it, or an empty tuple if it may join anew."""
         self.version: str | None = None
         self.downgrade_target: str | None = None
         """The older version that the cluster may be downgraded to, or None."""

@@ -102,10 +102,7 @@ class PeerCallbacks:
 
     def removed_from_cluster(self) -> None:
         """Handle another member's report that this one was removed from the cluster."""
-        if self._gate.run:
-            self._gate.removal_reports += 1
-        else:
-            self.driver.stop_after_removal()
+        self.driver.stop_after_removal()
 
     async def open_snapshot(self, member_id: int, direct: bool) -> SnapshotToSend:
         """Open this member's current state to send it to another one. Raises OSError.

@@ -84,6 +84,7 @@ class SimulatedRepair:
             beside_loop=partial(process.run_in_executor, None),
             archive_obstacle=self._archive_obstacle,
             fail=member.fail,
+            stop_serving=lambda: None,  # simulated clients call the node, which has stopped
             stay_out=member.stay_out,
             open_files=partial(self._open_files, machine),
         )

@@ -11,7 +11,7 @@ import pytest
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.self_repair import planner, states
 from kvorum.member.self_repair.history import EMPTY, LogMark
-from kvorum.member.self_repair.states import Directory, Force, Observation, RepairState, Wait
+from kvorum.member.self_repair.states import Directory, Force, Observation, RepairState, StayOut, Wait
 from kvorum.member.self_repair.status import FOREIGN, FileState, PeerStatus, Promise
 
 IDS = {"a": 1, "b": 2, "c": 3, "d": 4, "": 0}
@@ -23,7 +23,9 @@ def url(host):
 
 
 def listing(names="abc", **moved):
-    return tuple(MemberInfo(IDS[name], (url(moved.get(name, name)),), name) for name in names)
+    return tuple(
+        MemberInfo(IDS[name], (url(moved.get(name, name)),), name, ("http://any",)) for name in names
+    )
 
 
 def runs(name, leader="", *, end=10, term=2, at=None, **fields):
@@ -49,7 +51,8 @@ def forced(name, **fields):
     removed = {IDS[other]: (2, 10) for other in "abc" if other != name}
     marks = *MARKS, LogMark(11, 2, 888), LogMark(13, 3, EMPTY), LogMark(14, 3, 999)
     return replace(
-        runs(name, name, end=20, term=3, marks=marks, members=listing(name), returning=removed), **fields
+        runs(name, name, end=20, term=3, marks=marks, members=listing(name), returning=removed),
+        **{"has_removed_asker": True, **fields},
     )
 
 
@@ -66,7 +69,7 @@ def decision(own, *peers, callers=(), silent="", state=None, age=100, **observed
     usual = RepairState.RUNNING if own.is_running else RepairState.CHECKING
     after, actions = planner.decide(RepairState.UNREAD if "force" in observed else state or usual, seen)
     told = [
-        f"{action.why.cause} {action.why.advice}" if isinstance(action, Wait) else repr(action)
+        f"{action.why.cause} {action.why.advice}" if isinstance(action, Wait | StayOut) else repr(action)
         for action in actions
     ]
     return " ".join([after.name, *(type(action).__name__ for action in actions)]), " ".join(told)
@@ -78,6 +81,8 @@ def example(story, expected, *statuses, says="", **observed):
 
 QUORUM = runs("a", "a"), runs("b", "a")
 WITHOUT_C = [replace(member, members=listing("ab"), has_removed_asker=True) for member in QUORUM]
+REPLACING_C = [replace(member, returning={IDS["c"]: ()}) for member in WITHOUT_C]
+ETCD_ALONE = runs("c", state=FOREIGN, end=0, term=0, marks=(), members=listing("c"), has_removed_asker=True)
 UNREAD = PeerStatus(name="c", peer_urls=(url("c"),), state="starting", files=FileState.UNREAD, cluster_id=7)
 SECOND_CLUSTER = runs("d", "d", cluster_id=8, members=listing("d"))
 FORCED_COPY = forced("c", peer_urls=(url("d"),))
@@ -130,26 +135,36 @@ EXAMPLES = [
     example("a flag that may be forgotten is refused", "ENDED Exit", UNREAD, force=Force.UNCERTAIN),
     example("a removal by an operator is final", "ENDED StayOut", runs("c"), *WITHOUT_C, told_removed=0),
 
-    # Rule 3: a serving quorum is left alone.
-    example("an idle quorum serves beside a drill", "RUNNING Wait PassFork",
-            *QUORUM, forced("c"), told_removed=100, says="2 histories"),
-    example("it passes the fork only once", "RUNNING Wait",
-            runs("a", "a", end=11), runs("b", "a", end=11), forced("c")),
+    # Rule 3: a removed member stops, and a log never leaves its history.
+    example("a quorum stops beside a forced member", "ENDED StayOut",
+            *QUORUM, forced("c"), says="c was started with --force-new-cluster after entry 10 of term 2"),
+    example("also with entries beyond the fork", "ENDED StayOut",
+            runs("a", "a", end=11), runs("b", "a", end=11), forced("c"), says="move the data directory of a"),
+    example("also if that one has no self-repair", "ENDED StayOut",
+            *QUORUM, forced("c", returning={}), says="stop c"),
+    example("a later member of that history names the forced one", "ENDED StayOut", starts("a"),
+            replace(forced("c", peer_urls=(url("b"),), members=listing("cd", d="b")), name="d", member_id=4),
+            says="c was started"),
+    example("a majority does not start there", "ENDED StayOut", starts("a"), starts("b"), forced("c"), age=0),
+    *(example(f"{files} files do not follow the survivor", "ENDED StayOut",
+              starts("a", files), forced("c"), silent="b")
+      for files in ("intact", "copy", "outdated", "damaged")),
+    example("nor do files without a readable member list", "REPLACING Wait",
+            starts("a", "damaged", members=()), forced("c"), says="--force-new-cluster after entry 10"),
+    example("etcd does not say whether the member may return", "RUNNING Wait",
+            runs("a"), ETCD_ALONE, silent="b", told_removed=0),
+    example("so the others get some time to say that", "ENDED StayOut",
+            runs("a"), ETCD_ALONE, silent="b", told_removed=100, says="stop c"),
+    example("a member stays stopped if the other side has gone silent", "RUNNING Wait",
+            runs("a"), runs("b"), silent="c", told_removed=100, says="restart a"),
+    example("an automatically removed member returns", "ENDED Restart",
+            runs("c"), *REPLACING_C, told_removed=0),
+    example("under a new ID", "REPLACING Join", starts("c"), *REPLACING_C),
     example("a forced survivor serves beside the old quorum", "RUNNING Wait",
             forced("c"), callers=QUORUM, says="2 histories"),
-    example("a start that was forced without self-repair is noticed", "RUNNING Wait",
-            *QUORUM, forced("c", returning={}, has_removed_asker=True), told_removed=100, says="2 histories"),
-    example("a majority starts beside a forced survivor", "RUNNING Start",
-            starts("a"), starts("b"), forced("c")),
-    example("a majority holds its election there", "RUNNING Wait", runs("a"), runs("b"), forced("c")),
     example("a damaged member prefers its own history", "REPLACING Wait",
             starts("c", "damaged"), runs("a"), runs("b"), forced("a", peer_urls=(url("d"),))),
-    example("a member that is left behind stops serving", "ENDED Restart",
-            runs("a"), forced("c"), silent="b"),
-    example("it gives its own majority time", "OTHER_HISTORY", starts("a"), forced("c"), silent="b", age=1),
-    example("it then follows the survivor", "REPLACING Join", starts("a"), forced("c"), silent="b"),
-    example("but not with an entry beyond the fork", "OTHER_HISTORY Wait",
-            starts("a", end=11), forced("c"), silent="b", says="2 histories"),
+    example("an empty member joins the survivor", "EMPTY Join", empty("a"), forced("c"), silent="b"),
     example("an empty member does not choose a history", "EMPTY Wait", empty("d"), *QUORUM, forced("c")),
 
     # Rule 4: only the current member list counts.
@@ -176,7 +191,7 @@ EXAMPLES = [
     example("that clone does not take over later", "CLONE Wait",
             starts("c", at="d"), *QUORUM, silent="c", state=RepairState.CLONE),
     example("a forced copy at another address is not followed", "OTHER_HISTORY Wait",
-            starts("a"), FORCED_COPY, silent="bc", says="member update"),
+            starts("a"), FORCED_COPY, silent="bc", says="c was started with"),
     example("nor joined", "EMPTY Wait", empty("a"), FORCED_COPY, says="member update"),
     example("the copy of an only voter leaves its learner alone", "CLONE Wait",
             starts("a", at="d", members=WITH_LEARNER), runs("a", "a", members=WITH_LEARNER)),
@@ -198,3 +213,36 @@ def test_the_planner_follows_the_rules(statuses, observed, expected, says):
     outcome, told = decision(*statuses, **observed)
     assert outcome == expected, told
     assert says in told
+
+
+def founder(name, **fields):
+    unpublished = tuple(MemberInfo(member.id, member.peer_urls, member.name) for member in listing())
+    return runs(name, **{"end": 3, "term": 1, "marks": MARKS[:1], "members": unpublished, **fields})
+
+
+AFTER_ROLLOUT = (*(replace(member, id=10 + member.id) for member in listing("ab")), *listing("c"))
+LAST_TO_MOVE = runs("c", end=20, members=AFTER_ROLLOUT, returning={1: (), 2: ()}, has_removed_asker=True)
+NO_LOG = {"state": FOREIGN, "end": 0, "term": 0, "marks": ()}
+
+
+@pytest.mark.parametrize(
+    ("statuses", "silent", "says"),
+    [
+        ((LAST_TO_MOVE, runs("a", state="retired"), runs("b", state="retired")), "", "--data-dir"),
+        ((runs("a", state="retired"), LAST_TO_MOVE), "b", "--data-dir"),
+        ((empty("c"), runs("a", "a")), "b", "a still has a leader"),
+        ((starts("c", "damaged"), runs("b", "a")), "a", "b still has a leader"),
+        ((founder("a"),), "bc", "never had a leader"),
+        ((empty("a"), empty("b"), founder("c", **NO_LOG)), "", "without --auto-join"),
+        ((empty("a"), empty("b"), runs("c", **NO_LOG)), "", "c may have the newest data"),
+        ((starts("a", "copy"), empty("b"), runs("c", **NO_LOG)), "", "c may have the newest data"),
+    ],
+)
+def test_no_forced_start_or_restore_is_advised_if_there_is_a_better_way(statuses, silent, says):
+    _, told = decision(*statuses, silent=silent)
+    assert says in told
+    assert not any(step in told for step in ("--force-new-cluster", "restore a backup", "kvorumutl repair"))
+
+
+def test_a_survivor_is_named_once_the_outdated_directories_are_gone():
+    assert "which is c" in decision(LAST_TO_MOVE, empty("a"), empty("b"))[1]

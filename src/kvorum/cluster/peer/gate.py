@@ -21,8 +21,6 @@ class PeerGate:
         """The number by which the other members' gates know this run, or 0 without self-repair."""
         self.ignored: Final[set[int]] = set()
         """The members to and from which messages are dropped, also on streams that are already open."""
-        self.removal_reports = 0
-        """How often a peer has reported this member's removal. With self-repair, that alone stops nothing."""
         self._admitted: Final[dict[int, None]] = {}
 
     def admits(self, request: HttpRequest) -> bool:

@@ -155,7 +155,7 @@ class RaftHandlers:
         if request.method != "GET":
             return _method_not_allowed("GET")
         try:
-            fault = self._refusal_of(request)
+            fault = headers.incompatibility(self._identity, request, self._log)
         except ValueError:
             return _close_without_response()
         if fault is not None:
@@ -172,6 +172,8 @@ class RaftHandlers:
         if self._member.is_removed(sender):
             self._refuse("rejected stream from remote peer because it was removed", names)
             return self._error(410, "removed member", streaming=True)
+        if not self._gate.admits(request):  # only now, because a forced start must stop the other history
+            return self._error(412, _OTHER_HISTORY, streaming=True)
         peer = self._peers.peer(sender)
         if peer is None:
             self._peers.note_sender(request)

@@ -43,7 +43,7 @@ def remove_other_members(
     members: Iterable[int],
     local: MemberInfo,
     log: Logger,
-    may_return: bool = False,
+    records_fork: bool = False,
 ) -> Recovered:
     """Append committed entries to the log that remove all other members. Returns the log with them.
 
@@ -54,7 +54,7 @@ def remove_other_members(
         members: the IDs of the members in the database.
         local: this member. Its peer URLs are used if it is no longer in the configuration.
         log: the logger.
-        may_return: whether the removed members may join anew by themselves.
+        records_fork: whether the entries say where the history has forked, for self-repair.
 
     Raises:
         ConfChangeError: the log contains an impossible configuration.
@@ -76,7 +76,7 @@ def remove_other_members(
     last = kept[-1].index if kept else commit
     term = max(state.term, kept[-1].term if kept else 0)
     configuration = configuration_after(conf_state, [entry for entry in kept if entry.index > applied])
-    fork = (kept[-1].term if kept else state.term, last) if may_return else None
+    fork = (kept[-1].term if kept else state.term, last) if records_fork else None
     added = removal_entries(configuration, members, local, term, last, fork)
     forced = HardState(term, state.vote if term == state.term else NONE, last + len(added))
     assert len(kept) == len(entries), "a forced start discards no entry"
@@ -140,8 +140,8 @@ def removal_entries(
     """Return the entries to append after ``commit`` so that ``local`` is the only member.
 
     If ``local`` isn't a voter, it is added before the others are removed, because a configuration needs a
-    voter. Its peer URLs may still belong to another member then, so they are set last. With a ``fork``, the
-    others may join anew unless they have committed later entries.
+    voter. Its peer URLs may still belong to another member then, so they are set last. A ``fork`` lets
+    members with self-repair tell the forced start from other removals.
     """
     changes: list[Change] = []
     if local.id in configuration.learners | configuration.learners_next:

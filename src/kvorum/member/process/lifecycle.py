@@ -118,14 +118,15 @@ async def _run(
     }
     starting = loop.create_task(member.start())
     await asyncio.wait((starting, received_signal, member.removed), return_when=asyncio.FIRST_COMPLETED)
-    if starting.done() and (failure := starting.exception()) is not None and not member.rejoins:
+    failure = starting.exception() if starting.done() else None
+    if failure is not None and not (member.rejoins or member.removed.done()):
         if isinstance(failure, FullClusterError) and config.discovery_fallback == "proxy":
             await member.stop()
             if ending := await _release_signals(received_signal):
                 return ending
             raise failure
         return _failed_to_start(config, log, failure), None
-    if starting.done() and not member.failed.done():
+    if starting.done() and failure is None and not member.failed.done():
         _announce(member, ready)
     await asyncio.wait((received_signal, member.failed, member.removed), return_when=asyncio.FIRST_COMPLETED)
     if member.rejoins:

@@ -10,8 +10,9 @@ from typing import Final, NamedTuple
 
 from kvorum.base.survivors import Survivor, last_resort, ranked
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.member.self_repair.comparison import differ, missing_proof
-from kvorum.member.self_repair.evidence import Evidence, Quorum, best_informed, majority_among
+from kvorum.member.self_repair.comparison import differ
+from kvorum.member.self_repair.evidence import Evidence, best_informed, majority_among
+from kvorum.member.self_repair.history import FIRST_TERM
 from kvorum.member.self_repair.status import FOREIGN, FileState, PeerStatus
 from kvorum.telemetry.logging import hex_id
 
@@ -32,6 +33,9 @@ class RemedyKind(Enum):
 
     START = "start"
     CONFIRM_COPY = "confirm a copy"
+    FOUND = "finish the first start"
+    NEWER_FILES = "return to the newer files"
+    COMPARE = "compare the logs by hand"
     FORCE = "force"
     REPAIR = "repair"
     FINISH = "finish a restore or a move"
@@ -40,6 +44,7 @@ class RemedyKind(Enum):
     EMPTY = "empty the directory"
     UPDATE_MEMBER = "update the member's address"
     STOP_CLONE = "stop the clone"
+    STOP_FORCED = "stop the forced member"
     REPLACE_DISK = "replace the disk"
 
 
@@ -51,6 +56,19 @@ _TEXTS: Final = {
     RemedyKind.CONFIRM_COPY: (
         "If the files of {} were copied after the member's last stop, delete member/identity in"
         " the data directory."
+    ),
+    RemedyKind.FOUND: (
+        "Start all members of --initial-cluster, or finish restoring them. If this is a new cluster and the"
+        " empty members still wait, as they do beside etcd, start them once without --auto-join and"
+        " --auto-repair."
+    ),
+    RemedyKind.NEWER_FILES: (
+        "Give every member the --data-dir, --wal-dir and volume with which it last served. Only if the newer"
+        " files of {} are permanently lost, move the older ones away, so that a survivor can be named."
+    ),
+    RemedyKind.COMPARE: (
+        "Only if a majority of the voters has lost its data permanently, choose a survivor as the guide"
+        " 'Disaster recovery' describes."
     ),
     RemedyKind.REPAIR: (
         "Keep all data directories, and run `kvorumutl repair` on one of them, or restore a backup."
@@ -146,17 +164,17 @@ def copy_at_other_address(
     entry: MemberInfo, evidence: Evidence, silent: Mapping[tuple[str, ...], str]
 ) -> Explanation:
     """Explain that files do not take the place of a member that is listed at another address."""
-    own, source = evidence.own, evidence.source
+    own, quorum = evidence.own, evidence.quorum
     cause = f"it may be a clone, because the address of the member {hex_id(entry.id)} is {entry.peer_urls[0]}"
-    if source is None:  # ``member update`` needs a quorum
+    if quorum is None:  # ``member update`` needs a quorum
         why = explain(evidence, silent)
         return why._replace(cause=f"{cause}; {why.cause}")
-    kind = RemedyKind.UPDATE_MEMBER if entry in source.head.members else RemedyKind.EMPTY
+    kind = RemedyKind.UPDATE_MEMBER if entry in quorum.head.members else RemedyKind.EMPTY
     return Explanation(cause, (remedy(RemedyKind.STOP_CLONE), remedy(kind, own.name)))
 
 
 def survivor_at_other_address(survivor: PeerStatus) -> Explanation:
-    """Explain that a member follows a forced survivor only at the address that the member list has for it."""
+    """Explain that an empty member joins a forced survivor only at the address in its member list."""
     cause = (
         f"{survivor.name} ({hex_id(survivor.member_id)}) responds at {survivor.address},"
         " but its member list has another address for it"
@@ -178,6 +196,32 @@ def possibly_other_cluster(head: PeerStatus, silent: Mapping[tuple[str, ...], st
     return Explanation(cause, (Remedy(RemedyKind.START, (), text),))
 
 
+def removed_by(remover: PeerStatus, own: PeerStatus) -> Explanation:
+    """Explain who has removed a member. A recovery looks like a drill, so there are two ways out."""
+    others = ", ".join(name for name in remover.names if name != own.name) or remover.name
+    join = f"To continue with the data of {others}, move the data directory of {own.name} away, and start it."
+    if own.is_removed:
+        return Explanation("an operator has removed it", (Remedy(RemedyKind.EMPTY, (own.name,), join),))
+    if fork := remover.fork_from(own):
+        kept = [entry.name for entry in own.members if remover.member(entry.id)]
+        cause = (
+            f"{kept[0] if kept else f'the cluster of {remover.name}'} was started with --force-new-cluster"
+            f" after entry {fork[-1]} of term {fork[0]}, which has removed {own.name}, whose own log ends"
+            f" with entry {own.last_index} of term {own.last_term}"
+        )
+    else:
+        cause = f"the cluster of {others} has removed {own.name}, by `member remove` or --force-new-cluster"
+    back = (
+        f"If a forced start was a drill or a mistake, stop {others} instead, and restart {own.name} and its"
+        " former peers. Either way, the writes that only the other side has are lost."
+    )
+    remedies = (
+        Remedy(RemedyKind.EMPTY, (own.name,), join),
+        Remedy(RemedyKind.STOP_FORCED, (remover.name,), back),
+    )
+    return Explanation(cause, remedies)
+
+
 def continued_without(own: PeerStatus, silent: Mapping[tuple[str, ...], str]) -> Explanation:
     """Explain that a removed member waits for the cluster that would give it a new ID."""
     cause = "; ".join(filter(None, ["its cluster has continued without it", silence(silent)]))
@@ -187,12 +231,14 @@ def continued_without(own: PeerStatus, silent: Mapping[tuple[str, ...], str]) ->
 
 def explain(evidence: Evidence, silent: Mapping[tuple[str, ...], str]) -> Explanation:
     """Return why a member has no quorum that it could follow."""
+    if forced := next((peer for peer in evidence.other_history if peer.fork_from(evidence.own)), None):
+        return removed_by(forced, evidence.own)
     if several := several_histories(evidence):
         return several
     if not evidence.own.is_running and {peer.state for peer in evidence.peers} == {FOREIGN}:
         return NO_FLAGS
-    if source := evidence.source:
-        own, head = evidence.own, source.head
+    if evidence.quorum:
+        own, head = evidence.own, evidence.quorum.head
         is_unknown = own.is_running and not (head.member(own.member_id) or head.has_removed_asker)
         remedies = (remedy(RemedyKind.EMPTY, own.name),) if is_unknown else ()
         return Explanation(f"it is not yet connected to the quorum of {head.name}", remedies)
@@ -201,6 +247,9 @@ def explain(evidence: Evidence, silent: Mapping[tuple[str, ...], str]) -> Explan
     # Raft dials the listed addresses, so members that have all moved never reach each other.
     if majority_among(voting) and any(member.is_at_listed_address for member in voting):
         return Explanation("a majority of the voters responds, but no leader does")
+    if _has_never_formed(members):
+        cause = "; ".join(filter(None, ["the members that respond have never had a leader", silence(silent)]))
+        return Explanation(cause, (remedy(RemedyKind.FOUND),))
     return _without_quorum(members, silent)
 
 
@@ -233,13 +282,7 @@ def several_histories(evidence: Evidence) -> Explanation | None:
     """Describe the histories, if there are several."""
     rest = [member for member in (evidence.own, *evidence.peers) if member not in evidence.other_history]
     groups = _histories(rest) + _histories(evidence.other_history)
-    if source := evidence.source:
-        groups = [group for group in groups if not all(_will_follow(member, source) for member in group)]
     return _describe(groups) if len(groups) > 1 else None
-
-
-def _will_follow(member: PeerStatus, quorum: Quorum) -> bool:
-    return not member.leader and quorum.head.lets_return(member) and not missing_proof(member, quorum.head)
 
 
 def _histories(statuses: Iterable[PeerStatus]) -> list[list[PeerStatus]]:
@@ -279,29 +322,53 @@ def _without_quorum(members: Sequence[PeerStatus], silent: Mapping[tuple[str, ..
     present = {one.member_id for one in members}
     absent = [one for one in newest.members if not one.is_learner and one.id not in present]
     copies = [one for one in members if one.files is FileState.COPY and not one.can_vote]
-    survivors = ranked(
-        Survivor(one.name, *one.log_end, one.is_damaged, one.member_id in newest.voters)
-        for one in members
-        if one.last_index
-    )
     facts, remedies = ["the cluster has no quorum", silence(silent)], []
     if absent or (silent and not newest.members):
         names = sorted(one.name or hex_id(one.id) for one in absent)
         remedies.append(remedy(RemedyKind.START, *names or ["the other members"]))
     if copies and majority_among([*copies, *(one for one in members if one.can_vote)]):
         remedies.append(remedy(RemedyKind.CONFIRM_COPY, *_names(copies)))
-    if not silent and all(one.is_damaged for one in survivors):
-        facts.append("no member has usable data")
+    last = _better_way(members, absent) or _last_resort(members, is_complete=not silent)
+    return Explanation("; ".join(filter(None, [*facts, last.cause])), (*remedies, *last.remedies))
+
+
+def _better_way(members: Sequence[PeerStatus], absent: Sequence[MemberInfo]) -> Explanation | None:
+    """Return why a forced start or a restore would be needless, or lose writes that still exist."""
+    if led := _names(one for one in members if one.leader and one.is_voter):
+        return Explanation(f"but {led[0]} still has a leader, so the network may be at fault")
     if any(one.files is FileState.UNREAD for one in members):  # it may be the best survivor
-        facts.append("a member is still reading its files")
-    elif survivors:
-        best = survivors[0]
-        facts.append(f"the log of {best.name} ends with entry {best.last_index} of term {best.last_term}")
-        kind = RemedyKind.REPAIR if best.is_damaged else RemedyKind.FORCE
-        remedies.append(Remedy(kind, (best.name,), last_resort(survivors)))
-    elif not silent:
-        remedies.append(remedy(RemedyKind.REPAIR))
-    return Explanation("; ".join(filter(None, facts)), tuple(remedies))
+        return Explanation("a member is still reading its files")
+    served = {entry.name for entry in absent if entry.client_urls}
+    if outdated := _names(one for one in members if one.member_id and one.name in served):
+        cause = f"{', '.join(outdated)} had newer files, under a later ID"
+        return Explanation(cause, (remedy(RemedyKind.NEWER_FILES, *outdated),))
+    if undescribed := _names(one for one in members if one.state == FOREIGN):
+        cause = f"{undescribed[0]} may have the newest data, but runs etcd, which does not describe its log"
+        return Explanation(cause, (remedy(RemedyKind.COMPARE),))
+    return None
+
+
+def _last_resort(members: Sequence[PeerStatus], *, is_complete: bool) -> Explanation:
+    voters = best_informed(members).voters
+    survivors = ranked(
+        Survivor(one.name, *one.log_end, one.is_damaged, one.member_id in voters)
+        for one in members
+        if one.last_index
+    )
+    facts = ["no member has usable data"] if is_complete and all(one.is_damaged for one in survivors) else []
+    if not survivors:
+        return Explanation("".join(facts), (remedy(RemedyKind.REPAIR),) if is_complete else ())
+    best = survivors[0]
+    facts.append(f"the log of {best.name} ends with entry {best.last_index} of term {best.last_term}")
+    kind = RemedyKind.REPAIR if best.is_damaged else RemedyKind.FORCE
+    return Explanation("; ".join(facts), (Remedy(kind, (best.name,), last_resort(survivors)),))
+
+
+def _has_never_formed(members: Sequence[PeerStatus]) -> bool:
+    """Return whether a cluster was founded, and no member has any trace of a leader or of data."""
+    entries = [entry for member in members for entry in member.members]
+    has_data = any(one.last_term > FIRST_TERM or one.is_restored or one.is_damaged for one in members)
+    return bool(entries) and not has_data and not any(entry.client_urls for entry in entries)
 
 
 def _names(members: Iterable[PeerStatus]) -> list[str]:

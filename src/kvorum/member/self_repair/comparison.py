@@ -105,11 +105,10 @@ def missing_proof(own: PeerStatus, holder: PeerStatus) -> str:
     name = holder.name
     if own.cluster_id not in (0, holder.cluster_id):
         return f"{name} belongs to the cluster {hex_id(holder.cluster_id)}, not to {hex_id(own.cluster_id)}"
+    if fork := holder.fork_from(own):
+        return f"the cluster of {name} was forced without {own.name} at entry {fork[-1]}"
     if own.last_term <= FIRST_TERM:  # it has never had a leader, so only a restore can have given it data
         return f"{own.name} has been restored, and {name} may have other data" if own.is_restored else ""
-    # A follower learns of a commit after the client, so its whole log counts here.
-    if (fork := holder.fork_from(own)) and own.log_end > fork:
-        return f"the cluster of {name} was forced at entry {fork[-1]}, but {own.name} has later entries"
     if index := first_conflict(own, holder):
         return f"{name} has another entry {index} than {own.name}"
     if _is_restore_between(own, holder):

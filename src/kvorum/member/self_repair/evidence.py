@@ -77,15 +77,13 @@ class Evidence:
         self.quorums: Final = live_quorums([own, *self.peers])
         """The quorums of all clusters and histories."""
 
-        self._own_quorums: Final[list[Quorum]] = []
-        self._other_quorums: Final[list[Quorum]] = []
+        own_quorums: list[Quorum] = []
         in_other_quorum: list[PeerStatus] = []
         for quorum in self.quorums:
             if self._has_other_history(quorum):
-                self._other_quorums.append(quorum)
                 in_other_quorum += quorum.members
             else:
-                self._own_quorums.append(quorum)
+                own_quorums.append(quorum)
 
         self.same_history: Final[list[PeerStatus]] = []
         """The peers with this member's cluster ID that are not known to have another history."""
@@ -97,8 +95,8 @@ class Evidence:
             else:
                 self.same_history.append(peer)
 
-        listing = [quorum for quorum in self._own_quorums if quorum.head.member(own.member_id)]
-        self.quorum: Final = only(listing or self._own_quorums)
+        listing = [quorum for quorum in own_quorums if quorum.head.member(own.member_id)]
+        self.quorum: Final = only(listing or own_quorums)
         """The live quorum of this member's own history."""
 
     def _has_other_history(self, quorum: Quorum) -> bool:
@@ -114,12 +112,8 @@ class Evidence:
         knows_member = head.has_removed_asker or head.member(own.member_id) is not None
         if head.is_leader and (head.last_index < own.committed or not knows_member):
             return True
-        if own.is_running:
-            # One history cannot both have removed a member and count it in a quorum. This finds a forced
-            # start that has recorded no fork, because it was made without self-repair.
-            return head.has_removed_asker and any(own in other.members for other in self.quorums)
         # A removed leader leads for another moment at most, so this one has returned from older files.
-        return head.is_removed
+        return head.is_removed and not own.is_running
 
     @property
     def original(self) -> PeerStatus | None:
@@ -149,7 +143,7 @@ class Evidence:
 
     @property
     def can_continue(self) -> bool:
-        """Whether its own history has a leader or can elect one. No other history has a say then (rule 3)."""
+        """Whether its own history has a leader or can elect one."""
         return bool(self.own.leader or self.quorum) or self.has_majority
 
     @property
@@ -161,28 +155,22 @@ class Evidence:
         return majority_among(running) or any(peer.is_current for peer in running)
 
     @property
-    def forced_quorum(self) -> Quorum | None:
-        """The quorum of a forced start without this member, unless its own history can continue."""
-        if self.can_continue:
-            return None
-        return only([quorum for quorum in self._other_quorums if quorum.head.lets_return(self.own)])
+    def remover(self) -> PeerStatus | None:
+        """A process that has removed this member, at an address that Raft dials. etcd stops for it (rule 3).
 
-    @property
-    def source(self) -> Quorum | None:
-        """The quorum from which this member would get its data."""
-        return self.quorum or self.forced_quorum
+        A member of etcd does not count, because it may only be too far behind to list this one.
+        """
+        own = self.own
+        dialed = {url for entry in own.members if entry.id != own.member_id for url in entry.peer_urls}
+        for peer in filter(own.has_cluster_of, self.peers):
+            if peer.has_removed_asker and peer.state != FOREIGN and peer.address in dialed:
+                return peer
+        return None
 
     @property
     def must_rejoin(self) -> bool:
         """Whether its own history has removed this member automatically, and lets it join under a new ID."""
-        own = self.own
-        if own.lets_return(own):
-            return True
-        if self.quorum is not None:
-            return self.quorum.head.lets_return(own)
-        if own.leader:  # a single peer must not take a member out of a quorum that serves
-            return False
-        return any(peer.can_vote and peer.lets_return(own) for peer in self.same_history)
+        return any(member.lets_return(self.own) for member in (self.own, *self.same_history))
 
     @property
     def loss(self) -> str:

@@ -1,7 +1,12 @@
 """The decisions of ``planner.py`` for a member whose Raft runs: whether it stops, and what it asks for."""
 
-from kvorum.base import limits
-from kvorum.member.self_repair.advice import NO_FLAGS, Explanation, explain, histories_beside_leader
+from kvorum.member.self_repair.advice import (
+    NO_FLAGS,
+    Explanation,
+    continued_without,
+    explain,
+    histories_beside_leader,
+)
 from kvorum.member.self_repair.comparison import missing_proof
 from kvorum.member.self_repair.evidence import Evidence
 from kvorum.member.self_repair.plan_empty import admitting, join
@@ -13,22 +18,22 @@ from kvorum.member.self_repair.states import (
     Decision,
     HandOver,
     Observation,
-    PassFork,
     Promote,
     RecordState,
     RepairState,
     Restart,
-    StayOut,
     Wait,
     become,
 )
-from kvorum.member.self_repair.status import RUNNING, FileState
+from kvorum.member.self_repair.status import FileState
 from kvorum.telemetry.logging import hex_id
 
 
 def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decision:
     """Return the next state and the actions of a running member."""
     own = seen.own
+    if seen.told_removed is not None and not evidence.must_rejoin:  # after a restart, it could serve again
+        return become(state, Wait(continued_without(own, seen.silent)))
     if ending := _ending(seen, evidence):
         return become(RepairState.ENDED, *ending)
     if state is RepairState.RECOVERING:
@@ -44,7 +49,9 @@ def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decisio
         return become(RepairState.ENDED, Restart(explain(evidence, seen.silent).cause))
     if not own.leader:
         return become(state, Wait(explain(evidence, seen.silent)))
-    return become(state, *_beside_other_history(evidence), *_requests(seen, evidence))
+    if histories := histories_beside_leader(evidence):
+        return become(state, Wait(histories, HISTORY), *_requests(seen, evidence))
+    return become(state, *_requests(seen, evidence))
 
 
 def _ending(seen: Observation, evidence: Evidence) -> list[Action]:
@@ -60,40 +67,7 @@ def _ending(seen: Observation, evidence: Evidence) -> list[Action]:
     if evidence.loss or seen.has_lost_entries:
         loss = evidence.loss or "the leader has committed entries that the member had, and has lost"
         return [RecordState(FileState.OUTDATED, loss), Restart(loss)]
-    return [StayOut()] if _is_removed_by_operator(seen, evidence) else []
-
-
-def _is_removed_by_operator(seen: Observation, evidence: Evidence) -> bool:
-    """Return whether a report of Raft's transport that the member was removed is true and final."""
-    if seen.told_removed is None:
-        return False
-    if seen.own.is_removed:
-        return True
-    if evidence.has_majority:  # a forced copy gives that response to a healthy cluster, too
-        return False
-    reporting = [peer for peer in evidence.responses if peer.is_running and peer.has_removed_asker]
-    of_own_history = [peer for peer in reporting if peer in evidence.same_history]
-    if reporting and not of_own_history:
-        return False
-    # A member that has applied the removal would have said if this one may return. Neither silence nor a
-    # member of etcd tells that, so the others get time to respond.
-    is_confirmed = any(peer.state == RUNNING for peer in of_own_history)
-    return is_confirmed or seen.told_removed >= limits.REPLACE_AFTER_CHECKS
-
-
-def _beside_other_history(evidence: Evidence) -> list[Action]:
-    """Return what a member with a leader does about another history: it reports it, and serves (rule 3)."""
-    own = evidence.own
-    actions: list[Action] = []
-    if histories := histories_beside_leader(evidence):
-        actions.append(Wait(histories, HISTORY))
-    # An idle cluster has nothing beyond the fork, so it would follow a forced copy at its next restart.
-    could_follow = any(
-        peer.fork_from(own) and not missing_proof(own, peer) for peer in evidence.other_history
-    )
-    if could_follow and evidence.quorum:
-        actions.append(PassFork())
-    return actions
+    return []
 
 
 def _requests(seen: Observation, evidence: Evidence) -> list[Action]:

@@ -7,7 +7,7 @@ from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.self_repair import advice
 from kvorum.member.self_repair.advice import Explanation, RemedyKind, explain, remedy
 from kvorum.member.self_repair.comparison import missing_proof
-from kvorum.member.self_repair.evidence import Evidence, Quorum, best_informed, majority_among
+from kvorum.member.self_repair.evidence import Evidence, best_informed, majority_among
 from kvorum.member.self_repair.plan_empty import LISTENING_AGE, join
 from kvorum.member.self_repair.states import (
     REPAIR_LIMIT,
@@ -25,8 +25,6 @@ from kvorum.storage.damage import REMEDY
 
 SUCCESSOR_AGE: Final = 5.0
 """Election timeouts for which a former leader waits for an election without it."""
-FOLLOWING_AGE: Final = 5.0
-"""Election timeouts for which a member waits for its own majority before it follows a forced survivor."""
 
 _NEED_REPAIR: Final = (FileState.DAMAGED, FileState.OUTDATED)
 
@@ -38,7 +36,7 @@ def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decisio
         return become(RepairState.CLONE, Wait(advice.original_runs(own)))
     if entry := _entry_at_other_address(state, evidence):
         return become(RepairState.CLONE, Wait(advice.copy_at_other_address(entry, evidence, seen.silent)))
-    if not own.has_usable_files or evidence.must_rejoin or evidence.forced_quorum:
+    if not own.has_usable_files or evidence.must_rejoin:
         return _replace(state, seen, evidence)
     if own.files is FileState.OUTDATED:
         return _replace(state, seen, evidence) if evidence.quorum else _recover(seen, evidence)
@@ -48,18 +46,10 @@ def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decisio
         return become(state, Wait(advice.continued_without(own, seen.silent)))
     if loss := evidence.loss:
         return become(RepairState.UNCONFIRMED, RecordState(FileState.OUTDATED, loss))
-    if evidence.quorum is None:
-        # Beside a quorum, a copy is as good as the original: the leader knows what its followers have
-        # acknowledged, and has reported no loss.
-        if own.files is FileState.COPY:
-            return _recover(seen, evidence)
-    elif _would_revive_removed_members(evidence, evidence.quorum.head):
-        cause = (
-            f"{evidence.quorum.head.name} has removed it and others, which would continue as a second cluster"
-        )
-        return become(
-            RepairState.UNCONFIRMED, Wait(Explanation(cause, (remedy(RemedyKind.EMPTY, own.name),)))
-        )
+    # Beside a quorum, a copy is as good as the original: the leader knows what its followers have
+    # acknowledged, and has reported no loss.
+    if own.files is FileState.COPY and evidence.quorum is None:
+        return _recover(seen, evidence)
     if seen.age < SUCCESSOR_AGE and evidence.awaits_successor:
         return become(state)
     return become(RepairState.RUNNING, Start())
@@ -70,10 +60,10 @@ def _entry_at_other_address(state: RepairState, evidence: Evidence) -> MemberInf
 
     Otherwise a copy that was made for a test would serve, and change, the data of the real cluster.
     """
-    own, source = evidence.own, evidence.source
+    own, quorum = evidence.own, evidence.quorum
     if own.files is FileState.INTACT and state is not RepairState.CLONE:
         return None  # nothing shows a copy, so the host has a new address, with which etcd starts too
-    newest = source.head if source else best_informed([own, *evidence.same_history])
+    newest = quorum.head if quorum else best_informed([own, *evidence.same_history])
     if newest.voters == [own.member_id]:
         return None  # no other member could carry out ``member update``
     entry = newest.member(own.member_id) or newest.named(own.name) or own.entry
@@ -97,12 +87,6 @@ def _waits_for_new_id(state: RepairState, seen: Observation, evidence: Evidence)
     if state is not RepairState.REPLACING or any(peer.is_running for peer in evidence.same_history):
         return False
     return bool(seen.silent) or any(peer.files is FileState.UNREAD for peer in evidence.peers)
-
-
-def _would_revive_removed_members(evidence: Evidence, head: PeerStatus) -> bool:
-    """Return whether this member and other removed ones are a majority by their old member list."""
-    removed = [peer for peer in evidence.same_history if head.member(peer.member_id) is None]
-    return head.has_removed_asker and bool(removed) and majority_among([evidence.own, *removed])
 
 
 # --- files that may be old, without a quorum ----------------------------------------------------------------
@@ -166,32 +150,15 @@ def _replace(state: RepairState, seen: Observation, evidence: Evidence) -> Decis
         is_alone = not (seen.knows_peers or evidence.peers or seen.silent)
         if is_alone:
             return become(state) if seen.age < LISTENING_AGE else _give_up(seen)
-    if forced := evidence.forced_quorum:
-        return _follow(seen, evidence, forced)
     if evidence.quorum is None:
         return become(RepairState.REPLACING, Wait(explain(evidence, seen.silent)))
     if doubt := missing_proof(own, evidence.quorum.head):
         return become(RepairState.REPLACING, Wait(Explanation(doubt, (remedy(RemedyKind.EMPTY, own.name),))))
-    return _set_aside_and_join(seen, evidence.quorum)
-
-
-def _follow(seen: Observation, evidence: Evidence, forced: Quorum) -> Decision:
-    """Follow a forced survivor, if this member has nothing beyond the fork (rule 3)."""
-    if missing_proof(seen.own, forced.head):
-        return become(RepairState.OTHER_HISTORY, Wait(explain(evidence, seen.silent)))
-    if not forced.head.is_at_listed_address:  # it may be a copy for a test (rule 4)
-        return become(RepairState.OTHER_HISTORY, Wait(advice.survivor_at_other_address(forced.head)))
-    if seen.age < FOLLOWING_AGE:  # members that start together must find each other first
-        return become(RepairState.OTHER_HISTORY)
-    return _set_aside_and_join(seen, forced)
-
-
-def _set_aside_and_join(seen: Observation, quorum: Quorum) -> Decision:
     if seen.move_obstacle:
         return become(RepairState.ENDED, Exit("; ".join(filter(None, (seen.fault, seen.move_obstacle)))))
-    if seen.own.files in _NEED_REPAIR and seen.repair_limit:
+    if own.files in _NEED_REPAIR and seen.repair_limit:
         return become(RepairState.REPLACING, at_limit(seen))
-    return become(RepairState.REPLACING, join(seen, quorum))
+    return become(RepairState.REPLACING, join(seen, evidence.quorum))
 
 
 def _give_up(seen: Observation) -> Decision:

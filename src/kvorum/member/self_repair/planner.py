@@ -4,8 +4,8 @@ Every decision follows from five rules, which ``docs/operating/repair.md`` state
 
 1. A member whose own files are missing or damaged gets them from a live quorum of its cluster, on proof.
 2. A command is obeyed or refused, but never turned into another one.
-3. A serving quorum is left alone, whatever another history says.
-4. Only the current member list counts.
+3. A removed member stops, as in etcd, and a member that has a log never adopts another history.
+4. A member with files trusts only the current member list. An empty one has only its flags.
 5. Newer files are never exchanged for older ones.
 
 | state | the member | until |
@@ -29,8 +29,9 @@ left. A running member never gives up its files either: it restarts, and then de
 from dataclasses import replace
 from typing import Final
 
+from kvorum.base import limits
 from kvorum.member.self_repair import plan_empty, plan_running, plan_start
-from kvorum.member.self_repair.advice import UNCERTAIN_FORCE, refusal_of_force
+from kvorum.member.self_repair.advice import UNCERTAIN_FORCE, refusal_of_force, removed_by
 from kvorum.member.self_repair.comparison import missing_proof
 from kvorum.member.self_repair.evidence import Evidence, live_quorums, majority_among
 from kvorum.member.self_repair.states import (
@@ -47,6 +48,7 @@ from kvorum.member.self_repair.states import (
     RecordState,
     RepairState,
     Start,
+    StayOut,
     become,
 )
 from kvorum.member.self_repair.status import FileState, PeerStatus
@@ -63,6 +65,8 @@ def decide(state: RepairState, seen: Observation) -> Decision:
         decision = _unread(seen, evidence)
     elif seen.directory is not Directory.SAME:
         decision = _with_other_directory(state, seen)
+    elif remover := _final_remover(seen, evidence):
+        decision = become(RepairState.ENDED, StayOut(removed_by(remover, seen.own)))
     elif state in WITH_RAFT:
         decision = plan_running.decide(state, seen, evidence)
     elif seen.own.files in (FileState.BLANK, FileState.MOVED):
@@ -118,6 +122,19 @@ def _force(seen: Observation, evidence: Evidence) -> Decision:
     return become(RepairState.RUNNING, ReadFiles(is_forced=True), Start())
 
 
+def _final_remover(seen: Observation, evidence: Evidence) -> PeerStatus | None:
+    """Return the member whose word ends this one's process, as it would in etcd (rule 3)."""
+    own, told = seen.own, seen.told_removed
+    if evidence.must_rejoin:
+        return None
+    if own.is_removed:  # a leader that has removed itself first gets time to hand over
+        return None if told is None else own
+    if evidence.remover or told is None or told < limits.REPLACE_AFTER_CHECKS:
+        return evidence.remover
+    # A member of etcd does not say whether this one may return, but the others have had time to say so.
+    return next((peer for peer in evidence.peers if peer.has_removed_asker), None if seen.silent else own)
+
+
 def _with_other_directory(state: RepairState, seen: Observation) -> Decision:
     """Decide for a member whose path no longer leads to the files that it has read (rule 5)."""
     if state in WITH_RAFT:
@@ -141,6 +158,7 @@ def _check(state: RepairState, seen: Observation, evidence: Evidence, decision: 
                 assert all(peer.agrees_to_found for peer in evidence.peers), "all founders agree"
             case Start() if state is not RepairState.UNREAD:
                 assert evidence.original is None, "an ID belongs to one process"
+                assert evidence.remover is None, "a removed member does not serve"
                 trusted = (FileState.INTACT, FileState.COPY) if evidence.quorum else (FileState.INTACT,)
                 assert own.files in trusted or action.term > own.term, "a member never votes twice in a term"
             case ReadFiles():
@@ -154,7 +172,6 @@ def _check_join(join: Join, evidence: Evidence) -> None:
     quorum = next((quorum for quorum in evidence.quorums if join.asked in quorum.members), None)
     assert quorum is not None, "only a live quorum admits a member"
     assert not missing_proof(own, quorum.head), "data is set aside only if that quorum has it"
-    if join.asked in evidence.other_history:
-        assert not evidence.can_continue, "a history that can serve is not given up"
-    elif own.files in (FileState.INTACT, FileState.COPY):
+    assert join.asked not in evidence.other_history, "a log never adopts another history"
+    if own.files in (FileState.INTACT, FileState.COPY):
         assert own.is_damaged or evidence.must_rejoin, "a copy is not damage"

@@ -48,8 +48,6 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.runtime import failpoint
 from kvorum.runtime.tasks import Tasks
 from kvorum.server.driver import Driver
-from kvorum.server.proposer import ignore_result
-from kvorum.state import request_numbers
 from kvorum.storage.damage import DamageError
 from kvorum.storage.own_directory import is_caused_by_replacement
 from kvorum.telemetry.logging import Logger, hex_id
@@ -86,8 +84,10 @@ class RepairHost:
     """Returns why the archive forbids an empty cluster, or an empty text."""
     fail: Callable[[BaseException], None]
     """Ends this run of the member."""
+    stop_serving: Callable[[], None]
+    """Closes the client ports."""
     stay_out: Callable[[], None]
-    """Stops a member that an operator has removed."""
+    """Ends a member that ``member remove`` or a forced start has removed."""
 
 
 @final
@@ -167,7 +167,7 @@ class SelfRepair:
         """Return the member's files once it may use them, if ever. ``http`` serves the peer port meanwhile.
 
         Raises:
-            DamageError: the files cannot be used, and the flags or the lack of peers forbid a repair.
+            DamageError: the member was removed, or its files can be neither used nor repaired.
             Exception: as ``RepairHost.open_files``.
         """
         http.route(("GET", "POST"), STATUS_PATH, self.exchange.answer)
@@ -271,11 +271,13 @@ class SelfRepair:
                 self.state, self.rejoins = RepairState.ENDED, True
 
     def removed(self) -> None:
-        """Handle the member's removal. With the flags, the next check decides whether it joins anew."""
+        """Stop serving at once (rule 3). With the flags, the next check decides whether to join anew."""
         if self._task is None:
             self._host.stay_out()
         elif self._told_removed_at is None:
             self._told_removed_at = self._time()
+            self._running.driver.stop()
+            self._host.stop_serving()
 
     # --- observing ------------------------------------------------------------------------------------------
 
@@ -295,7 +297,7 @@ class SelfRepair:
             files=read.condition.files,
             is_damaged=status.is_damaged or read.condition.files is FileState.DAMAGED,
             has_recovered=bool(self._start.term),
-            leader=status.leader if self.state in WITH_RAFT else 0,
+            leader=status.leader if self.state in WITH_RAFT and self._told_removed_at is None else 0,
             seen=dict(read.seen),
         )
 
@@ -357,7 +359,7 @@ class SelfRepair:
             repair_limit=self.set_aside.limit_of_repairs() if needs_repair else "",
             floor=self._start.floor,
             has_lost_entries=self._has_lost_entries(),
-            told_removed=self._told_removed(own),
+            told_removed=None if self._told_removed_at is None else self._age(self._told_removed_at),
         )
 
     def _unread(self) -> _Reading:
@@ -411,13 +413,6 @@ class SelfRepair:
         log = None if self._monitor is None else self._monitor.parts.raft.core.log
         return log is not None and log.lacks_lost_entries() and log.lost_end != self._start.floor
 
-    def _told_removed(self, own: PeerStatus) -> float | None:
-        if self._monitor is not None and not own.is_removed:  # then ``removed`` is called, when it may stop
-            gate = self._monitor.parts.peer_gate
-            self._told_removed_at = (self._told_removed_at or self._time()) if gate.removal_reports else None
-            gate.removal_reports = 0
-        return None if self._told_removed_at is None else self._age(self._told_removed_at)
-
     # --- acting ---------------------------------------------------------------------------------------------
 
     async def _check(self) -> None:
@@ -456,9 +451,6 @@ class SelfRepair:
                 await self._join(action)
             case states.Promote() | states.HandOver():
                 await self._change_role(action)
-            case states.PassFork():
-                with suppress(EtcdError):  # the next check repeats it; an empty request only lists the alarms
-                    self._running.node.proposer.propose(request_numbers.ALARM, b"", ignore_result)
             case states.RecordState():
                 self._record(FileCondition(action.files, action.cause))
             case states.Restart():
@@ -468,10 +460,16 @@ class SelfRepair:
             case states.Exit():
                 raise RetiredError(action.cause)
             case states.StayOut():
-                self._running.driver.stop_after_removal()
-                self._host.stay_out()
+                self._stay_out(action.why)
             case Wait() if self._monitor is None:
                 self._close()
+
+    def _stay_out(self, why: Explanation) -> None:
+        self._log.warn("the member stops, and keeps its files", error=why.cause, advice=why.advice)
+        self._host.stay_out()
+        if self._monitor is None:
+            raise RetiredError(f"{why.cause}. {why.advice}")
+        self._monitor.driver.stop()
 
     def _report(self, waits: list[Wait]) -> None:
         """Show the waits as problems, except those that usually end in a moment."""
@@ -492,7 +490,7 @@ class SelfRepair:
                 problems.report(kind, cause, entry._replace(advice=why.advice))
             elif monitor is not None and age >= limits.MAINTENANCE_STEADY_CHECKS:
                 if kind == states.JOIN:
-                    entry = JOIN_AS_LEARNER if monitor.node.position.leader else JOIN_WITHOUT_LEADER
+                    entry = JOIN_AS_LEARNER if self.status().leader else JOIN_WITHOUT_LEADER
                 is_urgent = kind == states.HISTORY or bool(why.remedies)
                 problems.report(kind, why.cause, entry._replace(advice=why.advice, is_urgent=is_urgent))
 

@@ -133,7 +133,7 @@ class Observation:
     has_lost_entries: bool = False
     """Whether a heartbeat has committed entries that the member has acknowledged, but lacks."""
     told_removed: float | None = None
-    """For how many election timeouts Raft's transport has reported the member's removal, if it does."""
+    """The election timeouts since Raft has learned of the member's removal. It has not served since."""
 
 
 @dataclass(frozen=True)
@@ -197,11 +197,6 @@ class HandOver:
 
 
 @dataclass(frozen=True)
-class PassFork:
-    """Log an entry that changes nothing, as a durable record that this history has continued after a fork."""
-
-
-@dataclass(frozen=True)
 class RecordState:
     """Store the condition of the files durably, because the evidence may be gone at the next start."""
 
@@ -233,12 +228,14 @@ class Exit:
 
 @dataclass(frozen=True)
 class StayOut:
-    """Stop as etcd does, because an operator has removed the member."""
+    """Stop as etcd does, and keep the files, because ``member remove`` or a forced start has removed it."""
+
+    why: Explanation
 
 
 Action: TypeAlias = (
     ReadFiles | ReadArchive | Start | Found | TakeId | Join | Promote | HandOver | RecordState | Wait
-    | PassFork | Restart | Exit | StayOut
+    | Restart | Exit | StayOut
 )  # fmt: skip
 
 

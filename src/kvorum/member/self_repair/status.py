@@ -127,7 +127,7 @@ class PeerStatus:
     connected: tuple[int, ...] = ()
     """The members from which it receives Raft's messages."""
     returning: Mapping[int, tuple[int, ...]] = field(default_factory=dict)
-    """The removed members that may join anew (``Cluster.returning``)."""
+    """The members that were removed automatically, or at a fork (``Cluster.returning``)."""
     has_removed_asker: bool = False
     """In a response, whether it knows that the member which has asked was removed."""
     seen: Mapping[int, Promise] = field(default_factory=dict)
@@ -227,8 +227,8 @@ class PeerStatus:
         return self.has_cluster_of(other) and self.member_id == other.member_id != 0
 
     def lets_return(self, other: "PeerStatus") -> bool:
-        """Return whether it has removed a member automatically or by a forced start, and lets it rejoin."""
-        return other.member_id in self.returning
+        """Return whether it has removed a member automatically, and so lets it rejoin."""
+        return self.returning.get(other.member_id) == ()
 
     def fork_from(self, other: "PeerStatus") -> tuple[int, ...]:
         """Return the term and index after which a forced start has removed a member, if one has."""

@@ -20,6 +20,7 @@ from kvorum.member.starting import StartingMember
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.tls.expiry.monitor import CLIENT_PORT, ExpiryMonitor
 from kvorum.runtime.system.own_thread import in_own_thread
+from kvorum.runtime.tasks import Tasks
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.telemetry.logging import Logger
 
@@ -36,6 +37,7 @@ class Opening:
         self.fail: Final = fail
         self._config: Final = config
         self._log: Final = log
+        self._tasks: Final = Tasks(log)
         self._archiving: Final = starting.archiving
         idle_seconds = IDLE_CONNECTION_TIMEOUTS * config.election_timeout_ms / 1000
         self._client: Final = HttpClient(
@@ -48,6 +50,7 @@ class Opening:
             beside_loop=lambda call: in_own_thread(call, "kvorum-peers", daemon=True),
             archive_obstacle=self._archive_obstacle,
             fail=fail,
+            stop_serving=self._stop_serving,
             stay_out=stay_out,
             open_files=self._convert_and_begin,
         )
@@ -106,6 +109,10 @@ class Opening:
 
     async def _archive_obstacle(self) -> str:
         return "" if self._archiving is None else await self._archiving.obstacle_to_founding()
+
+    def _stop_serving(self) -> None:
+        self.end_waiting()
+        self._tasks.spawn(self.starting.ports.shutdown_clients(0))
 
     def end_waiting(self) -> None:
         """Stop answering as a member that waits, because it serves clients now or stops."""
