@@ -22,8 +22,10 @@ FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4 = "7a0062afd", "02e3b546", "8ef10cb6", "d
 LAST_OF_FORMAT_4 = "9dab658c"
 FORMAT_5 = "7c70e279"
 """It is also the first release with self-repair."""
-LAST_RELEASE = "c3410197"
+FIRST_WITH_HASHES = "c3410197"
 """It has format 5, too, and is the first whose members compare their histories by hashes."""
+LAST_RELEASE = "5d9a5a87"
+"""It has format 5, too, and is the last whose members follow a forced survivor although they have a log."""
 LAYOUTS = ("own", "taken-over", "taken-over-wal-dir")
 FLAGS = ("--enable-v2", "--snapshot-count=10", "--heartbeat-interval=10", "--election-timeout=100")
 _DATA = Path(__file__).with_name("data")

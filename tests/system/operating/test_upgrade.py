@@ -13,6 +13,7 @@ from tests.support import process
 from tests.support.clients.load import Load
 from tests.support.cluster import LOOSE, forming
 from tests.system.operating.old_releases import (
+    FIRST_WITH_HASHES,
     FORMAT_1,
     FORMAT_2,
     FORMAT_3,
@@ -53,7 +54,17 @@ def contents(*folders):
 
 @pytest.mark.parametrize("layout", LAYOUTS)
 @pytest.mark.parametrize(
-    "commit", [FORMAT_1, FORMAT_2, FORMAT_3, slow(FORMAT_4), LAST_OF_FORMAT_4, slow(FORMAT_5), LAST_RELEASE]
+    "commit",
+    [
+        FORMAT_1,
+        FORMAT_2,
+        FORMAT_3,
+        slow(FORMAT_4),
+        LAST_OF_FORMAT_4,
+        slow(FORMAT_5),
+        slow(FIRST_WITH_HASHES),
+        LAST_RELEASE,
+    ],
 )
 def test_the_files_of_a_release_open_whole(commit, layout, tmp_path):
     member = unpack(commit, layout, tmp_path)
