@@ -94,6 +94,35 @@ def test_no_survivor_is_named(seen):
     assert survivor(*seen) is None
 
 
+FORCE = "Continue from the best survivor with --force-new-cluster."
+FORCING = {"survivor": "m5", "advice": FORCE, "problems": [CurrentProblem(kind="join", advice=FORCE)]}
+AHEAD = replace(STATUS, leader_id=0, raft_index=10)
+
+
+@pytest.mark.parametrize("flags", [FORCING, {"auto_join": False, "auto_repair": False}], ids=["on", "off"])
+@pytest.mark.parametrize(
+    ("term", "etcd", "seen", "words"),
+    [
+        (3, None, [with_log(2, 3, 9, leader_id=0xA3)], "m2 still has a leader"),
+        (3, STATUS, [], "m2 still has a leader"),
+        (3, None, [with_log(2, 2, 5, member_id=0xB2)], "m2 had newer files"),
+        (3, None, [status(2, problems=[CurrentProblem(kind="directory")])], "newer files back"),
+        (3, AHEAD, [], "Keep the data of m2"),
+        (1, None, [], "never had a leader"),
+    ],
+)
+def test_a_better_way_replaces_all_advice_to_force(flags, term, etcd, seen, words):
+    log = with_log(1, term, 9, **flags)
+    first = member(1, status=replace(STATUS, leader_id=0), repair=log, problems=log.problems)
+    text = str(findings([first, member(2, status=etcd), *(member(n, status=None) for n in (3, 4, 5))], seen))
+    assert words in text
+    assert not any(advice in text for advice in ("best survivor", "force-new", "Disaster recovery"))
+
+
+def test_the_advice_of_an_older_release_is_completed():
+    assert "directories of all other members away" in survivor(with_log(1, 3, 9, **FORCING)).advice
+
+
 def test_without_the_flags_the_survivor_is_a_part_of_the_finding_about_the_quorum():
     log = with_log(1, 3, 9, voters=3, auto_join=False, auto_repair=False)
     alone = member(1, status=replace(STATUS, leader_id=0), repair=log)

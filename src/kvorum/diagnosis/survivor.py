@@ -9,7 +9,7 @@ from typing import Final
 
 from kvorum.base.survivors import Survivor, last_resort, ranked
 from kvorum.diagnosis.doctor.facts import Facts
-from kvorum.diagnosis.doctor.findings import Trouble, printable
+from kvorum.diagnosis.doctor.findings import Trouble, name_of, names_of, printable
 from kvorum.diagnosis.repair_status import BLANK, RETIRED, has_flags
 from kvorum.proto.checkup_pb2 import RepairStatus
 
@@ -17,17 +17,63 @@ _CONDITION: Final = (
     "Act only if a majority of the voters has lost its data permanently. If they are merely down or cut "
     "off, that would split the cluster."
 )
+_MOVE_AWAY: Final = "Move the data directories of all other members away before they start again."
+_FIRST_TERM: Final = 1
+"""The term of a founding or a restore. It has no leader."""
+
+
+def better_way(facts: Facts) -> str:
+    """Return what to do if a forced start or a restore would be needless, or lose writes that still exist."""
+    seen = _statuses(facts)
+    if _has_several_clusters(seen):
+        return ""
+    reported = [member.problems for member in facts.members] + [status.problems for status in seen]
+    if any(problem.kind == "directory" for problems in reported for problem in problems):
+        return "A member's directory was replaced, so bring its newer files back before you restart it."
+    voters = [one for one in facts.members if not one.member.is_learner]
+    led = [name_of(one) for one in voters if one.status and one.status.leader_id]
+    led += [one.name for one in seen if one.leader_id and _votes(one)]
+    if name := next(iter([*led, *facts.with_leader]), ""):
+        return f"{name} still has a leader, so check the network, and run doctor again."
+    return _better_files(facts, seen) if seen else ""
+
+
+def _better_files(facts: Facts, seen: Sequence[RepairStatus]) -> str:
+    newest = max(seen, key=lambda one: (one.last_term, one.last_index))
+    listed, present = {one.id for one in newest.members}, {one.member_id for one in seen}
+    absent = {one.name for one in newest.members if not one.is_learner and one.id not in present}
+    if outdated := [one for one in seen if one.name in absent and one.member_id not in {0, *listed}]:
+        return (
+            f"{_names(outdated)} had newer files, under a later ID. Give every member the --data-dir,"
+            " --wal-dir and volume with which it last served. Only if the newer files are permanently lost,"
+            " move the older ones away, so that a survivor can be named."
+        )
+    undescribed = [one for one in facts.members if one.repair is None]  # such as etcd
+    if ahead := [one for one in undescribed if one.status and one.status.raft_index > newest.last_index]:
+        return f"Keep the data of {names_of(ahead)}, which is newer, and base any recovery on it."
+    has_served = any(one.is_damaged or any(entry.client_urls for entry in one.members) for one in seen)
+    if newest.last_term == _FIRST_TERM and not has_served:
+        return (
+            "The members that respond have never had a leader. Start all members of --initial-cluster, or"
+            " finish restoring them."
+        )
+    return ""
+
+
+def _statuses(facts: Facts) -> list[RepairStatus]:
+    serving = [one.repair for one in facts.members if one.status and one.repair is not None]
+    return serving + [one.status for one in facts.sightings]
+
+
+def _has_several_clusters(seen: Sequence[RepairStatus]) -> bool:
+    return len({one.cluster_id for one in seen} - {0}) > 1
 
 
 def best_survivor(facts: Facts) -> Trouble | None:
-    """Return the finding for a cluster without a proven quorum, unless it may recover by itself."""
-    seen = [one.repair for one in facts.members if one.status and one.repair is not None]
-    seen += [one.status for one in facts.sightings]
-    if len({one.cluster_id for one in seen} - {0}) > 1:
+    """Return the finding for a cluster without a proven quorum or a ``better_way``, unless it may recover."""
+    seen = _statuses(facts)
+    if _has_several_clusters(seen):
         return None
-    reported = [member.problems for member in facts.members] + [status.problems for status in seen]
-    if any(problem.kind == "directory" for problems in reported for problem in problems):
-        return None  # a forced start would open other files than those whose log was compared
     advising = [one for one in seen if one.advice]
     if advising and not any(one.survivor for one in advising):  # they know better, as of two histories
         return _without_logs(seen)
@@ -45,7 +91,7 @@ def best_survivor(facts: Facts) -> Trouble | None:
     if told is not None and all(one.name != told.survivor for one in seen):
         name, evidence = printable(told.survivor), f"{printable(told.name)} has compared the members' logs."
         return Trouble(
-            "action", "survivor", name, f"{name} is the best survivor", evidence, printable(told.advice), []
+            "action", "survivor", name, f"{name} is the best survivor", evidence, _advice_of(told), []
         )
     if not order:
         return _without_logs(seen)
@@ -53,7 +99,7 @@ def best_survivor(facts: Facts) -> Trouble | None:
     voters = {one.id for one in best.members if not one.is_learner}
     able = {one.member.id for one in facts.members if one.status}
     able |= {one.member_id for one in seen if one.state not in (BLANK, RETIRED)}
-    if len(able & voters) > len(voters) // 2 or any(one.leader_id and _votes(one) for one in seen):
+    if len(able & voters) > len(voters) // 2:
         return None
     name = printable(best.name)
     evidence = " ".join(f"{printable(one.name)} {_data_of(one)}." for one in seen)
@@ -68,16 +114,21 @@ def best_survivor(facts: Facts) -> Trouble | None:
             f" Not compared: {', '.join(sorted(unseen))}. A member that still has its data may have newer"
             " writes, so start it if you can, and add it to --endpoints."
         )
-    steps = (
-        printable(told.advice) if told else f"First bring back all members that you can. {last_resort(order)}"
-    )
+    steps = _advice_of(told) if told else f"First bring back all members that you can. {last_resort(order)}"
     return Trouble("action", "survivor", name, summary, evidence, _procedure(steps, best, seen), [])
+
+
+def _advice_of(status: RepairStatus) -> str:
+    """Return a member's advice. Older releases expect the other members to follow the survivor."""
+    advice = printable(status.advice)
+    is_incomplete = "--force-new-cluster" in advice and "directories" not in advice
+    return f"{advice} {_MOVE_AWAY}" if is_incomplete else advice
 
 
 def _procedure(steps: str, best: RepairStatus, seen: Sequence[RepairStatus]) -> str:
     name = printable(best.name)
     if not (best.auto_join or best.is_damaged):
-        return f"{_CONDITION} Then follow the guide 'Disaster recovery' with the data of {name}."
+        return f"{_CONDITION} Then follow the guide 'Disaster recovery' with the data of {name}. {_MOVE_AWAY}"
     if best.force_new_cluster:
         steps += (
             " It has that flag now, which a second start in a row ignores: start it once without it first."

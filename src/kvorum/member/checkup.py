@@ -92,6 +92,7 @@ class CheckupService:
         response.problems.extend(problem_messages(self._node.problems, now, is_root=response.is_root))
         response.repair.CopyFrom(self._repair.status(is_root=response.is_root))
         self._add_other_data(response)
+        self._add_settings(response)
         await call.write(response.SerializeToString())
 
     def _numbers(self) -> pb.VitalsResponse:
@@ -99,7 +100,7 @@ class CheckupService:
         now = node.timers.time()
         compacted = node.background_jobs.compaction_times.last_ended or self._started
         response = pb.VitalsResponse(
-            last_field=26,
+            last_field=33,
             quota_bytes=config.quota_bytes,
             quota_used_bytes=node.store.backend.quota_used_bytes,
             compact_revision=node.store.compact_revision,
@@ -123,6 +124,17 @@ class CheckupService:
             response.archive_max_lag_seconds = config.archive_max_lag.seconds
             response.encrypts_archive = bool(config.archive_recipient)
         return response
+
+    def _add_settings(self, response: pb.VitalsResponse) -> None:
+        config = self._config
+        response.max_learners = config.max_learners
+        response.max_request_bytes = config.max_request_bytes
+        response.max_txn_ops = config.max_txn_ops
+        response.heartbeat_interval_ms = config.heartbeat_interval_ms
+        response.election_timeout_ms = config.election_timeout_ms
+        if response.is_auth_enabled:
+            response.auth_token_type = config.auth_token.partition(",")[0] or "none"
+        response.peers_with_other_token.extend(self._repair.peers_with_other_token())
 
     def _add_other_data(self, response: pb.VitalsResponse) -> None:
         backend, v2 = self._node.store.backend, self._node.v2.store

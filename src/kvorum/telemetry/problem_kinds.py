@@ -53,7 +53,8 @@ KINDS: Final = {
     ),
     "archive-empty-start": _urgent(
         "The cluster has started empty, beside an archive with earlier data",
-        "If the cluster has lost its disks, stop it and use kvorumutl archive restore. If the empty start "
+        "First check --data-dir and that the volumes are mounted, because their files may be newer. Only "
+        "if the cluster has lost its disks, stop it and use kvorumutl archive restore. If the empty start "
         "was intended, delete the file archive-empty-start in each member's data directory.",
     ),
     "archive-gap": Kind(
@@ -136,7 +137,8 @@ KINDS: Final = {
     "history": _urgent(
         "Another member has a different history",
         "Self-repair does not choose between histories, so both may be accepting writes. Decide which one to"
-        " keep, and stop the members of the other; kvorumctl doctor shows the steps.",
+        " keep, stop the members of the other, and move their data directories away; kvorumctl doctor shows"
+        " the steps.",
     ),
     "join": _urgent("The member waits to join its cluster", _PLANNED),
     "jwt-keys": _urgent(
@@ -171,8 +173,8 @@ KINDS: Final = {
     "quorum": Kind(
         "The member waits for a quorum",
         "Start the other members. If most addresses have changed, return to the old ones and change one at a"
-        " time, or stop all, start the one that stopped last once with force_new_cluster=True, and start the"
-        " others when it is ready.",
+        " time. Only if that is impossible, stop all, start the one that stopped last once with"
+        " force_new_cluster=True, move the others' data directories away, and start them when it is ready.",
     ),
     "quota-compaction": Kind(
         "The member cannot compact although its quota is near",

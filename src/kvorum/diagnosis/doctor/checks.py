@@ -20,11 +20,13 @@ from kvorum.diagnosis.doctor.findings import (
     trouble_of,
 )
 from kvorum.diagnosis.doctor.membership import DAMAGE, Membership
-from kvorum.diagnosis.doctor.network import link_findings, without_own_conclusion
+from kvorum.diagnosis.doctor.network import link_findings, without_last_resort, without_own_conclusion
 from kvorum.diagnosis.doctor.quota import history_findings, large_other_data, lease_findings, quota_findings
 from kvorum.diagnosis.doctor.self_repair import repair_findings
+from kvorum.diagnosis.doctor.settings import settings_findings
 from kvorum.diagnosis.other_data import OtherData
 from kvorum.diagnosis.shell import Shell
+from kvorum.diagnosis.survivor import better_way
 from kvorum.net.tls.expiry.dates import CertificateExpiry
 from kvorum.telemetry.problem_kinds import OWN_CERTIFICATE_KINDS
 
@@ -104,10 +106,13 @@ def judge(facts: Facts, shell: Shell) -> Diagnosis:
         *membership.findings(),
         *repair_findings(facts),
         *(_Cluster(facts, shell, membership).findings() if facts.members else ()),
+        *settings_findings(facts.members),
         *_certificates(facts.own_certificates, "", facts.now),
     ]
     if membership.has_running_majority:
         findings = [without_own_conclusion(found) if found.member else found for found in findings]
+    if instead := better_way(facts):
+        findings = [without_last_resort(found, instead) for found in findings]
     findings.sort(key=lambda finding: finding.level != "action")
     unchecked = _unchecked(facts.members, membership)
     return Diagnosis(

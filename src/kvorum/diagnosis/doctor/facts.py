@@ -50,6 +50,7 @@ _VITALS: Final = ("disk", "elections", "quota", "history", "leases", "certificat
 """The checks that need more than a status."""
 _NEWER_VITALS: Final = ("leases", "data besides keys", "v2 access", "audit-log", "failures of jobs")
 """The checks for which a member without ``last_field`` sends nothing."""
+_NO_LIMIT: Final = "no limit"
 
 
 @final
@@ -111,6 +112,12 @@ class MemberFacts:
     """The lasting failures that the member itself reports."""
     repair: RepairStatus | None = None
     """None for etcd and older releases."""
+    settings: dict[str, str] = field(default_factory=dict)
+    """The known values of the flags that must agree between members."""
+    heartbeat_interval_ms: int = 0
+    election_timeout_ms: int = 0
+    other_tokens: Sequence[int] = ()
+    """The peers that have self-repair like this member, but another cluster token."""
     unchecked: dict[str, str] = field(default_factory=dict)
     """The reasons, by the names of the checks that could not be made."""
 
@@ -222,9 +229,11 @@ async def _lacks_leader(endpoint: str, tls: Tls | None) -> bool | None:
     with suppress(NoResponseError, TimeoutError):
         async with asyncio.timeout(limits.WATCH_DISK_SECONDS):
             page = (await metric_lines.fetch(endpoint, tls)).body
-            lacks_leader = b"\netcd_server_has_leader 0" in page
-            if lacks_leader or b"\netcd_server_is_learner 1" not in page:  # a learner never forgets a leader
-                return lacks_leader
+            if b"\netcd_server_has_leader 0" in page:
+                return True
+            is_learner = b"\netcd_server_is_learner 1" in page  # a learner never forgets a leader
+            if b"\netcd_server_has_leader 1" in page and not is_learner:
+                return False
     return None
 
 
@@ -292,10 +301,29 @@ def _add_kvorums(facts: MemberFacts, status: Status, vitals: VitalsResponse) -> 
         for used in vitals.certificates
     ]
     facts.open_client_urls, facts.open_peer_urls = list(vitals.open_client_urls), list(vitals.open_peer_urls)
+    _add_settings(facts, vitals)
     if not vitals.last_field:
         facts.unchecked |= dict.fromkeys(_NEWER_VITALS, "its release of Kvorum does not report this")
     if not vitals.is_root:
         facts.unchecked |= dict.fromkeys(("certificates", "access"), "only root may see this")
+
+
+def _add_settings(facts: MemberFacts, vitals: VitalsResponse) -> None:
+    facts.settings = {
+        "quota-backend-bytes": str(vitals.quota_bytes or _NO_LIMIT),
+        "archive-url": "set" if vitals.archive_max_lag_seconds else "not set",
+    }
+    if vitals.last_field < VitalsResponse.PEERS_WITH_OTHER_TOKEN_FIELD_NUMBER:
+        return
+    facts.settings |= {
+        "max-learners": str(vitals.max_learners),
+        "max-request-bytes": str(vitals.max_request_bytes),
+        "max-txn-ops": str(vitals.max_txn_ops),
+        "auth-token": vitals.auth_token_type,
+    }
+    facts.heartbeat_interval_ms = vitals.heartbeat_interval_ms
+    facts.election_timeout_ms = vitals.election_timeout_ms
+    facts.other_tokens = list(vitals.peers_with_other_token)
 
 
 async def _add_etcds(facts: MemberFacts, status: Status, tls: Tls | None) -> None:
@@ -319,6 +347,8 @@ def add_metrics(
 ) -> None:
     """Add what two readings of etcd's metrics say. They are ``WATCH_DISK_SECONDS`` apart."""
     facts.quota_bytes = int(after.total("etcd_server_quota_backend_bytes"))
+    if facts.quota_bytes:
+        facts.settings["quota-backend-bytes"] = str(facts.quota_bytes) if facts.quota_bytes > 0 else _NO_LIMIT
     facts.used_bytes = status.size_bytes
     facts.keys = int(after.total("etcd_debugging_mvcc_keys_total"))
     facts.compact_revision = int(after.total("etcd_debugging_mvcc_compact_revision"))

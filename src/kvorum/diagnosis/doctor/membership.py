@@ -18,7 +18,7 @@ from kvorum.diagnosis.doctor.self_repair import duration_text
 from kvorum.diagnosis.members import LocatedMember, alarms_of, is_corrupt, leader_of
 from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting, has_flags
 from kvorum.diagnosis.shell import Shell
-from kvorum.diagnosis.survivor import best_survivor
+from kvorum.diagnosis.survivor import best_survivor, better_way
 from kvorum.proto.checkup_pb2 import CurrentProblem
 
 DAMAGE: Final = "damage"
@@ -29,7 +29,8 @@ _CHECK_THE_OTHERS: Final = (
     " Then start the members that are down, or repair the network between them."
 )
 _AFTER_ADD: Final = (
-    "After 'member add', start it with an empty data directory and the settings that this command prints."
+    "After 'member add', start it with an empty data directory, its former settings, and those that this"
+    " command prints."
 )
 _WAITS: Final = "The last command waits until it has caught up, and gives it a vote."
 _AGAIN: Final = "Then run doctor again."
@@ -133,8 +134,11 @@ class Membership:
     def _with_survivor(self, quorum: Trouble) -> Iterator[Trouble]:
         """Yield a finding about the quorum, and the best survivor. Without the flags, both are one."""
         facts = self._facts
-        survivor = None if self.has_running_majority or quorum.level != "action" else best_survivor(facts)
-        if survivor is None:
+        if self.has_running_majority or (quorum.level, quorum.check) != ("action", "quorum"):
+            yield quorum
+        elif instead := better_way(facts):
+            yield quorum._replace(advice=f"{instead} {quorum.advice}")
+        elif (survivor := best_survivor(facts)) is None:
             yield quorum
         elif facts.sightings or any(has_flags(one.repair) for one in facts.members):
             yield from (quorum, survivor)
@@ -309,7 +313,8 @@ class Membership:
 
     def _not_started(self, one: MemberFacts) -> Trouble:
         member, name = one.member, name_of(one)
-        advice, commands = "Start it with the settings that 'member add' has printed.", []
+        advice = "Start it with the settings that 'member add' has printed, and those that all members share."
+        commands: list[str] = []
         if member.name:
             advice = "Start it with the same --initial-cluster as the others."
         elif member.is_learner and len(self.voters) % 2 == 0 and self.has_quorum and not self._is_corrupt:
@@ -338,7 +343,7 @@ class Membership:
         elif self.voters == [one]:
             advice = (
                 "Check the disk. It is the only voter, so stop it, and run `kvorumutl repair` on its data"
-                " directory, which writes a new one. Or restore a backup."
+                " directory, which writes a new one. Restore a backup only if that loses less."
             )
             yield found._replace(advice=advice)
         elif is_spare and self._admits and one.repair is not None and one.repair.auto_repair:

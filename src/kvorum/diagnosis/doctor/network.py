@@ -10,6 +10,7 @@ from kvorum.diagnosis.doctor.findings import Trouble, name_of
 _WAITING_KINDS: Final = ("join", "quorum", "repair")
 _CONCLUSIONS: Final = ("has no quorum", "electing a leader", "best survivor", "force_new_cluster")
 """What a waiting member may conclude about the cluster. Older releases report this only as text."""
+_LAST_RESORTS: Final = ("best survivor", "force_new_cluster", "restore a backup")
 _KEEP_MEMBERS: Final = "The members reconnect by themselves, so do not restart or replace any of them."
 
 
@@ -54,6 +55,16 @@ def link_findings(facts: Facts, links: Sequence[BrokenLink]) -> Iterator[Trouble
         advice += " A TLS handshake also fails with a wrong MTU or certificate; the logs have the error."
     evidence = describe_links(links, names)
     yield Trouble("action", "link", name, summary, evidence, f"{advice} {_KEEP_MEMBERS}", [])
+
+
+def without_last_resort(finding: Trouble, instead: str) -> Trouble:
+    """Replace a waiting member's advice to force or restore, because it may know less than ``doctor``."""
+    text = f"{finding.evidence} {finding.advice}"
+    if finding.check not in _WAITING_KINDS or not any(words in text for words in _LAST_RESORTS):
+        return finding
+    if any(words in finding.evidence for words in _LAST_RESORTS):  # as relayed by another member
+        finding = finding._replace(evidence=f"{finding.member} has no connection to a leader.")
+    return finding._replace(advice=instead)
 
 
 def without_own_conclusion(finding: Trouble) -> Trouble:

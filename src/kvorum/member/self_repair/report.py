@@ -132,6 +132,12 @@ class RepairReporter:
                 )
         return status
 
+    def peers_with_other_token(self) -> list[int]:
+        """Return the IDs of the peers with self-repair that would not admit this member."""
+        own, peers = self._repair.status(), self._repair.exchange.last.statuses
+        admitting = (peer for peer in peers if own.admits and peer.admits and own.has_cluster_of(peer))
+        return [peer.member_id for peer in admitting if peer.token != own.token]
+
     def _is_joining(self) -> bool:
         config, node = self._config, self.node
         if node is None:

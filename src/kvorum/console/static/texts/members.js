@@ -81,7 +81,7 @@ export const texts = {
   peerUrlExample: "https://10.0.0.4:2380",
   defaultName: (id) => `member-${id.slice(0, 6)}`,
   howToStart:
-    "Start kvorum or etcd with these flags and an empty data directory. Add its listen URLs, client URLs and certificates.",
+    "Start kvorum or etcd with these flags and an empty data directory. Add its listen URLs, client URLs and certificates, and the settings that all members share, such as the cluster token and the quota.",
   copyFlags: "Copy the flags",
 
   compact: "Compact",
