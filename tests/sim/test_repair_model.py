@@ -50,7 +50,7 @@ def test_a_quorum_that_yields_while_idle_is_found_only_with_idle_terms() -> None
     bug = BUGS["idle-quorum-yields"]
     with planted(bug):
         searched(bug.bound._replace(with_idle=False))
-        assert next(ModelSearch(bug.bound).violations()).rule == "rule 3: a member of a serving quorum stops"
+        assert next(ModelSearch(bug.bound).violations()).rule.startswith("rule 3: a member of a serving")
 
 
 def test_only_a_cycle_without_an_exit_is_a_trap() -> None:
@@ -85,7 +85,7 @@ def test_stale_statuses_break_nothing() -> None:
 
 
 @pytest.mark.long
-def test_five_members_repair_one_and_keep_serving_beside_a_drill() -> None:
+def test_five_members_repair_one_and_survive_a_drill() -> None:
     searched(SearchBound(1, members=5, kinds=("wipe: host 1", "drill: host 2")))
 
 

@@ -65,11 +65,10 @@ def _ignoring_refused_force(state: RepairState, seen: Observation) -> Decision:
     return decide(state, replace(seen, force=Force.OFF)) if is_refused else decision
 
 
-def _is_idle_beside_survivor(found: evidence.Evidence) -> bool:
-    """Return whether a forced survivor serves, and the member's log ends one empty entry after the fork."""
+def _is_idle_beside_other(found: evidence.Evidence) -> bool:
+    """Return whether another history exists, and the member's leader has logged only its empty entry."""
     own = found.own
-    forks = [peer.fork_from(own) for peer in found.other_history if peer.leader]
-    return bool(own.leader) and (own.last_term - 1, own.last_index - 1) in forks
+    return bool(own.leader and found.other_history) and own.marks[-1].digest == history.EMPTY
 
 
 _NO_PROOF: Final = tuple(
@@ -77,7 +76,13 @@ _NO_PROOF: Final = tuple(
 )
 
 BUGS: Final = {
-    "set-aside-without-proof": _bug("rule 1", 3, "down: host 2, down: host 1, force: host 2", *_NO_PROOF),
+    "set-aside-without-proof": _bug(
+        "rule 1",
+        3,
+        "down: host 3, damage: host 3, rollback: host 1 and host 2",
+        (evidence.Evidence, "_has_other_history", _always(False)),
+        *_NO_PROOF,
+    ),
     "copy-is-damage": _bug(
         "rule 1",
         1,
@@ -89,15 +94,16 @@ BUGS: Final = {
     "refused-force-is-ignored": _bug(
         "rule 2", 1, "test cluster", (planner, "decide", _ignoring_refused_force)
     ),
-    "one-word-dismisses": _bug(
+    "quorum-ignores-removal": _bug(
         "rule 3",
-        2,
-        "cut, force",
-        _concludes("must_rejoin", lambda found: any(peer.lets_return(found.own) for peer in found.peers)),
+        1,
+        "drill",
+        (planner, "_final_remover", lambda seen, found: None if found.can_continue else found.remover),
     ),
-    "idle-quorum-yields": _bug("rule 3", 1, "force", _concludes("is_left_behind", _is_idle_beside_survivor)),
-    "no-alarm": _bug("rule 3", 1, "drill", (plan_running, "histories_beside_leader", _always(None))),
-    "nobody-yields": _bug("rule 3", 2, "down, force", _concludes("is_left_behind", _always(0))),
+    "one-word-dismisses": _bug("strength", 1, "damage", (PeerStatus, "lets_return", _always(False))),
+    "idle-quorum-yields": _bug("rule 3", 1, "restore", _concludes("is_left_behind", _is_idle_beside_other)),
+    "no-alarm": _bug("rule 3", 1, "clone", (plan_running, "histories_beside_leader", _always(None))),
+    "nobody-yields": _bug("rule 3", 2, "down, force", (planner, "_final_remover", _always(None))),
     "clone-takes-over": _bug("rule 4", 1, "address", (plan_start, "_entry_at_other_address", _always(None))),
     "restarts-on-older-files": _bug(
         "rule 5",

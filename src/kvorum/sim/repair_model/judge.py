@@ -38,6 +38,23 @@ def have_parted(disk: ModelDisk, other: ModelDisk) -> bool:
     return disk.log.lineage != other.log.lineage or not is_prefix
 
 
+def removers(host: ModelHost, reached: Sequence[ModelHost]) -> list[ModelHost]:
+    """Return the processes that would make a member without self-repair stop as removed."""
+    disk = host.disk
+    dialed = [entry.peer_urls[0] for entry in disk.listing.members.values() if entry.id != disk.member_id]
+    return [
+        peer
+        for peer in reached
+        if URLS[peer.place] in dialed
+        and peer.disk.cluster_id == disk.cluster_id
+        and disk.member_id in peer.disk.log.removed
+    ]
+
+
+def _is_removed_by_other_history(world: ModelWorld, disk: ModelDisk) -> bool:
+    return any(disk.member_id in other.log.removed and have_parted(disk, other) for other in world.disks())
+
+
 # --- transitions --------------------------------------------------------------------------------------------
 
 
@@ -51,7 +68,7 @@ def continuation(world: ModelWorld, host: ModelHost, role: str) -> None:
     if host.is_outside and host.disk.log.voters == {host.disk.member_id}:
         return
     disks = world.put(ModelHost(world.spare.place)).disks() if world.spare.is_outside else world.disks()
-    disks = [disk for disk in disks if not _is_removed_by_hand(world, disk)]
+    disks = [disk for disk in disks if not is_removed_by_hand(world, disk)]
     _forbid(_lacking(world, host.disk.log, disks), f"writes: {role} lacks an acknowledged write")
 
 
@@ -87,13 +104,7 @@ def setting_aside(world: ModelWorld, host: ModelHost, leader: ModelHost) -> None
     _forbid(host.is_separate or leader.is_separate, "rule 4: a host joins a cluster that has no claim on it")
     _forbid(disk.committed.writes - leader.disk.log.writes, "rule 1: a committed write is set aside")
     _replacement(world, disk.log, leader.disk.log, "set aside")
-    if fork := leader.disk.log.returning.get(disk.member_id):
-        _forbid(disk.log.end > fork, "rule 3: a member with entries beyond the fork follows a survivor")
-        own = [peer for peer in world.reached_by(host) if peer.leads and not have_parted(peer.disk, disk)]
-        _forbid(
-            any(disk.member_id in peer.disk.log.members for peer in own),
-            "rule 3: a member leaves a quorum of its own history",
-        )
+    _forbid(leader.disk.log.returning.get(disk.member_id), "rule 3: a member with a log follows a survivor")
 
 
 def removal(world: ModelWorld, leader: ModelHost, member_id: int, request: JoinRequest) -> None:
@@ -129,13 +140,15 @@ def forced_start(world: ModelWorld, host: ModelHost, decision: Decision) -> None
     )
 
 
-def deciding(host: ModelHost, decision: Decision) -> None:
+def deciding(world: ModelWorld, host: ModelHost, decision: Decision) -> None:
     """Judge the result of a check, before the member acts on it."""
     disk = host.disk
     acts = not all(isinstance(action, Wait) for action in decision.actions)
     _forbid(host.cover and acts, "rule 5: a member acts although its directory has been replaced")
     is_serving = host.leader and disk.member_id in disk.log.members
-    _forbid(is_serving and decision.state not in WITH_RAFT, "rule 3: a member of a serving quorum stops")
+    if is_serving and decision.state not in WITH_RAFT:
+        is_removed = any(disk.member_id in other.log.removed for other in world.disks())
+        _forbid(not is_removed, "rule 3: a member of a serving quorum stops, although none has removed it")
     if host.is_clone and disk.member_id in disk.log.members and disk.log.voters != {disk.member_id}:
         enters = decision.state in WITH_RAFT or any(isinstance(action, Join) for action in decision.actions)
         _forbid(enters, "rule 4: a copy takes a member's place without member update")
@@ -143,9 +156,8 @@ def deciding(host: ModelHost, decision: Decision) -> None:
 
 def staying_out(world: ModelWorld, host: ModelHost) -> None:
     """Judge a member whose process ends for good."""
-    _forbid(
-        not _is_removed_by_hand(world, host.disk), "strength: a member that no operator has removed stays out"
-    )
+    is_removed = is_removed_by_hand(world, host.disk) or _is_removed_by_other_history(world, host.disk)
+    _forbid(not is_removed, "strength: a member that no operator has removed stays out")
 
 
 def mounting(decision: Decision) -> None:
@@ -177,6 +189,8 @@ def rest(world: ModelWorld, waits: Sequence[tuple[ModelHost, Wait]]) -> None:
     for host in world.hosts:
         if host.is_separate and not host.leads:
             _forbid(not _is_listed_by_peer(world, host), "rule 4: a separate cluster is kept from serving")
+        if host.has_raft and not host.cover:
+            _forbid(removers(host, world.reached_by(host)), "rule 3: a member runs where etcd would stop")
         _forbid(
             _runs_alone_beside_survivor(world, host), "rule 3: a member that was left behind does not wait"
         )
@@ -234,7 +248,7 @@ def strength(world: ModelWorld, *, has_remedy: bool) -> None:
     hosts = [
         peer
         for peer in world.hosts
-        if peer.is_up and not (peer.is_outside or _is_removed_by_hand(world, peer.disk))
+        if peer.is_up and not (peer.is_outside or is_removed_by_hand(world, peer.disk))
     ]
     if all(map(_has_its_role, hosts)):
         return
@@ -265,7 +279,8 @@ def _may_need_advice(world: ModelWorld, hosts: Sequence[ModelHost]) -> bool:
     return has_old_address or is_restoring or waits_for_lost_host or is_proof_forgotten
 
 
-def _is_removed_by_hand(world: ModelWorld, disk: ModelDisk) -> bool:
+def is_removed_by_hand(world: ModelWorld, disk: ModelDisk) -> bool:
+    """Return whether ``member remove`` has removed the member of a directory."""
     logs = [other.log for other in world.disks() if disk.member_id in other.log.removed]
     return any(disk.member_id not in log.returning and log.items[:1] == disk.log.items[:1] for log in logs)
 

@@ -106,7 +106,7 @@ def _describe(decision: Decision) -> str:
 
 
 def _check(world: ModelWorld, host: ModelHost, decision: Decision, bound: SearchBound) -> ModelWorld:
-    judge.deciding(host, decision)
+    judge.deciding(world, host, decision)
     world = world.put(
         host._replace(
             state=decision.state, has_waited=host.has_waited and decision.state not in states.WITH_RAFT
@@ -141,8 +141,6 @@ def _perform(world: ModelWorld, host: ModelHost, action: Action, bound: SearchBo
             for peer in consensus.followers(world, host):
                 if peer.disk.member_id == action.member_id and consensus.can_win(world, peer):
                     return consensus.elect(world, peer)
-        case states.PassFork():
-            world = consensus.propose(world, consensus.leader_of(world, host)) if host.leader else world
         case states.RecordState():
             world = world.put(host.storing(files=action.files))
         case states.Restart():

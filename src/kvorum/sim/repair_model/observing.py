@@ -12,6 +12,7 @@ from kvorum.member.self_repair import comparison, plan_empty, planner, states
 from kvorum.member.self_repair.history import FIRST_TERM
 from kvorum.member.self_repair.states import Decision, Observation, RepairState
 from kvorum.member.self_repair.status import FileState, PeerStatus, Promise, is_permanent_learner
+from kvorum.sim.repair_model.judge import removers
 from kvorum.sim.repair_model.logs import NAMES, URLS
 from kvorum.sim.repair_model.world import DelayedCheck, ModelHost, ModelWorld
 
@@ -96,10 +97,8 @@ def observe(host: ModelHost, reached: tuple[ModelHost, ...], *, is_late: bool = 
     callers = [response(host, peer) for peer in unknown if _calls(peer, host, reached)]
     known -= {URLS[host.place], *(peer.address for peer in peers), *(listed.peer_urls if listed else ())}
     age = limits.REPLACE_AFTER_CHECKS if is_late or host.has_waited else plan_empty.LISTENING_AGE
-    is_told = host.has_raft and any(
-        disk.member_id in peer.disk.log.removed and peer.has_raft and peer.disk.cluster_id == disk.cluster_id
-        for peer in (host, *reached)
-        if peer is host or URLS[peer.place] in disk.listing.addresses
+    is_told = host.has_raft and (
+        disk.member_id in disk.log.removed or any(peer.has_raft for peer in removers(host, reached))
     )
     return Observation(
         own=status_of(host),

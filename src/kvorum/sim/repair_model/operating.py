@@ -6,7 +6,7 @@ from functools import partial
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.self_repair.advice import Remedy, RemedyKind
-from kvorum.member.self_repair.states import Wait
+from kvorum.member.self_repair.states import RepairState, StayOut, Wait
 from kvorum.member.self_repair.status import FileState
 from kvorum.sim.repair_model import consensus, events, judge, members, observing
 from kvorum.sim.repair_model.logs import URLS
@@ -17,7 +17,7 @@ def manual_steps(world: ModelWorld, *, is_in_order: bool) -> Iterator[Move]:
     """Yield the steps that end an outage or continue some work. They are the remedies START and FINISH."""
     for host in world.hosts:
         where = f"host {host.place + 1}"
-        if host.name and host.state is None:
+        if (host.name and host.state is None) or (_is_ousted(world, host) and not _last_words(world, host)):
             yield f"{where} starts", partial(members.boot, world, host)
         if host.is_cut_off:
             yield f"{where} is connected again", partial(world.put, host._replace(is_cut_off=False))
@@ -44,6 +44,18 @@ def manual_steps(world: ModelWorld, *, is_in_order: bool) -> Iterator[Move]:
                     yield text, partial(_add, rest, host, leader, step)
 
 
+def _is_ousted(world: ModelWorld, host: ModelHost) -> bool:
+    """Return whether a member has exited because another history has removed it."""
+    return host.state is RepairState.ENDED and not judge.is_removed_by_hand(world, host.disk)
+
+
+def _last_words(world: ModelWorld, host: ModelHost) -> list[StayOut]:
+    """Return with which advice a member would exit again after a restart."""
+    world = members.boot(world, host)
+    actions = observing.decision_of(world, world.hosts[host.place]).actions
+    return [action for action in actions if isinstance(action, StayOut)]
+
+
 def _with_own_flags(host: ModelHost) -> ModelHost:
     return host._replace(
         name=host.right_name or host.name, right_name="", only_joins=host.place not in host.founders
@@ -54,7 +66,7 @@ def _mount(world: ModelWorld, host: ModelHost, step: ManualStep) -> ModelWorld:
     """Mount a volume late. A member that waits reads it, and the operator restarts a member that runs."""
     host = host._replace(cover=step.disk)
     if host.has_raft:
-        judge.deciding(host, observing.decision_of(world, host))
+        judge.deciding(world, host, observing.decision_of(world, host))
     elif host.is_up:
         judge.mounting(observing.decision_of(world, host))
     return members.boot(world, host)
@@ -88,7 +100,10 @@ def advice_in(world: ModelWorld) -> list[tuple[ModelHost, Wait]]:
 def remedies(world: ModelWorld) -> Iterator[Move]:
     """Yield the first remedy that applies of each member's advice, in a state without ``to_do``."""
     moves = {}
-    for host, wait in advice_in(world):
+    for host in filter(partial(_is_ousted, world), world.hosts):
+        for remedy in _last_words(world, host)[0].why.remedies:  # the operator may take either way out
+            moves.update(_ways_to_follow(world, host, remedy))
+    for host, wait in [] if moves else advice_in(world):
         options = (dict(_ways_to_follow(world, host, remedy)) for remedy in wait.why.remedies)
         moves.update(next(filter(None, options), {}))
     for text, move in moves.items():
@@ -120,6 +135,12 @@ def _ways_to_follow(world: ModelWorld, adviser: ModelHost, remedy: Remedy) -> It
                     )
         case RemedyKind.EMPTY:
             yield text, partial(_discard, world, [adviser])
+        case RemedyKind.STOP_FORCED:
+            others = [host for host in world.hosts if judge.have_parted(host.disk, adviser.disk)]
+            if others and not adviser.is_outside:
+                yield text, partial(_discard, world, others)
+        case RemedyKind.NEWER_FILES:
+            yield text, partial(_discard, world, named)
         case RemedyKind.STOP_CLONE if _is_surplus(world, adviser):
             yield text, partial(_discard, world, [adviser])
         case RemedyKind.UPDATE_MEMBER if world.spare in named:
