@@ -9,7 +9,7 @@ from typing import Final, final
 
 from kvorum.cluster.membership import Cluster
 from kvorum.config.settings import Config
-from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
+from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED
 from kvorum.proto.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from kvorum.runtime import failpoint
 from kvorum.runtime.callbacks import settle
@@ -71,6 +71,8 @@ class Publisher:
         except ERR_REQUEST_TOO_MANY_REQUESTS:  # the member has to apply thousands of entries first
             refused = Result(0, b"", ERR_REQUEST_TOO_MANY_REQUESTS())
             applied.get_loop().call_later(_RETRY_SECONDS, settle, applied, refused)
+        except ERR_STOPPED:
+            pass  # it was removed, and self-repair decides whether it exits or joins anew
         await asyncio.wait((applied, self._failed), return_when=asyncio.FIRST_COMPLETED)
         if self._failed.done():
             raise self._failed.result()

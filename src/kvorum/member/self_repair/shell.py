@@ -465,8 +465,8 @@ class SelfRepair:
                 self._close()
 
     def _stay_out(self, why: Explanation) -> None:
-        self._log.warn("the member stops, and keeps its files", error=why.cause, advice=why.advice)
         self._host.stay_out()
+        self._log.warn("the member stops, and keeps its files", error=why.cause, advice=why.advice)
         if self._monitor is None:
             raise RetiredError(f"{why.cause}. {why.advice}")
         self._monitor.driver.stop()
