@@ -279,8 +279,9 @@ def _automation(group: str) -> list[Flag]:
              "Set damaged files aside, and get the data from a peer. Implies --auto-join (Kvorum only).",
              group),
         Flag("auto-remove-after", DURATION, "0s",
-             "As leader, remove a member that is unreachable for this long, but keep three voters (Kvorum "
-             "only).", group),
+             "As leader, remove a member that is unreachable for this long, but keep three voters. Five "
+             "members then lose their quorum if one is removed and two fail, even if the first returns "
+             "(Kvorum only).", group),
         Flag("scrub-interval", DURATION, "24h",
              "Time between scrubs, which check the files and compare the members' data (0: never; Kvorum "
              "only).", group),
