@@ -23,6 +23,7 @@ storage:
 # Replace damaged files with a peer's data (--auto-repair). Members join by themselves in either case.
 autoRepair: true
 # The leader removes a member that is unreachable for this long (--auto-remove-after), which completes a scale-down.
+# It can cost a cluster of five its quorum: if one member is removed and two more fail, the first cannot return.
 removeAfterSeconds: 120
 
 # More flags of the members, without the dashes. For example: {auto-defrag: true}

@@ -127,13 +127,12 @@ def test_a_new_installation_continues_with_the_old_volumes(node, api):
     assert node.pods["kvorum-2"].ctl("get", "colour") == "colour\ngreen\n"
 
 
-def test_one_annotation_recovers_from_the_loss_of_a_majority(node, api):
-    def annotate(value):
-        api.call(
-            "PATCH", "Pod", "kvorum-1", {"metadata": {"annotations": {"kvorum/force-new-cluster": value}}}
-        )
-        node.wait(lambda: value in node.pods["kvorum-1"].manifest["metadata"]["annotations"].values(), value)
+def annotate(node, name, value):
+    node.api.call("PATCH", "Pod", name, {"metadata": {"annotations": {"kvorum/force-new-cluster": value}}})
+    node.wait(lambda: value in node.pods[name].manifest["metadata"]["annotations"].values(), value)
 
+
+def test_one_annotation_recovers_from_the_loss_of_a_majority(node):
     deploy(node, QUICK, 3)
     node.pods["kvorum-1"].ctl("put", "colour", "green")
     lose_volumes(node, "kvorum-0", "kvorum-2")
@@ -143,13 +142,37 @@ def test_one_annotation_recovers_from_the_loss_of_a_majority(node, api):
         lambda: re.search("kvorum-1.*--force-new-cluster", in_pod(survivor, "kvorumctl doctor"), re.S),
         "doctor",
     )
-    annotate("true")
+    annotate(node, "kvorum-1", "true")
     restart_container(node, "kvorum-1")
     recovered = settle(node, 3)
     restart_container(node, "kvorum-1")  # the forgotten annotation does not split the cluster
-    annotate("false")
+    annotate(node, "kvorum-1", "false")
     assert settle(node, 3) == recovered
     assert {node.pods[name].ctl("get", "colour") for name in PODS} == {"colour\ngreen\n"}
+
+
+def test_a_second_survivor_exits_until_its_claim_is_deleted(node):
+    before = deploy(node, {}, 5)
+    node.pods["kvorum-1"].ctl("put", "colour", "green")
+    lose_volumes(node, "kvorum-0", "kvorum-2", "kvorum-4")
+    named = r"(kvorum-\d) is the best survivor"
+    best = node.wait(lambda: re.search(named, in_pod(node.pods["kvorum-1"], "kvorumctl doctor")), "doctor")[1]
+    (second,) = (node.pods[name] for name in ("kvorum-1", "kvorum-3") if name != best)
+    process = second.process
+    annotate(node, best, "true")
+    restart_container(node, best)
+    assert process.wait(180) == 0
+    restarted = node.wait(lambda: second.process is not process and second.process, "the restart")
+    assert restarted.wait(180) == 0
+    assert f"{best} was started with --force-new-cluster" in second.machine.log.read_text()
+    node.wait(lambda: sum(pod.is_ready for pod in node.members().values()) == 4, "the empty pods")
+    assert not second.is_ready
+
+    second.is_lost = True  # so that the next container is that of the new pod
+    delete_volume(node, second.name)
+    after = settle(node, 5)
+    assert [name for name in after if after[name] == before[name]] == [best]
+    assert {node.pods[name].ctl("get", "colour") for name in after} == {"colour\ngreen\n"}
 
 
 def volume_archive(node):
