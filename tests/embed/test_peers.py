@@ -206,6 +206,29 @@ def test_a_lone_member_grows_into_a_cluster_but_two_are_not_mixed(node, tmp_path
 
 
 @pytest.mark.long
+def test_a_member_that_a_forced_start_has_removed_fails_with_the_advice(node, tmp_path: Path) -> None:
+    peers = addresses("ab")
+    a, b = start(*(node(name, peers) for name in peers))
+    a.close()
+    b.close()
+    (a,) = start(node("a", peers, force_new_cluster=True))
+    eventually(lambda: a.client().put("later", "write"))
+
+    async def start_in_the_loop() -> None:
+        async with asyncio.timeout(SECONDS), LoopMember(FAST, name="b", peers=peers, data_dir=tmp_path / "b"):
+            pass
+
+    advice = "a was started with --force-new-cluster.*move the data directory of b away"
+    with pytest.raises(Exception, match=advice):
+        asyncio.run(start_in_the_loop())
+    with pytest.raises(StartError, match=advice):
+        start(node("b", peers))
+    shutil.rmtree(tmp_path / "b")
+    (b,) = start(node("b", peers))
+    assert eventually(lambda: b.client().get("later")).text == "write"
+
+
+@pytest.mark.long
 def test_copies_of_a_lone_directory_are_refused(node, tmp_path: Path, caplog) -> None:
     peers = addresses("abc")
     with Member(data_dir=tmp_path / "a") as lone:

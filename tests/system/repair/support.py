@@ -1,5 +1,6 @@
 """Accidents, and questions about the members of a cluster."""
 
+import json
 import shutil
 import subprocess
 import tempfile
@@ -18,6 +19,24 @@ REPAIR = (*FAST, "--auto-repair")
 def wipe(member):
     member.kill()
     shutil.rmtree(member.data_dir)
+
+
+def force(member):
+    """Start a member once with ``--force-new-cluster``, without waiting for it."""
+    flags = member.flags
+    member.flags += ("--force-new-cluster",)
+    member.start(wait=False)
+    member.flags = flags
+    return member
+
+
+def wait_removed(member):
+    """Wait until a member with self-repair has exited as removed. Returns its cause and its advice."""
+    assert member.wait_exit(60) == 0, member.log_tail(5)
+    member.wait_log("permanently removed")
+    record = json.loads(member.wait_log("the member stops, and keeps its files"))
+    assert (member.data_dir / "member" / "snap" / "db").exists()
+    return f"{record['error']}. {record['advice']}"
 
 
 def flip(member, text=b"amount=1000"):

@@ -1,4 +1,4 @@
-"""Members with one cluster ID, but different histories: after a restore, a rollback or a forced start."""
+"""Members with one cluster ID, but different histories: after a restore or a rollback."""
 
 import json
 import shutil
@@ -99,58 +99,6 @@ def test_a_member_with_the_writes_that_a_rolled_back_majority_lacks_waits(form, 
     assert read(cluster, third, b"branch") == b"written since"
 
 
-def test_members_that_have_nothing_beyond_a_forced_start_follow_it(form):
-    cluster, before = started(form)
-    cluster.kill_all()
-    survivor = cluster.members[0]
-    survivor.flags += ("--force-new-cluster",)
-    cluster.client(survivor.start()).put(b"later", b"write")
-    for member in cluster.members[1:]:  # started together, they would prefer their own quorum
-        member.start()
-    wait_voters(cluster, survivor, 3, without=[before["m2"], before["m3"]])
-    assert read(cluster, cluster.members[2], b"later") == b"write"
-
-
-def test_two_histories_that_serve_when_they_meet_both_continue_and_report_it(form, doctor):
-    cluster, before = started(form)
-    *others, forced = cluster.members
-    cluster.kill_all()
-    forced.flags += ("--force-new-cluster",)
-    cluster.client(forced.start()).put(b"branch", b"forced")
-    forced.pause()
-    cluster.restart_all()
-    cluster.client(others[0]).put(b"branch", b"majority")
-    forced.resume()
-    for member in (forced, others[0]):
-        assert wait_finding(partial(doctor, at(member)), "history", "2 histories exist")["level"] == "action"
-    assert [read(cluster, member, b"branch") for member in cluster.members] == [b"majority"] * 2 + [b"forced"]
-    assert [wait_voters(cluster, member, 3) for member in others] == [before] * 2
-    assert not has_set_aside(cluster)
-
-
-def test_a_quorum_without_new_writes_does_not_follow_a_survivor_even_after_a_restart(form):
-    cluster, before = started(form)
-    survivor, *others = cluster.members
-    cluster.kill_all()
-    survivor.flags += ("--force-new-cluster",)
-    cluster.client(survivor.start()).put(b"later", b"write")
-    survivor.stop()
-    for member in others:
-        member.start(wait=False)
-    wait_voters(cluster, others[0], 3)
-    survivor.start()
-    for member in cluster.members:
-        member.wait_log("2 histories exist")
-    for member in others:
-        member.kill()
-    others[0].start(wait=False).wait_log("2 histories exist")
-    assert_refuses(cluster, others[0])
-    others[1].start()
-    assert [read(cluster, member, b"later") for member in cluster.members] == [b"write", None, None]
-    assert wait_voters(cluster, others[0], 3) == before
-    assert not has_set_aside(cluster)
-
-
 def test_tied_survivors_and_doctor_give_the_same_advice(form, doctor):
     cluster, _ = started(form, 4)
     cluster.kill_all()
@@ -170,3 +118,27 @@ def test_tied_survivors_and_doctor_give_the_same_advice(form, doctor):
     advice = wait_until(agreed, "the same advice", 60)
     assert advice.startswith("First bring back m3, m4")
     assert wait_finding(partial(doctor, at(cluster.members[1])), "survivor", advice)["member"] == "m1"
+
+
+def test_an_undone_rollout_of_a_wrong_path_points_to_the_newer_files(form):
+    cluster, ids = started(form)
+    for member in cluster.members:
+        member.stop()
+        member.flags += (f"--data-dir={member.data_dir}-wrong",)
+        ids = wait_replaced(cluster, member.start(), ids)
+        cluster.wait_level()
+    cluster.client(cluster.members[0]).put(b"later", b"write")
+    cluster.kill_all()
+    for member in cluster.members:
+        member.flags += (f"--data-dir={member.data_dir}",)
+        member.start(wait=False)
+    for member in cluster.members:
+        line = member.wait_log("volume with which it last served")
+        assert "--force-new-cluster" not in line
+        assert "restore" not in line
+
+    cluster.kill_all()
+    for member in cluster.members:
+        member.flags = member.flags[:-1]
+    cluster.restart_all()
+    assert [read(cluster, member, b"later") for member in cluster.members] == [b"write"] * 3

@@ -158,21 +158,25 @@ def test_after_the_loss_of_a_majority_one_forced_start_is_enough(form):
     assert wait_voters(cluster, survivor, 3) == after
 
 
-def test_a_forced_start_does_not_replace_members_that_have_later_writes(form):
-    cluster, _ = started(form, flags=REPAIR)
-    behind, *others = cluster.members
-    behind.stop()
-    wait_voters(cluster, others[0], 3)
-    cluster.client(others[0]).put(b"later", b"write")
-    cluster.wait_level()
-    for member in others:
-        member.stop()
-    behind.flags += ("--force-new-cluster",)
-    behind.start()
-    for member in others:
-        member.start(wait=False).wait_log("2 histories exist")
-        assert not (member.data_dir / "set-aside").exists()
-    assert list(wait_voters(cluster, behind, 1)) == ["m1"]
+def test_a_first_start_beside_etcd_works_as_the_waiting_members_advise(unformed):
+    waiting = [unformed.make(process.kvorum(), ["--auto-repair"]) for _ in range(2)]
+    etcd = unformed.make(process.etcd37())
+    etcd.flags = FAST
+    unformed.members += [*waiting, etcd]
+    for member in unformed.members:
+        member.initial_cluster = listing(unformed.members)
+        member.start(wait=False)
+    for member in waiting:
+        line = member.wait_log("start them once without --auto-join and --auto-repair")
+        assert "--force-new-cluster" not in line
+        assert "restore a backup" not in line
+
+    for flags in (FAST, REPAIR):
+        for member in waiting:
+            member.stop()
+            member.flags = flags
+        unformed.restart_all()
+        wait_voters(unformed, etcd, 3)
 
 
 def test_a_volume_from_before_a_new_founding_stops_no_member(unformed):

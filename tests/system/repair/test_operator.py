@@ -15,7 +15,16 @@ from tests.support import process
 from tests.support.cluster import Cluster
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
-from tests.system.repair.support import JOIN, flip, read, started, wait_replaced, wait_voters, wipe
+from tests.system.repair.support import (
+    JOIN,
+    flip,
+    read,
+    started,
+    wait_removed,
+    wait_replaced,
+    wait_voters,
+    wipe,
+)
 from tests.tools.ctl.conftest import kvorumctl as kvorumctl
 
 pytestmark = pytest.mark.long
@@ -110,6 +119,9 @@ def test_the_best_survivor_has_the_longest_log_also_after_a_restart(form, doctor
     best.stop()
     best.flags += ("--force-new-cluster",)
     best.start()
+    assert f"{best.name} was started with --force-new-cluster" in wait_removed(behind)
+    wipe(behind)
+    behind.start(wait=False)
     wait_voters(cluster, best, 4, without=set(before.values()) - {before[best.name]})
     assert read(cluster, behind, b"missed") == b"by one"
     assert wait_finding(partial(doctor, at(best)), "flags")["member"] == best.name

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from tests.system.repair.support import FAST, REPAIR, read, started, voters, wait_voters
+from tests.system.repair.support import FAST, REPAIR, read, started, voters, wait_removed, wait_voters
 
 pytestmark = pytest.mark.long
 
@@ -30,8 +30,7 @@ def test_a_member_that_an_operator_removed_stays_out_until_its_directory_is_empt
     leader, member = cluster.wait_leader(), cluster.followers()[0]
     cluster.client(leader).member_remove(before[member.name])
     assert member.wait_exit(60) == 0
-    assert member.start(wait=False).wait_exit(60) == 0
-    member.wait_log("permanently removed")
+    assert f"move the data directory of {member.name} away" in wait_removed(member.start(wait=False))
 
     (member.data_dir / "member" / "snap" / "db").write_bytes(b"damaged")
     member.start(wait=False).wait_log("an operator has removed the member")
@@ -51,3 +50,16 @@ def test_a_member_that_was_paused_until_its_removal_returns(form):
     member.resume()
     wait_voters(cluster, leader, 4, without=[before[member.name]])
     assert member.running
+
+
+def test_a_member_that_learns_of_its_removal_while_it_waits_for_a_leader_returns(form):
+    cluster, before = started(form, 4, (*FAST, "--auto-remove-after=1s"))
+    leader, member = cluster.wait_leader(), cluster.followers()[0]
+    member.kill()
+    wait_voters(cluster, leader, 3)
+    for other in cluster.live:
+        other.pause()
+    member.start(wait=False).wait_log("starting a new election")
+    cluster.heal()
+    member.wait_ready()
+    wait_voters(cluster, leader, 4, without=[before[member.name]])

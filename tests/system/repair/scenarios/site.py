@@ -10,7 +10,7 @@ import grpc
 
 from tests.support.client import Client
 from tests.support.waiting import WaitError, wait_until
-from tests.system.repair.support import listing, wait_voters
+from tests.system.repair.support import force, listing, wait_voters
 
 PATIENCE_SECONDS = 60
 UNATTENDED_SECONDS = 5
@@ -26,6 +26,8 @@ class Seen:
     """Acknowledged writes that the member lacks."""
     foreign: frozenset = frozenset()
     """Keys that were written to another cluster."""
+    is_removed: bool = False
+    """Whether the process has exited because it was removed."""
 
 
 class Site:
@@ -75,11 +77,7 @@ class Site:
             member.wait_exit()
 
     def force(self, member):
-        """Start a member once with ``--force-new-cluster``."""
-        flags = member.flags
-        member.flags += ("--force-new-cluster",)
-        self.start(member)
-        member.flags = flags
+        force(member)
 
     def add(self, member, current):
         """Run ``member add`` for an empty member, and start it with the settings that the command prints."""
@@ -95,6 +93,11 @@ class Site:
     def leave_unattended(self):
         """Give self-repair time to do harm. No event announces that it has decided to do nothing."""
         time.sleep(UNATTENDED_SECONDS)
+
+    def leave_to_stop(self, *members):
+        """Let members learn of their removal, which takes a moment in etcd, too. ``observe`` judges them."""
+        with suppress(WaitError):
+            wait_until(lambda: not any(one.running for one in members), "their exit", PATIENCE_SECONDS, 0.1)
 
     # --- what clients expect and see ----------------------------------------------------------------------
 
@@ -136,6 +139,9 @@ class Site:
             sys.stderr.write(f"{member.name} does not serve:\n{member.log_tail(5)}\n")
             if refusal:
                 member.wait_log(refusal)
+            if not member.running:
+                member.wait_exit()  # for the end of its log
+                return Seen(serves=False, is_removed="permanently removed" in str(member.log_records()))
         return seen
 
     def _read(self, member):

@@ -115,7 +115,7 @@ def the_copy_of_a_drill_boots_beside_an_idle_cluster(site):
     drill.peer_port, drill.initial_cluster = host.peer_port, host.initial_cluster
     run_drill(site, drill)
     site.start(drill)
-    site.leave_unattended()
+    site.leave_to_stop(*others)
     site.observe("beside the drill", *others)
     site.kill(*others, drill)
     site.start(*others, host)
@@ -133,8 +133,44 @@ def the_lost_majority_returns_while_the_forced_survivor_is_down(site):
     site.start(*others)
     site.write(others[0])
     site.start(survivor)
-    site.leave_unattended()
+    site.separate(survivor, *others, keys=site.acknowledged(survivor))  # from now on, only its data is right
+    site.leave_to_stop(*others)
     site.observe("both have writes", survivor, *others)
+
+
+@scenario()
+def a_site_returns_after_each_of_two_forced_starts(site):
+    survivor, second, third = site.form()
+    for disaster in ("first", "second"):
+        site.kill(survivor, second, third)
+        site.force(survivor)
+        site.write(survivor)
+        site.start(second, third)
+        site.leave_to_stop(second, third)
+        site.observe(f"after the {disaster} disaster", survivor, second, third)
+        survivor.restart()  # without the flag, so that it works again
+        for member, current in ((second, [survivor]), (third, [survivor, second])):
+            wipe(member)
+            site.add(member, current)
+            site.observe(f"{member.name} is added after the {disaster} disaster", member)
+
+
+@scenario(runs_in_ci=True)
+def a_partition_heals_after_a_forced_start(site):
+    """The old majority never stops, and has a write that the forced start gives up."""
+    survivor, *others = site.form()
+    survivor.stop()
+    kept = set(site.acknowledged(survivor))
+    site.write(others[0])
+    for member in others:
+        member.pause()
+    site.separate(survivor, *others, keys=kept)
+    site.force(survivor)
+    site.write(survivor)
+    for member in others:
+        member.resume()
+    site.leave_to_stop(*others)
+    site.observe("healed", survivor, *others)
 
 
 @scenario()

@@ -1,4 +1,8 @@
-"""An operator is no worse off with self-repair than without it, apart from the listed refusals."""
+"""An operator is no worse off with self-repair than without it, apart from the listed refusals.
+
+A refusal excuses only that a member does not serve. Nothing excuses wrong data, or a member that serves where
+it would have stopped as removed.
+"""
 
 import sys
 from contextlib import closing
@@ -39,6 +43,8 @@ def faults(scenario, program, directory):
             yield f"{step}: {name} has lost {sorted(seen.lost)}"
         if seen.foreign:
             yield f"{step}: {name} serves another cluster's {sorted(seen.foreign)}"
+        if seen.serves and control[step, name].is_removed:
+            yield f"{step}: {name} serves a history that stops without self-repair"
         is_less_available = control[step, name].serves and not seen.serves
         if is_less_available and step not in refusals:
             yield f"{step}: {name} serves only without self-repair"
@@ -53,12 +59,13 @@ def test_self_repair_does_no_harm_when(name, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("name", "fault"),
+    ("commit", "name", "fault"),
     [
-        ("a_removed_host_gets_a_cluster_of_its_own", "serves another cluster's"),
-        ("the_copy_of_a_drill_boots_beside_an_idle_cluster", "serves another cluster's"),
-        ("all_addresses_change_and_a_member_is_forced", "serves only without"),
+        ("c3410197", "a_removed_host_gets_a_cluster_of_its_own", "serves another cluster's"),
+        ("c3410197", "the_copy_of_a_drill_boots_beside_an_idle_cluster", "serves another cluster's"),
+        ("c3410197", "all_addresses_change_and_a_member_is_forced", "serves only without"),
+        ("5d9a5a87", "a_partition_heals_after_a_forced_start", "serves a history that stops"),
     ],
 )
-def test_the_comparison_finds_the_known_faults_of_a_release(name, fault, tmp_path):
-    assert fault in "\n".join(faults(SCENARIOS[name], release("c3410197", tmp_path / "src"), tmp_path))
+def test_the_comparison_finds_the_known_faults_of_a_release(commit, name, fault, tmp_path):
+    assert fault in "\n".join(faults(SCENARIOS[name], release(commit, tmp_path / "src"), tmp_path))
