@@ -73,8 +73,9 @@ class Archiving:
         if not timelines:
             return ""
         return (
-            f"no member has data, but the archive {store.url} has the timeline {max(timelines)}: restore"
-            " it with `kvorumutl archive restore`, or give an empty cluster another --archive-url"
+            f"no member has data, but the archive {store.url} has the timeline {max(timelines)}: check"
+            " --data-dir and the mounts. If the data is lost, restore it with `kvorumutl archive restore`, or"
+            " give an empty cluster another --archive-url"
         )
 
     def archiver(

@@ -202,8 +202,12 @@ def removed_by(remover: PeerStatus, own: PeerStatus) -> Explanation:
     join = f"To continue with the data of {others}, move the data directory of {own.name} away, and start it."
     if own.is_removed:
         return Explanation("an operator has removed it", (Remedy(RemedyKind.EMPTY, (own.name,), join),))
+    if remover is own:
+        cause = "a peer has reported its removal, but none confirms that any longer"
+        text = f"If the report came from a drill's copy that has stopped, restart {own.name} with its files."
+        return Explanation(cause, (Remedy(RemedyKind.RESTART, (own.name,), text),))
     if fork := remover.fork_from(own):
-        kept = [entry.name for entry in own.members if remover.member(entry.id)]
+        kept = [entry.name for entry in remover.members if own.member(entry.id) or entry.id in own.returning]
         cause = (
             f"{kept[0] if kept else f'the cluster of {remover.name}'} was started with --force-new-cluster"
             f" after entry {fork[-1]} of term {fork[0]}, which has removed {own.name}, whose own log ends"

@@ -158,12 +158,14 @@ class Evidence:
     def remover(self) -> PeerStatus | None:
         """A process that has removed this member, at an address that Raft dials. etcd stops for it (rule 3).
 
-        A member of etcd does not count, because it may only be too far behind to list this one.
+        Without self-repair, Raft would also still dial the members that were removed automatically. A member
+        of etcd does not count, because it may only be too far behind to list this one.
         """
         own = self.own
         dialed = {url for entry in own.members if entry.id != own.member_id for url in entry.peer_urls}
         for peer in filter(own.has_cluster_of, self.peers):
-            if peer.has_removed_asker and peer.state != FOREIGN and peer.address in dialed:
+            is_dialed = peer.address in dialed or (own.lets_return(peer) and peer.is_at_listed_address)
+            if is_dialed and peer.has_removed_asker and peer.state != FOREIGN:
                 return peer
         return None
 

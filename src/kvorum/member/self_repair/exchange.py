@@ -180,6 +180,17 @@ class StatusExchange:
             self._healthy_as = None
         return self.last
 
+    async def with_removed(self, responses: Responses, former: Sequence[Urls]) -> Responses:
+        """Add the members at former addresses that were removed as unreachable, and have been forced since.
+
+        Neither side of such a partition dials the other, so both would keep serving after it has healed.
+        """
+        own = self.own()
+        listed = {url for urls in _addresses_in([own]) for url in urls}
+        found = (await self.ask_all(filter(listed.isdisjoint, former))).statuses
+        forced = [peer for peer in found if own.lets_return(peer) and peer.has_removed_asker]
+        return responses._replace(statuses=responses.statuses + forced)
+
     def _awaits_return(self, own: PeerStatus, caller: PeerStatus) -> bool:
         """Note under which ID a caller lists a waiting member, and return whether it is replacing that ID.
 

@@ -3,7 +3,6 @@
 from kvorum.member.self_repair.advice import (
     NO_FLAGS,
     Explanation,
-    continued_without,
     explain,
     histories_beside_leader,
 )
@@ -33,7 +32,7 @@ def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decisio
     """Return the next state and the actions of a running member."""
     own = seen.own
     if seen.told_removed is not None and not evidence.must_rejoin:  # after a restart, it could serve again
-        return become(state, Wait(continued_without(own, seen.silent)))
+        return become(state, Wait(Explanation("it was removed, and asks its peers whether it may return")))
     if ending := _ending(seen, evidence):
         return become(RepairState.ENDED, *ending)
     if state is RepairState.RECOVERING:

@@ -132,7 +132,7 @@ def _final_remover(seen: Observation, evidence: Evidence) -> PeerStatus | None:
     if evidence.remover or told is None or told < limits.REPLACE_AFTER_CHECKS:
         return evidence.remover
     # A member of etcd does not say whether this one may return, but the others have had time to say so.
-    return next((peer for peer in evidence.peers if peer.has_removed_asker), None if seen.silent else own)
+    return next((peer for peer in evidence.same_history if peer.has_removed_asker), own)
 
 
 def _with_other_directory(state: RepairState, seen: Observation) -> Decision:
