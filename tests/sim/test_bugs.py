@@ -45,6 +45,7 @@ FIRST_SEEDS = {
     "recover-without-floor": 5,
     "refuse-long-records": 22,
     "remove-below-three": 5,
+    "serve-after-removal": 2,
     "snapshot-before-commit": 10,
     "snapshot-before-sync": 5,
     "snapshot-index-too-high": 10,
@@ -63,7 +64,7 @@ COSTLY = {
     "commit-index-stays-behind", "hang-up-ends-member", "hash-stops-compaction", "hasty-handshake",
     "keep-ignored-snapshots", "keep-unsynced-commits", "late-lock-call-elsewhere", "members-by-old-users",
     "no-quota", "promote-again", "queued-member-changes", "read-from-before-auth", "snapshot-not-reported",
-    "stop-commits-snapshot",
+    "stop-commits-snapshot", "yield-to-another-history",
 }  # fmt: skip
 """Bugs that take seconds to find. They test the simulator and not the product, so `make slow` runs them."""
 

@@ -22,7 +22,11 @@ def _trace(seed: int, *tasks: str) -> str:
 
 @pytest.mark.parametrize(
     "task",
-    [pytest.param(task, marks=[pytest.mark.slow] if task in IN_PAIRS else []) for task in OPERATOR_TASKS],
+    [
+        pytest.param(task, marks=[pytest.mark.slow] if task in IN_PAIRS else [])
+        for task in OPERATOR_TASKS
+        if task != "force"
+    ],
 )
 def test_a_task_ends_with_full_strength(task: str) -> None:
     assert _trace(1, task).count("the cluster has its full strength") == 2
@@ -45,11 +49,14 @@ def test_an_unknown_task_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
     assert "no task rest" in capsys.readouterr().err
 
 
-def test_two_histories_that_meet_both_serve_until_the_operator_chooses() -> None:
-    meeting, choice = _trace(1, "force").split("operator: connects", 1)[1].split("operator: stops", 1)
-    assert "restarts" not in meeting
-    assert "choose a history" in choice
+def test_the_old_majority_exits_beside_a_forced_member_and_its_advice_helps() -> None:
+    meeting, choice = _trace(1, "force").split("operator: connects", 1)[1].split("gets an empty disk", 1)
+    assert meeting.count("was removed, and stops") == 2
+    assert "set the member's old files aside" not in meeting
+    assert "the cluster has its full strength" in choice
 
 
 def test_a_drill_on_a_forced_survivor_follows_the_advice_of_the_refusal() -> None:
-    assert "deletes the file identity" in _trace(9, "force", "drill")
+    drill = _trace(2, "force", "drill").split("deletes the file identity")[1]
+    assert drill.count("was removed, and stops") == 2
+    assert "gets an empty disk" not in drill, "a restart is enough after the copy has gone"

@@ -45,6 +45,23 @@ def test_a_short_outage_is_tolerated_and_an_exempt_one_is_counted() -> None:
     assert compare(_outcome(Service.NONE, is_unannounced_copy=True), control) == ("unannounced-copy",)
 
 
+@pytest.mark.parametrize(
+    "outcome",
+    [
+        _outcome(Service.CORRECT),
+        _outcome(Service.CORRECT, waits_beside_other_history=True),
+        _outcome(Service.INCOMPLETE, is_beside_refused_force=True),
+    ],
+)
+def test_a_host_must_not_serve_while_it_exits_as_removed_in_the_control(outcome: ServiceRecord) -> None:
+    """The survivor lacks a write in the control, which must not excuse the second history."""
+    samples = {"m1": Sample(Service.NONE, exits_as_removed=True), "m2": Sample(Service.INCOMPLETE)}
+    control = ServiceRecord([samples] * TOLERATED_SECONDS)
+    with pytest.raises(ViolationError, match="serves-removed"):
+        compare(outcome, control)
+    assert compare(_outcome(Service.CORRECT, has_joined_empty=True), control) == ()
+
+
 def test_the_manual_lists_each_exemption_with_its_reason() -> None:
     section = MANUAL.read_text().split("\n## Where self-repair serves less\n")[1].split("\n## ")[0]
     rows = [line for line in section.splitlines() if line.startswith("| `")]

@@ -6,6 +6,7 @@ with the files that the last run left on the disk.
 """
 
 import asyncio
+import math
 import os
 import shutil
 from collections.abc import Callable, Sequence
@@ -59,6 +60,8 @@ EXIT_SECONDS: Final = (0.0, 0.002, 0.2)
 """How long a process may still run after a failure. A real one needs a few turns of its loop."""
 EMBEDDED_SHARE: Final = 0.3
 """The share of failures after which a member stops in order, and does not exit."""
+EXIT_CYCLE_SECONDS: Final = 4.0
+"""Within this time, a removed member that its supervisor restarts has exited again."""
 
 FRAGMENT_BYTES: Final = 200
 """Size limit of responses for watches that ask for fragments: a few events."""
@@ -127,6 +130,9 @@ class SimulatedMember:
         """Whether the member has failed below a mount, and begins again only when its own files are back."""
         self.start_error = ""
         """Why the last start with self-repair has failed, if it has."""
+        self.exit_advice = ""
+        """The advice that the member has logged when it last exited as removed."""
+        self._stayed_out_at = -math.inf
         self.removed = False
         """Whether the member was removed from the cluster. It never starts again."""
         self.calls: Final[dict[object, Callable[[], None]]] = {}
@@ -148,6 +154,11 @@ class SimulatedMember:
         """The member's process. With self-repair, it exists before ``running``."""
         run = self.running or self.self_repair
         return None if run is None else run.process
+
+    @property
+    def exits_as_removed(self) -> bool:
+        """Whether the member has just exited as removed, and so may do that at each start."""
+        return self._cluster.loop.now < self._stayed_out_at + EXIT_CYCLE_SECONDS
 
     def commit_in_files(self) -> int:
         """Return the commit index that a program finds in the log's files now."""
@@ -417,7 +428,8 @@ class SimulatedMember:
             self.self_repair.shell.removed()
 
     def stay_out(self) -> None:
-        """Stop the member, because its node learned that it was removed."""
+        """Stop the member, because it has learned that it was removed. Without a node, its start fails."""
+        self._stayed_out_at = self._cluster.loop.now
         running = self.running
         if running is not None and running.process.alive:
             running.process.end()

@@ -25,7 +25,7 @@ REPAIR_FAULTS: Final = (
 OPERATOR_TASKS: Final = (
     "move", "old_copy", "roll_back", "roll_back_unseen", "mount_late", "never_mount", "clone", "restore",
     "lose_verdict", "mistype", "remove_and_add", "replace_host", "force", "force_a_copy", "drill",
-    "reuse_host", "change_address", "change_all_addresses", "mount_over", "fill_disk",
+    "reuse_host", "change_address", "change_all_addresses", "mount_over", "fill_disk", "lose_site",
 )  # fmt: skip
 """Every task of ``operator/tasks.py``."""
 OPERATOR_DEFAULTS: Final[dict[str, Any]] = {

@@ -327,7 +327,7 @@ class Run:
                 cluster.crashed(member, power=False)
         survivor.removed = False
         cluster.raft_checker.forget_uncommitted(survivor.id)
-        cluster.oracle.promotions[survivor.id] += 1  # a learner promotes itself
+        cluster.oracle.forced_id = survivor.id
         survivor.start(alone=True)
         await asyncio.sleep(ALONE_SECONDS)
 

@@ -58,6 +58,8 @@ class _TraceOutput:
     def write(self, level: int, line: bytes) -> None:
         """Add a line to the trace. An unexpected error ends the run, unless the disk has caused it."""
         fields = json.loads(line)
+        if fields["msg"].startswith("the member stops"):
+            self._member.exit_advice = fields["advice"]
         text = ": ".join(str(fields[key]) for key in ("msg", "name", "reason", "error") if key in fields)
         text = f"{self._member.name}: {text}".replace(self._cluster.directory, "")
         self._cluster.trace.note(text)
@@ -112,7 +114,9 @@ class SimulatedRepair:
         except (*DISK_ERRORS, DamageError, BootstrapError) as error:
             member.start_error = str(error)
             text = f"{member.name} cannot start: {error}".replace(cluster.directory, "")
-            if not (member.machine.has_fault or cluster.repair_checker.is_harmed(member)):
+            checker = cluster.repair_checker
+            is_out = member.exits_as_removed and member.id in checker.removed | checker.forced_out
+            if not (is_out or member.machine.has_fault or checker.is_harmed(member)):
                 raise ViolationError("recovery", text) from error
             cluster.trace.fault(text)
             self.die(power=member.machine.loses_power)

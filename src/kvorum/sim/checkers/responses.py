@@ -47,7 +47,7 @@ from kvorum.proto.rpc_pb2 import (
     TxnResponse,
 )
 from kvorum.raft.codec import conf_change_of
-from kvorum.raft.types import ENTRY_CONF_CHANGE, ENTRY_NORMAL, Entry
+from kvorum.raft.types import CONF_CHANGE_ADD_LEARNER_NODE, ENTRY_CONF_CHANGE, ENTRY_NORMAL, Entry
 from kvorum.server import requests
 from kvorum.sim.checkers.entries import request_of
 from kvorum.sim.checkers.model import COMPACTED, FUTURE, Answer, Model
@@ -144,6 +144,9 @@ class Oracle:
         """Revoked leases, each with the number of the operation that revoked it (0: the lease expired)."""
         self.promotions: Final[Counter[int]] = Counter()
         """For each learner, the number of requests to promote it that have no entry yet."""
+        self.forced_id = 0
+        """The member that was started with ``--force-new-cluster``. A learner then promotes itself."""
+        self._learners: Final[set[int]] = set()
         self._by_id: Final[dict[int, list[Operation]]] = {}
         self._floor = 0
         self._shown: Final[dict[str, int]] = {}
@@ -286,7 +289,7 @@ class Oracle:
         Returns the client's operation, if any.
         """
         data = entry.data
-        if entry.type == ENTRY_CONF_CHANGE:
+        if entry.type != ENTRY_NORMAL:
             self._count_promotions(entry)
         if entry.type != ENTRY_NORMAL or not data:
             self.model.apply(entry, None)
@@ -319,10 +322,14 @@ class Oracle:
     def _count_promotions(self, entry: Entry) -> None:
         """Check that the log has at most one entry for each request to promote a learner."""
         for step in decode_steps(conf_change_of(entry)):
-            if step.is_promotion:
-                if not self.promotions[step.member_id]:
+            if step.kind == CONF_CHANGE_ADD_LEARNER_NODE:
+                self._learners.add(step.member_id)
+            elif step.is_promotion and entry.type == ENTRY_CONF_CHANGE:
+                if self.promotions[step.member_id]:
+                    self.promotions[step.member_id] -= 1
+                elif step.member_id != self.forced_id or step.member_id not in self._learners:
                     raise ViolationError("membership", f"entry {entry.index} repeats a promotion")
-                self.promotions[step.member_id] -= 1
+                self._learners.discard(step.member_id)
 
 
 def _logged_forms(request: ProtobufMessage) -> list[ProtobufMessage]:

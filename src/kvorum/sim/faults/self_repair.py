@@ -327,12 +327,18 @@ class RepairFaults:
         self._cluster.spawn(remove())
 
     def _replace_disks(self) -> None:
-        """Empty the directory of each member that an operator has removed, or that has raised the alert."""
+        """Empty the directory of each member that an operator has removed, or that asks for it."""
         for member in self._members:
             repair = None if member.self_repair is None else member.self_repair.shell
             problems = member.running.node.problems if member.running else repair and repair.problems
             has_alert = bool(problems and any(one.kind == REPAIR_LIMIT for one in problems.current()))
-            if (has_alert or member.name in self._checker.barred) and not member.before_start:
+            advice = [member.exit_advice, *(one.advice for one in (problems.current() if problems else ()))]
+            wanted = f"move the data directory of {member.name} away"
+            is_forced_out = member.id in self._checker.forced_out and any(wanted in one for one in advice)
+            if (
+                has_alert or is_forced_out or member.name in self._checker.barred
+            ) and not member.before_start:
+                member.exit_advice = ""
                 self._checker.barred.discard(member.name)
                 self._when_stopped(member, "gets a new disk from an operator", member.volume.wipe)
 
@@ -392,7 +398,7 @@ class RepairFaults:
         self._note(f"an operator starts {survivor.name} with --force-new-cluster")
         cluster.crashed(survivor, power=False)
         checker.may_force = survivor
-        cluster.oracle.promotions[survivor.id] += 1  # a learner promotes itself
+        cluster.oracle.forced_id = survivor.id
         checker.forced_out.update({*checker.listed, *(one.id for one in self._members)} - {survivor.id})
         raft_checker.forget_uncommitted(survivor.id)
         survivor.config = replace(survivor.config, force_new_cluster=True)

@@ -4,6 +4,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from kvorum.cluster.peer.gate import PeerGate
+from kvorum.member.cluster_services import PeerCallbacks
+from kvorum.member.migrate import force_new_cluster
 from kvorum.member.scrub import record
 from kvorum.member.self_repair import (
     admission_planner,
@@ -65,9 +67,24 @@ def _call_former_members(original: Function) -> Function:
     return observe
 
 
-def _prefer_forced_history(_original: Function) -> Any:
-    return property(lambda self: not any(peer.fork_from(self.own) for peer in self.other_history))
+def _forget_fork(original: Function) -> Function:
+    return lambda member_id, *, may_return, **_fork: original(member_id, may_return=may_return)
 
+
+def _only_without_repair(original: Function) -> Function:
+    return lambda callbacks: None if callbacks._gate.run else original(callbacks)
+
+
+def _none_property(_original: Function) -> Any:
+    return property(lambda _self: None)
+
+
+_FOLLOW_SURVIVOR: Final = (
+    (force_new_cluster, "removing", _forget_fork),
+    (evidence, "differ", always_false),
+    (evidence.Evidence, "_has_other_history", always_false),
+)
+"""Members take a forced start for an automatic removal by their own history."""
 
 OPERATOR_BUGS: Final = {
     "ignore-unreadable-verdict": Bug(
@@ -98,7 +115,10 @@ OPERATOR_BUGS: Final = {
     ),
     "join-without-proof": Bug(
         "a member sets its files aside for a quorum that lacks some of their writes",
-        tuple((module, "missing_proof", always_false) for module in (planner, plan_start, admission_planner)),
+        (
+            *_FOLLOW_SURVIVOR,
+            *((module, "missing_proof", always_false) for module in (planner, plan_start, admission_planner)),
+        ),
         ("lost-write",), 20, _doing("force"),
     ),
     "drop-a-refused-force": Bug(
@@ -107,9 +127,17 @@ OPERATOR_BUGS: Final = {
         ("force-ignored",), 10, _doing("force_a_copy", paired=True, idle=True),
     ),
     "yield-to-another-history": Bug(
-        "a quorum stops serving when the copy from a recovery drill appears",
-        ((evidence.Evidence, "can_continue", _prefer_forced_history),),
-        ("quorum-stopped",), 10, _doing("drill", paired=True, idle=True),
+        "members set their logs aside, and follow the copy from a recovery drill",
+        _FOLLOW_SURVIVOR,
+        ("foreign-data",), 10, _doing("drill", paired=True, idle=True),
+    ),
+    "serve-after-removal": Bug(
+        "the old majority keeps serving beside a survivor that was forced",
+        (
+            (PeerCallbacks, "removed_from_cluster", _only_without_repair),
+            (evidence.Evidence, "remover", _none_property),
+        ),
+        ("serves-removed",), 10, _doing("lose_site", paired=True, idle=True),
     ),
     "claim-a-former-address": Bug(
         "a cluster takes in the empty host at an address of its old --initial-cluster",

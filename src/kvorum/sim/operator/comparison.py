@@ -14,6 +14,9 @@ from kvorum.sim.trace import ViolationError
 TOLERATED_SECONDS: Final = 8
 """For so long, a host may serve in the control alone. Elections take random times, and a member with
 self-repair waits up to five election timeouts for its peers before it starts."""
+REMOVAL_SECONDS: Final = 3
+"""For so long, a host may still serve after it has exited as removed in the control. Members dial each other
+at different moments in the two runs."""
 
 
 class Service(Enum):
@@ -42,7 +45,11 @@ class Sample:
     waits_beside_other_history: bool = False
     """Whether it waits for that reason, after the operator has made a second history possible."""
     is_outdated_among_etcd: bool = False
-    is_idle_drill_beside_etcd: bool = False
+    exits_as_removed: bool = False
+    has_joined_empty: bool = False
+    """Whether it has a new ID after the loss of its files, and so serves another member's history."""
+    is_beside_refused_force: bool = False
+    """Whether a member was forced beside a leader, and none runs as a cluster of its own."""
 
 
 @final
@@ -67,12 +74,11 @@ class ServiceRecord:
 
 
 class Exemption(NamedTuple):
-    """A situation in which self-repair deliberately does worse. ``applies`` gets both runs' samples."""
+    """A situation in which self-repair deliberately does not serve. ``applies`` gets both runs' samples."""
 
     applies: Callable[[Sample, Sample], bool]
     situation: str
     reason: str
-    excuses: tuple[Service, ...] = (Service.NONE,)
 
 
 EXEMPTIONS: Final = {
@@ -113,17 +119,8 @@ EXEMPTIONS: Final = {
         " the others their quorum.",
         "A restart would exchange the member's newer files for the older ones on the volume.",
     ),
-    "drill-beside-etcd": Exemption(
-        lambda sample, _control: sample.is_idle_drill_beside_etcd,
-        "A forced copy boots at a member's address, in an idle cluster whose quorum needs a member of etcd."
-        " That member exits as removed, and the others follow the copy and serve its data. This lasts"
-        " after the copy has stopped.",
-        "Without a quorum or an entry beyond the fork, this looks exactly like a real recovery. The former"
-        " data stays in `set-aside` and on the member of etcd.",
-        excuses=(Service.FOREIGN, Service.NONE),
-    ),
 }
-"""All deliberate exceptions. ``docs/design/simulator.md`` has the same table. None excuses a lost write."""
+"""All deliberate exceptions. ``docs/design/simulator.md`` has the same table. None excuses wrong data."""
 
 
 def compare(repaired: ServiceRecord, control: ServiceRecord) -> tuple[str, ...]:
@@ -132,26 +129,36 @@ def compare(repaired: ServiceRecord, control: ServiceRecord) -> tuple[str, ...]:
         raise ViolationError("program", "the operator has made different choices in the two runs")
     used: set[str] = set()
     for checker, service in (("foreign-data", Service.FOREIGN), ("lost-write", Service.INCOMPLETE)):
-        if control.find(service):
-            continue
-        for second, name, sample in repaired.find(service):
-            if not (exemption := _exemption(sample, Sample(Service.CORRECT))):
-                what = f"{name} {service.value} in second {second} of the task, but only with self-repair"
-                raise ViolationError(checker, what)
-            used.add(exemption)
+        if (wrong := repaired.find(service)) and not control.find(service):
+            second, name, _ = wrong[0]
+            what = f"{name} {service.value} in second {second} of the task, but only with self-repair"
+            raise ViolationError(checker, what)
     if repaired.destroyed and not control.destroyed:
         raise ViolationError("lost-write", f"{repaired.destroyed} writes survive only without self-repair")
     for name in sorted({name for samples in repaired.seconds for name in samples}):
+        _check_removal(name, repaired, control)
         used |= _compare_service(name, repaired, control)
     return tuple(sorted(used))
 
 
 def _exemption(sample: Sample, control: Sample) -> str:
     """Return the name of the first exemption that applies, or an empty text."""
-    for name, row in EXEMPTIONS.items():
-        if sample.service in row.excuses and row.applies(sample, control):
-            return name
-    return ""
+    return next((name for name, row in EXEMPTIONS.items() if row.applies(sample, control)), "")
+
+
+def _check_removal(name: str, repaired: ServiceRecord, control: ServiceRecord) -> None:
+    """Check that a host does not serve while it exits as removed in the control."""
+    seconds: list[int] = []
+    for second, pair in enumerate(zip(repaired.seconds, control.seconds, strict=False)):
+        sample, other = (samples.get(name) for samples in pair)
+        if not (sample and other) or sample.service is Service.NONE or sample.has_joined_empty:
+            continue
+        is_only_history = sample.is_beside_refused_force and sample.service is Service.CORRECT
+        if other.exits_as_removed and other.service is Service.NONE and not is_only_history:
+            seconds.append(second)
+    if len(seconds) > REMOVAL_SECONDS:
+        what = f"{name} exits as removed only without self-repair, from second {seconds[0]} of the task"
+        raise ViolationError("serves-removed", what)
 
 
 def _compare_service(name: str, repaired: ServiceRecord, control: ServiceRecord) -> set[str]:

@@ -15,10 +15,20 @@ from kvorum.telemetry.problems import Problem
 
 READING_SECONDS: Final = 5.0
 """For so long, neither the hosts nor the advice must change before the operator acts."""
-_ABOUT_ITSELF: Final = (RemedyKind.RESTART, RemedyKind.EMPTY, RemedyKind.STOP_CLONE, RemedyKind.REPLACE_DISK)
+_ABOUT_ITSELF: Final = (
+    RemedyKind.RESTART,
+    RemedyKind.EMPTY,
+    RemedyKind.STOP_CLONE,
+    RemedyKind.STOP_FORCED,
+    RemedyKind.REPLACE_DISK,
+)
 
 
 def _advice_of(host: SimulatedMember) -> Explanation | None:
+    if host.exits_as_removed and f"move the data directory of {host.config.name} away" in host.exit_advice:
+        return Explanation(
+            "it was removed", (Remedy(RemedyKind.EMPTY, (host.config.name,), host.exit_advice),)
+        )
     waits = [] if host.self_repair is None else host.self_repair.shell.waits
     return next((one.why for one in waits if one.why.remedies), None)
 
@@ -30,7 +40,7 @@ def _problems(host: SimulatedMember) -> list[Problem]:
 
 
 def _has_printed(host: SimulatedMember, advice: Explanation) -> bool:
-    return any(problem.advice == advice.advice for problem in _problems(host))
+    return advice.advice in (host.exit_advice, *(problem.advice for problem in _problems(host)))
 
 
 def _text(remedies: tuple[Remedy, ...]) -> str:
@@ -51,6 +61,8 @@ class Remedies:
         """Take at most one remedy. Call it regularly."""
         hosts, now = self._hosts, self._hosts.cluster.loop.now
         advice = {one: why for one in (*hosts.members, *hosts.clones) if (why := _advice_of(one))}
+        # The advice of the others changes with each restart of a member that exits.
+        advice = {one: why for one, why in advice.items() if one.exits_as_removed} or advice
         if (remedies := {host: why.remedies for host, why in advice.items()}) != self._last:
             self._last, self._since = remedies, now
         if now < max(self._since, hosts.changed_at) + READING_SECONDS:
@@ -59,7 +71,7 @@ class Remedies:
         self._end_mounts()
         for host, why in hosts.dice.sample(list(advice.items()), len(advice)):
             for remedy in why.remedies if _has_printed(host, why) else ():
-                if self._take(host, remedy, why.cause):
+                if self._take(host, remedy, why):
                     hosts.note(f"operator: has followed the advice of {host.name}: {_text((remedy,))}")
                     self._since = now
                     return
@@ -84,26 +96,31 @@ class Remedies:
                 what = f"{one.name} advises {_text(last[one])}, but {other.name} {_text(last[other])}"
                 raise ViolationError("same-advice", what)
 
-    def _take(self, host: SimulatedMember, remedy: Remedy, cause: str) -> bool:
+    def _take(self, host: SimulatedMember, remedy: Remedy, why: Explanation) -> bool:
         """Carry out a remedy, and return whether it applies."""
-        hosts = self._hosts
+        hosts, cause = self._hosts, why.cause
         named = [one for one in hosts.members if one.config.name in remedy.names]
         match remedy.kind:
             case _ if host in hosts.clones:
                 hosts.stop(host)
-            case RemedyKind.START | RemedyKind.FINISH:
+            case RemedyKind.START | RemedyKind.FINISH | RemedyKind.FOUND:
                 return any(map(hosts.bring_back, named or hosts.members))
             case RemedyKind.CONFIRM_COPY if not any(one.name in hosts.round.lost for one in named):
                 for one in named:
                     one.volume.unlink(str(one.config.member_path / IDENTITY_FILE))
             case RemedyKind.FORCE if not hosts.is_healthy:
                 hosts.force(named[0])
+                if hosts.dice.random() < 0.5:  # otherwise the others exit, and repeat this part of the advice
+                    self._empty([one for one in hosts.members if one is not named[0]], cause)
+            case RemedyKind.NEWER_FILES if not hosts.is_healthy:
+                if not any(map(hosts.bring_back, named)):
+                    self._empty(named, cause)
             case RemedyKind.REPAIR if not hosts.is_healthy:
                 return self._force_instead(remedy)
             case RemedyKind.CHOOSE:
                 self._choose(cause)
             case RemedyKind.EMPTY:
-                self._empty([host], cause)
+                self._empty(self._forced_by_mistake(host, why) or [host], cause)
             case RemedyKind.UPDATE_MEMBER if hosts.cluster.leader() is not None:
                 hosts.cluster.spawn(member_update(hosts, (named or [host])[0]))
             case RemedyKind.RESTART:
@@ -115,6 +132,15 @@ class Remedies:
             case _:
                 return False
         return True
+
+    def _forced_by_mistake(self, host: SimulatedMember, why: Explanation) -> list[SimulatedMember]:
+        """Return the members that a removed one offers to stop instead, if it has more writes than they."""
+        hosts, required = self._hosts, self._writes.required
+        if not hosts.round.is_forked or (offer := re.search(r"stop (.*?) instead", why.advice)) is None:
+            return []
+        forced = [one for one in hosts.members if one.config.name in offer[1].split(", ")]
+        best = max((*forced, host), key=lambda one: len(hosts.keys_of(one) & required))
+        return forced if best is host else []
 
     def _force_instead(self, remedy: Remedy) -> bool:
         """Take the alternative to ``kvorumutl repair``, which is not simulated."""

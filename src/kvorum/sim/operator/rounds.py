@@ -34,6 +34,10 @@ def _can_describe_log(host: SimulatedMember) -> bool:
     return host.config.auto_repair and host.volume.exists(str(host.config.wal_path))
 
 
+def _has_left_all(host: SimulatedMember) -> bool:
+    return host.running is not None and len(host.running.node.cluster.members) == 1
+
+
 @final
 class Rounds:
     """One run with an operator."""
@@ -94,17 +98,17 @@ class Rounds:
 
     async def _keep_sampling(self, outcome: ServiceRecord) -> None:
         hosts = self._hosts
+        first_ids = {host: host.id for host in hosts.members}
         while True:
             hosts.check_mounted_volumes()
             outcome.seconds.append({})
             for host in (*hosts.members, *hosts.clones):
                 if host not in hosts.stopped:
-                    self._cluster.spawn(self._sample(host, outcome.seconds[-1]))
+                    self._cluster.spawn(self._sample(host, first_ids.get(host, 0), outcome.seconds[-1]))
             await asyncio.sleep(1.0)
 
-    async def _sample(self, host: SimulatedMember, samples: dict[str, Sample]) -> None:
-        hosts, done, profile = self._hosts, self._hosts.round, self._cluster.profile
-        is_idle_drill = profile.idle and profile.operator_tasks[0] == "drill"
+    async def _sample(self, host: SimulatedMember, first_id: int, samples: dict[str, Sample]) -> None:
+        hosts, done = self._hosts, self._hosts.round
         reached = [member for member in hosts.reached_by(host) if member not in hosts.stopped]
         trusted = {member.name for member in reached} - done.lost - done.copied - done.unmounted
         is_copy = host in hosts.clones or host.name in done.copied & done.unannounced
@@ -121,7 +125,10 @@ class Rounds:
             or (bool(waiting) and 2 * (len(reached) - len(waiting)) <= len(hosts.members)),
             waits_beside_other_history=(done.is_forked or done.has_new_ids)
             and state is RepairState.OTHER_HISTORY,
-            is_idle_drill_beside_etcd=is_idle_drill and profile.etcd_members >= profile.members // 2,
+            exits_as_removed=host.exits_as_removed,
+            has_joined_empty=host.id != first_id and host.name in done.lost | done.unmounted,
+            is_beside_refused_force=bool(done.forced_beside_leader)
+            and not any(map(_has_left_all, hosts.members)),
             is_outdated_among_etcd=is_among_etcd and (host.name in done.lost or done.has_new_ids),
         )
 

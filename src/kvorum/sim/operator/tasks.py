@@ -315,6 +315,9 @@ class OperatorTasks:
         if self._maybe():
             hosts.stop(host)
             await hosts.pause()  # so it may lack writes
+            profile = self._cluster.profile
+            if profile.paired and not profile.idle:  # in both runs, however long an election takes
+                await asyncio.sleep(NOTICE_SECONDS)
             hosts.stop(*others)
             if self._maybe():  # a real loss, in which the operator picks the worse of two survivors
                 for lost in others[1:]:
@@ -323,6 +326,38 @@ class OperatorTasks:
             hosts.isolate(host)
         hosts.force(host)
         await hosts.pause()
+
+    async def lose_site(self) -> None:
+        """Force the last member. The others have stopped or are cut off, and return in any order."""
+        hosts, (survivor, *site) = self._hosts, self._hosts.some(len(self._hosts.members))
+        hosts.round.is_forked = True
+        if self._maybe():  # so that the survivor or an old member has a shorter log
+            behind, other = hosts.some(2)
+            hosts.stop(behind)
+            await asyncio.sleep(EXCHANGE_SECONDS)
+            await self._put_in_step(other)
+        hosts.isolate(survivor)
+        hosts.stop(*self._dice.choice((site, site, site[:1], [], [])))
+        for _ in range(self._dice.choice((1, 1, 2))):
+            hosts.force(survivor)
+            await asyncio.sleep(NOTICE_SECONDS)
+            await self._put_in_step(survivor)
+            if self._maybe():  # after an ordinary start, the flag takes effect again
+                hosts.stop(survivor)
+                hosts.start(survivor)
+                await asyncio.sleep(EXCHANGE_SECONDS)
+        if self._dice.random() < 0.3:  # the site has its power back before its network
+            hosts.start(*site)
+            await asyncio.sleep(NOTICE_SECONDS)
+        are_together = self._maybe()
+        for host in self._dice.sample(site, len(site)):
+            hosts.bring_back(host)
+            if not are_together:
+                await hosts.pause()
+
+    async def _put_in_step(self, host: SimulatedMember) -> None:
+        """Write a key. That takes equally long in both runs of a pair."""
+        await asyncio.gather(self._writes.put(host), asyncio.sleep(self._cluster.profile.patience_seconds))
 
     # --- addresses ------------------------------------------------------------------------------------------
 
@@ -366,8 +401,10 @@ class OperatorTasks:
 
     # --- second clusters ------------------------------------------------------------------------------------
 
-    async def _run_second_cluster(self, host: SimulatedMember, *, is_forced: bool) -> None:
-        """Run a host as a cluster of its own, and write to it. The first cluster must not be disturbed."""
+    async def _run_second_cluster(
+        self, host: SimulatedMember, *, is_forced: bool, is_dialed: bool = False
+    ) -> None:
+        """Run a host as a cluster of its own, and write to it. Only members that dial it may stop."""
         hosts = self._hosts
         others = {member: member.running for member in hosts.members if member is not host}
         hosts.separate.setdefault(host, hosts.keys_of(host))
@@ -380,7 +417,7 @@ class OperatorTasks:
             if await self._writes.sample(host) is Service.FOREIGN:
                 raise ViolationError("foreign-data", f"{host.name} has become part of the first cluster")
             for member, running in others.items():
-                if member.running is not running:
+                if member.running is not running and not is_dialed:
                     raise ViolationError("quorum-stopped", f"{member.name} has stopped beside {host.name}")
         hosts.stop(host)
 
@@ -409,11 +446,12 @@ class OperatorTasks:
             host.volume.unlink(str(host.config.member_path / IDENTITY_FILE))
             await self._run_second_cluster(host, is_forced=True)
         hosts.bring_back(host)
-        await self._run_second_cluster(host, is_forced=False)
+        await self._run_second_cluster(host, is_forced=False, is_dialed=True)
         del hosts.separate[host]
         hosts.note(f"operator: {host.name} gets its real files back")
         host.volume.restore(real, leaves_trace=False)
-        hosts.start(host)
+        hosts.stop(*hosts.members)  # the copy has stopped the others, and a restart must be all they need
+        hosts.start(*hosts.members)
 
     async def reuse_host(self) -> None:
         """Remove a member, and run a new cluster at its address, which the others' flags still list."""

@@ -40,6 +40,8 @@ class WriteChecker:
         """The keys that were sent to a second cluster."""
         self._unreported: dict[tuple[SimulatedMember, SimulatedMember], float] = {}
         """Since when two members serve different histories, and do not both report that."""
+        self._removed_since: dict[SimulatedMember, float] = {}
+        """Since when a member serves although it reaches a peer that has removed it."""
 
     @property
     def required(self) -> set[bytes]:
@@ -95,10 +97,9 @@ class WriteChecker:
         while True:
             await asyncio.sleep(1.0)
             hosts.check_mounted_volumes()
-            conflicts, now = (
-                self._conflicts(await self._read_all(list(hosts.members))),
-                self._cluster.loop.now,
-            )
+            served = await self._read_all(list(hosts.members))
+            self._check_removed(list(served))
+            conflicts, now = self._conflicts(served), self._cluster.loop.now
             self._unreported = {
                 pair: self._unreported.get(pair, now)
                 for pair in conflicts
@@ -108,6 +109,19 @@ class WriteChecker:
                 if now > since + REPORT_SECONDS:
                     what = f"{first.name} and {second.name} serve different keys, and do not both report that"
                     raise ViolationError("two-histories", what)
+
+    def _check_removed(self, serving: list[SimulatedMember]) -> None:
+        now = self._cluster.loop.now
+        self._removed_since = {
+            host: self._removed_since.get(host, now)
+            for host in serving
+            if any(_has_removed(peer, host) for peer in self._hosts.reached_by(host))
+        }
+        for host, since in self._removed_since.items():
+            if now > since + NOTICE_SECONDS:
+                raise ViolationError(
+                    "serves-removed", f"{host.name} serves beside a peer that has removed it"
+                )
 
     async def _read_all(self, hosts: list[SimulatedMember]) -> dict[SimulatedMember, RangeResponse]:
         responses = zip(hosts, await asyncio.gather(*map(self.read, hosts)), strict=True)
@@ -146,6 +160,15 @@ class WriteChecker:
         self.restored = set()
         self._hosts.excused.difference_update(_history(served[members[0]]))
         return True
+
+
+def _has_removed(peer: SimulatedMember, host: SimulatedMember) -> bool:
+    """Return whether a host dials a peer that refuses it as removed."""
+    if peer.running is None or host.running is None:
+        return False
+    own, other = host.running.node.cluster, peer.running.node.cluster
+    is_dialed = any(str(peer.config.advertise_peer_urls[0]) in one.peer_urls for one in own.listed())
+    return is_dialed and own.id == other.id and other.is_removed(host.id)
 
 
 def _reports_history(host: SimulatedMember) -> bool:
