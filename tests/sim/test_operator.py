@@ -50,10 +50,10 @@ def test_an_unknown_task_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_the_old_majority_exits_beside_a_forced_member_and_its_advice_helps() -> None:
-    meeting, choice = _trace(1, "force").split("operator: connects", 1)[1].split("gets an empty disk", 1)
+    meeting = _trace(1, "force").split("operator: connects", 1)[1]
     assert meeting.count("was removed, and stops") == 2
     assert "set the member's old files aside" not in meeting
-    assert "the cluster has its full strength" in choice
+    assert "empty the directory" in meeting
 
 
 def test_a_drill_on_a_forced_survivor_follows_the_advice_of_the_refusal() -> None:
