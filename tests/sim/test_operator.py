@@ -53,7 +53,7 @@ def test_the_old_majority_exits_beside_a_forced_member_and_its_advice_helps() ->
     meeting = _trace(1, "force").split("operator: connects", 1)[1]
     assert meeting.count("was removed, and stops") == 2
     assert "set the member's old files aside" not in meeting
-    assert "empty the directory" in meeting
+    assert ": EMPTY" in meeting
 
 
 def test_a_drill_on_a_forced_survivor_follows_the_advice_of_the_refusal() -> None:

@@ -7,7 +7,14 @@ can check.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+# Better ways than a forced start or a restore.
+FIRST_START: Final = "Start all members of --initial-cluster, or finish restoring them."
+RETURN_TO_NEWER_FILES: Final = (
+    "Give every member the --data-dir, --wal-dir and volume with which it last served. Only if the newer"
+    " files of {} are permanently lost, move the older ones away, so that a survivor can be named."
+)
 
 
 class Survivor(NamedTuple):

@@ -7,7 +7,7 @@ paste, because it has a condition that only the operator can check.
 from collections.abc import Sequence
 from typing import Final
 
-from kvorum.base.survivors import Survivor, last_resort, ranked
+from kvorum.base.survivors import FIRST_START, RETURN_TO_NEWER_FILES, Survivor, last_resort, ranked
 from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import Trouble, name_of, names_of, printable
 from kvorum.diagnosis.repair_status import BLANK, RETIRED, has_flags
@@ -43,20 +43,14 @@ def _better_files(facts: Facts, seen: Sequence[RepairStatus]) -> str:
     listed, present = {one.id for one in newest.members}, {one.member_id for one in seen}
     absent = {one.name for one in newest.members if not one.is_learner and one.id not in present}
     if outdated := [one for one in seen if one.name in absent and one.member_id not in {0, *listed}]:
-        return (
-            f"{_names(outdated)} had newer files, under a later ID. Give every member the --data-dir,"
-            " --wal-dir and volume with which it last served. Only if the newer files are permanently lost,"
-            " move the older ones away, so that a survivor can be named."
-        )
+        names = _names(outdated)
+        return f"{names} had newer files, under a later ID. {RETURN_TO_NEWER_FILES.format(names)}"
     undescribed = [one for one in facts.members if one.repair is None]  # such as etcd
     if ahead := [one for one in undescribed if one.status and one.status.raft_index > newest.last_index]:
         return f"Keep the data of {names_of(ahead)}, which is newer, and base any recovery on it."
     has_served = any(one.is_damaged or any(entry.client_urls for entry in one.members) for one in seen)
     if newest.last_term == _FIRST_TERM and not has_served:
-        return (
-            "The members that respond have never had a leader. Start all members of --initial-cluster, or"
-            " finish restoring them."
-        )
+        return f"The members that respond have never had a leader. {FIRST_START}"
     return ""
 
 

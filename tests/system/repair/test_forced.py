@@ -60,7 +60,7 @@ def test_a_drill_at_the_address_of_a_member_stops_production_until_a_restart(for
 
     host.start()
     for member in others:
-        assert f"stop m3 instead, and restart {member.name} and its former peers" in wait_removed(member)
+        assert "stop m3 instead, and restart this member and its former peers" in wait_removed(member)
     wait_removed(others[0].start(wait=False))
 
     host.stop()
@@ -89,7 +89,7 @@ def test_a_survivor_without_self_repair_stops_a_quorum_that_has_it(form, program
         with cluster.fresh_client(member, 60) as client, pytest.raises(grpc.RpcError):
             client.put(b"branch", b"removed")
     for member in others:
-        assert f"the cluster of m1 has removed {member.name}" in wait_removed(member)
+        assert "the cluster of m1 has removed it" in wait_removed(member)
     wait_removed(others[0].start(wait=False))
     assert list(wait_voters(cluster, survivor, 1)) == ["m1"]
 

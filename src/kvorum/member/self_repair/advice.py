@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Final, NamedTuple
 
-from kvorum.base.survivors import Survivor, last_resort, ranked
+from kvorum.base.survivors import FIRST_START, RETURN_TO_NEWER_FILES, Survivor, last_resort, ranked
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.self_repair.comparison import differ
 from kvorum.member.self_repair.evidence import Evidence, best_informed, majority_among
@@ -29,72 +29,50 @@ UNCERTAIN_FORCE: Final = (
 
 
 class RemedyKind(Enum):
-    """A kind of remedy."""
+    """A kind of remedy, with its usual text."""
 
-    START = "start"
-    CONFIRM_COPY = "confirm a copy"
-    FOUND = "finish the first start"
-    NEWER_FILES = "return to the newer files"
-    COMPARE = "compare the logs by hand"
-    FORCE = "force"
-    REPAIR = "repair"
-    FINISH = "finish a restore or a move"
-    CHOOSE = "choose a history"
-    RESTART = "restart"
-    EMPTY = "empty the directory"
-    UPDATE_MEMBER = "update the member's address"
-    STOP_CLONE = "stop the clone"
-    STOP_FORCED = "stop the forced member"
-    REPLACE_DISK = "replace the disk"
-
-
-_TEXTS: Final = {
-    RemedyKind.START: (
+    START = (
         "First bring back {}: check that the volume is mounted and hides no newer files, that the process"
         " runs and that it can be reached. The cluster then continues by itself."
-    ),
-    RemedyKind.CONFIRM_COPY: (
+    )
+    CONFIRM_COPY = (
         "If the files of {} were copied after the member's last stop, delete member/identity in"
         " the data directory."
-    ),
-    RemedyKind.FOUND: (
-        "Start all members of --initial-cluster, or finish restoring them. If this is a new cluster and the"
-        " empty members still wait, as they do beside etcd, start them once without --auto-join and"
-        " --auto-repair."
-    ),
-    RemedyKind.NEWER_FILES: (
-        "Give every member the --data-dir, --wal-dir and volume with which it last served. Only if the newer"
-        " files of {} are permanently lost, move the older ones away, so that a survivor can be named."
-    ),
-    RemedyKind.COMPARE: (
+    )
+    FOUND = (
+        f"{FIRST_START} If this is a new cluster and the empty members still wait, as they do beside etcd,"
+        " start them once without --auto-join and --auto-repair."
+    )
+    NEWER_FILES = RETURN_TO_NEWER_FILES
+    FORCE = ""  # ``last_resort`` has the text
+    STOP_FORCED = (
+        "If a forced start was a drill or a mistake, stop {} instead, and restart this member and its former"
+        " peers. Either way, the writes that only the other side has are lost."
+    )
+    COMPARE = (
         "Only if a majority of the voters has lost its data permanently, choose a survivor as the guide"
         " 'Disaster recovery' describes."
-    ),
-    RemedyKind.REPAIR: (
-        "Keep all data directories, and run `kvorumutl repair` on one of them, or restore a backup."
-    ),
-    RemedyKind.FINISH: (
+    )
+    REPAIR = "Keep all data directories, and run `kvorumutl repair` on one of them, or restore a backup."
+    FINISH = (
         "No data is discarded. If you are restoring a backup or mounting volumes, continue with the remaining"
         " members. If an address now belongs to an unrelated cluster, remove it from --initial-cluster."
-    ),
-    RemedyKind.CHOOSE: (
+    )
+    CHOOSE = (
         "Otherwise decide which history to keep, stop all members of any other one, move their data"
         " directories away, and start them again. Writes that only they have are then lost."
-    ),
-    RemedyKind.RESTART: "If the members that do not respond are permanently gone, restart {}.",
-    RemedyKind.EMPTY: (
-        "If the cluster has the right data, stop {}, move its data directory away, and start it."
-    ),
-    RemedyKind.UPDATE_MEMBER: (
+    )
+    RESTART = "If the members that do not respond are permanently gone, restart {}."
+    EMPTY = "If the cluster has the right data, stop {}, move its data directory away, and start it."
+    UPDATE_MEMBER = (
         "If {} is meant to run at its new address, announce that with `kvorumctl member update ID"
         " --peer-urls URL`."
-    ),
-    RemedyKind.STOP_CLONE: (
+    )
+    STOP_CLONE = (
         "If this process runs on a copy for a test or a drill, stop it, and restore a snapshot to get a"
         " separate cluster."
-    ),
-    RemedyKind.REPLACE_DISK: "Replace the disk. To allow another repair on it, delete that file.",
-}
+    )
+    REPLACE_DISK = "Replace the disk. To allow another repair on it, delete that file."
 
 
 class Remedy(NamedTuple):
@@ -131,7 +109,7 @@ NO_FLAGS: Final = Explanation(
 
 def remedy(kind: RemedyKind, *names: str) -> Remedy:
     """Return a remedy with its usual text."""
-    return Remedy(kind, names, _TEXTS[kind].format(", ".join(names)))
+    return Remedy(kind, names, kind.value.format(", ".join(names)))
 
 
 def silence(silent: Mapping[tuple[str, ...], str]) -> str:
@@ -198,10 +176,11 @@ def possibly_other_cluster(head: PeerStatus, silent: Mapping[tuple[str, ...], st
 
 def removed_by(remover: PeerStatus, own: PeerStatus) -> Explanation:
     """Explain who has removed a member. A recovery looks like a drill, so there are two ways out."""
-    others = ", ".join(name for name in remover.names if name != own.name) or remover.name
-    join = f"To continue with the data of {others}, move the data directory of {own.name} away, and start it."
+    others = [name for name in remover.names if name != own.name] or [remover.name]
+    text = f"To continue with {', '.join(others)}, move the data directory of {own.name} away, and start it."
+    join = Remedy(RemedyKind.EMPTY, (own.name,), text)
     if own.is_removed:
-        return Explanation("an operator has removed it", (Remedy(RemedyKind.EMPTY, (own.name,), join),))
+        return Explanation("an operator has removed it", (join,))
     if remover is own:
         cause = "a peer has reported its removal, but none confirms that any longer"
         text = f"If the report came from a drill's copy that has stopped, restart {own.name} with its files."
@@ -214,16 +193,8 @@ def removed_by(remover: PeerStatus, own: PeerStatus) -> Explanation:
             f" with entry {own.last_index} of term {own.last_term}"
         )
     else:
-        cause = f"the cluster of {others} has removed {own.name}, by `member remove` or --force-new-cluster"
-    back = (
-        f"If a forced start was a drill or a mistake, stop {others} instead, and restart {own.name} and its"
-        " former peers. Either way, the writes that only the other side has are lost."
-    )
-    remedies = (
-        Remedy(RemedyKind.EMPTY, (own.name,), join),
-        Remedy(RemedyKind.STOP_FORCED, (remover.name,), back),
-    )
-    return Explanation(cause, remedies)
+        cause = f"the cluster of {remover.name} has removed it, by `member remove` or --force-new-cluster"
+    return Explanation(cause, (join, remedy(RemedyKind.STOP_FORCED, *others)))
 
 
 def continued_without(own: PeerStatus, silent: Mapping[tuple[str, ...], str]) -> Explanation:

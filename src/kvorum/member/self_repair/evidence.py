@@ -77,13 +77,8 @@ class Evidence:
         self.quorums: Final = live_quorums([own, *self.peers])
         """The quorums of all clusters and histories."""
 
-        own_quorums: list[Quorum] = []
-        in_other_quorum: list[PeerStatus] = []
-        for quorum in self.quorums:
-            if self._has_other_history(quorum):
-                in_other_quorum += quorum.members
-            else:
-                own_quorums.append(quorum)
+        own_quorums = [quorum for quorum in self.quorums if not self._has_other_history(quorum)]
+        in_other_quorum = [peer for one in self.quorums if one not in own_quorums for peer in one.members]
 
         self.same_history: Final[list[PeerStatus]] = []
         """The peers with this member's cluster ID that are not known to have another history."""
@@ -130,21 +125,18 @@ class Evidence:
         return is_same_member and not differ(own, peer)
 
     @property
-    def has_majority(self) -> bool:
-        """Whether the members of its own history that respond could elect a leader together with it.
+    def can_continue(self) -> bool:
+        """Whether its own history has a leader, or the members that respond could elect one with it.
 
         Members that wait count, because otherwise each of them would wait for another one to start.
         """
+        if self.own.leader or self.quorum:
+            return True
         # Raft dials only the listed addresses, and refuses the messages of a removed member.
         usable = [
             peer for peer in self.same_history if peer.is_at_listed_address and not peer.has_removed_asker
         ]
         return majority_among([member for member in (self.own, *usable) if member.could_vote])
-
-    @property
-    def can_continue(self) -> bool:
-        """Whether its own history has a leader or can elect one."""
-        return bool(self.own.leader or self.quorum) or self.has_majority
 
     @property
     def is_left_behind(self) -> bool:

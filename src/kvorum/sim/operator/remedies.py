@@ -44,7 +44,7 @@ def _has_printed(host: SimulatedMember, advice: Explanation) -> bool:
 
 
 def _text(remedies: tuple[Remedy, ...]) -> str:
-    return ", ".join(" ".join((one.kind.value, *one.names)) for one in remedies)
+    return ", ".join(" ".join((one.kind.name, *one.names)) for one in remedies)
 
 
 @final

@@ -112,7 +112,7 @@ def remedies(world: ModelWorld) -> Iterator[Move]:
 
 def _ways_to_follow(world: ModelWorld, adviser: ModelHost, remedy: Remedy) -> Iterator[Move]:
     named = [host for host in world.hosts if host.name in remedy.names and host.disk.member_id]
-    text = f"{remedy.kind.value}, host {adviser.place + 1}"
+    text = f"{remedy.kind.name}, host {adviser.place + 1}"
     match remedy.kind:
         case RemedyKind.CONFIRM_COPY:
             copies = [host for host in named if host.disk.files is FileState.COPY and not host.is_clone]
