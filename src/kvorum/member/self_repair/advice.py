@@ -46,8 +46,8 @@ class RemedyKind(Enum):
     NEWER_FILES = RETURN_TO_NEWER_FILES
     FORCE = ""  # ``last_resort`` has the text
     STOP_FORCED = (
-        "If a forced start was a drill or a mistake, stop {} instead, and restart this member and its former"
-        " peers. Either way, the writes that only the other side has are lost."
+        "Only if a forced start was a drill or a mistake, stop {} instead, and restart this member and its"
+        " former peers. Either way, the writes that only the other side has are lost."
     )
     COMPARE = (
         "Only if a majority of the voters has lost its data permanently, choose a survivor as the guide"
@@ -192,6 +192,10 @@ def removed_by(remover: PeerStatus, own: PeerStatus) -> Explanation:
             f" after entry {fork[-1]} of term {fork[0]}, which has removed {own.name}, whose own log ends"
             f" with entry {own.last_index} of term {own.last_term}"
         )
+    elif own.is_restored and own.last_term == FIRST_TERM:
+        text = f"To keep the restored data, restore the remaining members, and then restart {own.name}."
+        cause = f"{remover.name} has files from before the restore, in which its ID is removed"
+        return Explanation(cause, (Remedy(RemedyKind.FINISH, (), text), join))
     else:
         cause = f"the cluster of {remover.name} has removed it, by `member remove` or --force-new-cluster"
     return Explanation(cause, (join, remedy(RemedyKind.STOP_FORCED, *others)))

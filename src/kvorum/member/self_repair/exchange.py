@@ -187,7 +187,7 @@ class StatusExchange:
         """
         own = self.own()
         listed = {url for urls in _addresses_in([own]) for url in urls}
-        found = (await self.ask_all(filter(listed.isdisjoint, former))).statuses
+        found = (await self.ask_all(filter(listed.isdisjoint, former if own.returning else ()))).statuses
         forced = [peer for peer in found if own.lets_return(peer) and peer.has_removed_asker]
         return responses._replace(statuses=responses.statuses + forced)
 

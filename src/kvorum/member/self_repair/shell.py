@@ -329,7 +329,8 @@ class SelfRepair:
         others = [entry.peer_urls for entry in before.members if entry.id != before.member_id]
         if before.leader:  # its member list is current, and the former addresses may have been reused
             responses = await self.exchange.survey(others if before.is_at_listed_address else members)
-            if config.auto_remove_after.seconds and before.returning:
+            if config.auto_remove_after.seconds:
+                self._read.addresses += [urls for urls in others if urls not in former]
                 responses = await self.exchange.with_removed(responses, former)
         elif self.state is not RepairState.UNREAD or force is Force.ASKED:
             responses = await self.exchange.survey(members + former)
