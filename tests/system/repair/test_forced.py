@@ -106,3 +106,19 @@ def test_a_survivor_with_self_repair_stops_members_of_etcd(form):
         member.wait_log("permanently removed")
         member.wait_exit(60)
     assert read(cluster, survivor, b"account") == b"amount=1000"
+
+
+def test_a_majority_stops_for_a_survivor_that_it_has_removed_as_unreachable(form):
+    cluster, _ = started(form, 3, (*FAST, "--auto-remove-after=2s"))
+    site = list(cluster.members)
+    survivor = cluster.join(process.kvorum())  # so that the others' flags do not have its address
+    wait_voters(cluster, site[0], 4)
+    survivor.kill()
+    assert survivor.name not in wait_voters(cluster, site[0], 3)
+    for member in site:  # stands for a partition
+        member.pause()
+    force(survivor).wait_ready()
+    for member in site:
+        member.resume()
+    for member in site:
+        assert f"{survivor.name} was started with --force-new-cluster" in wait_removed(member)
