@@ -13,15 +13,20 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help run demo install wheels \
 	dev peers check docs reference proto lock screenshot clean \
-	test test-long test-compiled test-guides test-portable test-lowest test-types test-browser \
-	test-debian test-newest \
+	test test-long test-release coverage mutations test-compiled test-guides test-portable test-lowest test-types test-browser \
+	test-debian test-newest test-pythons \
 	slow sim differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-network test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
 
-##@ Run and install
+##@ Build
+
+FIRST := run demo install dev peers check test test-long test-release bench
+DESCRIBE := s/^([a-z-]+):[^\#]*\#\# /\1\t/p
 
 help: ## list the targets
-	@sed -nE 's/^##@ (.*)/\n\1:/p; s/^([a-z-]+):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 17
+	@echo 'Start here:'
+	@for target in $(FIRST); do sed -nE "/^$$target:/$(DESCRIBE)" Makefile; done | expand -t 17
+	@sed -nE '$(FIRST:%=/^%:/d;) s/^##@ (.*)/\n\1:/p; $(DESCRIBE)' Makefile | expand -t 17
 
 # A clone that was moved or copied needs a new environment.
 MOVED := $(shell [[ -s $(VENV)/.path && ! $$(<$(VENV)/.path) -ef $(VENV) ]] && echo moved)
@@ -80,7 +85,7 @@ check: $(VENV)/.run $(VENV)/.dev ## formatter, linter, type checker and tidy tes
 	$(BIN)/mypy
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin src
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 src/kvorum/client src/kvorum/console src/kvorum/tools/ctl
-	$(BIN)/python -m pytest tests/test_tidy.py
+	$(BIN)/python -m pytest -n 2 -m tidy tests/test_tidy.py
 
 dist/sphinx: requirements/docs.lock | $(VENV)/.run
 	rm -rf $@ $@.new
@@ -106,35 +111,31 @@ screenshot: dist/browser $(VENV)/.dev ## write docs/images again, and pictures o
 clean: ## remove everything that these targets made
 	rm -rf $(VENV) installed dist .ecosystem default.etcd bench/out
 
-##@ Tests that CI covers
+##@ Parts of the tests
 
 # Six workers on two cores: members often wait for elections, leases and disks. More would take longer, because
 # each worker imports all tests and starts members of its own.
 WORKERS := -n 6 --dist worksteal
 PYTEST  := $(BIN)/python -m pytest $(WORKERS)
 
-# The test files below the paths $(1), without those that match the patterns $(2). Both are relative to tests.
-files = $(filter-out $(addprefix tests/,$(2)),$(sort $(shell find $(addprefix tests/,$(1)) -name 'test_*.py')))
+# Tests are selected by the markers in pyproject.toml. ONLY='not long' narrows a selection.
+marked = -m '$(if $(ONLY),($(1)) and ($(ONLY)),$(1))'
+# The tests with the markers $(1), or all tests in TESTS, for a second run in another environment.
+again = $(call marked,not slow and not tidy$(if $(TESTS),,$(if $(1), and ($(1))))) $(TESTS)
 
-# A test that needs more than about a third of a second of CPU time has the marker `long`. The others wait little,
-# so three workers keep two cores busy.
+# The quick tests wait little, so three workers keep two cores busy.
 test: $(VENV)/.run $(VENV)/.dev ## the quick tests; about two minutes on two cores
-	$(BIN)/python -m pytest -n 3 --dist worksteal -m 'not slow and not long' --ignore tests/test_tidy.py
+	$(BIN)/python -m pytest -n 3 --dist worksteal -m 'not slow and not long and not tidy'
 
-test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, except slow ones; ten to twenty minutes
-	$(PYTEST) -m 'long and not slow'
+test-long: $(VENV)/.run $(VENV)/.dev ## the other tests that CI runs; about twenty minutes
+	$(PYTEST) $(call marked,long and not slow)
+
+test-release: $(VENV)/.run $(VENV)/.dev ## all that CI leaves out, for many hours; continues after an interruption
+	$(BIN)/python -m tests.release $(ARGS)
 
 # The compiled modules run instead of the source, because PYTHONPATH comes first.
-COMPILED := raft storage/wal storage/mvcc state/apply proto base runtime \
-	net/grpc net/http1 net/http2 net/test_listener.py api/http api/json member server \
-	$(addprefix storage/v2/test_, apply.py dump.py hub.py member.py request.py store.py) \
-	api/v2/test_key_request.py api/v2/test_users.py api/v3/test_kv_checks.py api/load \
-	$(addprefix state/auth/test_, store.py lease_keys.py tokens.py) system/e2e/test_auth.py \
-	state/lease state/watch system/cluster/test_failures.py console/test_served.py
-test-compiled: TESTS := $(addprefix tests/, $(COMPILED) system/docs/test_pages.py::test_the_simulator_as_a_teacher)
-test-compiled: dist/unpacked $(VENV)/.dev ## compile, and run the tests of the compiled modules and of the packages
-	PYTHONPATH=$(CURDIR)/dist/unpacked $(PYTEST) $(TESTS)
-	$(BIN)/python -m pytest -m slow tests/system/docs/test_wheels.py -k 'both_packages or compiles or a_minute'
+test-compiled: dist/unpacked $(VENV)/.dev ## test and test-long with compiled modules; TESTS=tests/raft runs a part
+	PYTHONPATH=$(CURDIR)/dist/unpacked $(PYTEST) $(call again,not interpreted)
 
 # The web frameworks of examples/services, and gevent. Only slow tests use them.
 dist/examples: requirements/examples.lock | $(VENV)/.run
@@ -142,17 +143,12 @@ dist/examples: requirements/examples.lock | $(VENV)/.run
 	$(PIP) install --no-warn-conflicts --require-hashes --target $@.new -r requirements/examples.lock
 	mv $@.new $@
 
-test-guides: dist/examples $(VENV)/.run $(VENV)/.dev ## the slow tests of the guides, of the installation, and of the client with each etcd
-	$(PYTEST) -n 4 -m slow -k 'not both_packages and not compiles and not a_minute$(if $(WITHOUT), and not $(WITHOUT))' \
-		$(addprefix tests/, client etcd3 console system/docs cluster/discovery system/operating/test_docs.py)
+test-guides: dist/examples $(VENV)/.run $(VENV)/.dev ## the guides, examples and packages that CI leaves out
+	$(PYTEST) -n 4 $(call marked,slow and guide)
 
 # tests/system/portable hides what other systems lack, so that the fallbacks run.
-# The tests of scheduling and of the garbage collector are costly, and reach no further fallback.
-PORTABLE = $(call files, storage/wal telemetry storage/snapshot runtime member server \
-	system/cluster/test_failures.py, server/test_long_% runtime/test_garbage.py)
-test-portable: TESTS = $(PORTABLE)
 test-portable: $(VENV)/.run $(VENV)/.dev ## the tests that touch the system, without what only Linux has
-	PYTHONPATH=$(CURDIR)/tests/system/portable $(PYTEST) $(TESTS)
+	PYTHONPATH=$(CURDIR)/tests/system/portable $(PYTEST) $(call again,portable)
 
 # The packages in dist/lowest are used instead of those in .venv, because PYTHONPATH comes first.
 dist/lowest: pyproject.toml | $(VENV)/.run
@@ -160,13 +156,8 @@ dist/lowest: pyproject.toml | $(VENV)/.run
 	$(PIP) install --no-warn-conflicts --target $@.new $$($(BIN)/python scripts/lowest_versions.py)
 	mv $@.new $@
 
-LOWEST := proto storage/mvcc/test_backend.py storage/wal/test_writer.py \
-	net/http1/test_http1.py api/json/test_websocket.py net/tls/test_clients.py state/auth/test_tokens.py \
-	state/auth/test_passwords.py cluster/discovery/test_dns.py config/test_config.py api/v2/test_recovery.py \
-	client/test_calls.py cluster/peer/test_host_names.py
-test-lowest: TESTS := $(addprefix tests/, $(LOWEST))
 test-lowest: dist/lowest $(VENV)/.dev ## some tests with the oldest versions of all dependencies that pyproject.toml allows
-	PYTHONPATH=$(CURDIR)/dist/lowest $(PYTEST) $(TESTS)
+	PYTHONPATH=$(CURDIR)/dist/lowest $(PYTEST) $(call again,libraries)
 
 # Make the target an environment like .venv, for the Python $(1). Debian's may lack pip, so that of .venv installs.
 define environment
@@ -180,32 +171,29 @@ dist/debian/.dev: requirements/dev.lock pyproject.toml | $(VENV)/.run
 	$(PIP) --python $(@D) install --no-compile --no-warn-conflicts $$($(BIN)/python scripts/lowest_versions.py)
 	touch $@
 
-DEBIAN = $(call files, $(LOWEST) net/tls client config api/v2 base cluster/test_rules.py, \
-	$(addprefix client/test_, failover.py forks.py large_answers.py) client/recipes/test_queue.py)
-test-debian: TESTS = $(DEBIAN)
-test-debian: dist/debian/.dev ## test-lowest, TLS, the client, flags and the v2 API on /usr/bin/python3, which is 3.11.2 on Debian 12
-	@dist/debian/bin/python -m pytest $(WORKERS) $(TESTS)
+test-debian: dist/debian/.dev ## the system's Python (3.11.2 on Debian 12), with the oldest dependencies
+	dist/debian/bin/python -m pytest $(WORKERS) $(call again,libraries or pythons)
 
 # The last version among the classifiers. python-gil excludes the free-threaded build.
-dist/newest/.dev: RELEASE = $(lastword $(shell sed -nE 's/.*Python :: (3\.[0-9]+).*/\1/p' pyproject.toml))
+dist/newest/.dev: RELEASE = $(lastword $(VERSIONS))
 dist/newest/.dev: requirements/dev.lock pyproject.toml | $(VENV)/.run
 	rm -rf dist/python
 	micromamba create -q -y -p $(CURDIR)/dist/python --override-channels -c conda-forge python=$(RELEASE) python-gil
 	$(call environment,dist/python/bin/python)
 	touch $@
 
-NEWEST = $(PORTABLE) $(call files, net/tls client embed, embed/test_peers.py)
-test-newest: TESTS = $(NEWEST)
-test-newest: dist/newest/.dev ## test-portable, TLS, the client and embedded members on the newest supported Python (needs micromamba)
-	@PYTHONPATH=$(CURDIR)/tests/system/portable dist/newest/bin/python -m pytest $(WORKERS) $(TESTS)
+test-newest: dist/newest/.dev ## the newest supported Python, without what only Linux has (needs micromamba)
+	PYTHONPATH=$(CURDIR)/tests/system/portable dist/newest/bin/python -m pytest $(WORKERS) $(call again,portable or pythons)
 
-# These files have tests that the compiled build or the fallbacks leave out.
-PARTLY = $(shell grep -rlE 'needs_(interpreted_modules|etcds_locks)' tests --include 'test_*.py')
-# These must also run as most users do: with the locks and syncs of Linux, and with the pinned dependencies.
-PARTLY += $(call files, embed storage/snapshot client/test_forks.py $(LOWEST))
-COVERED = $(filter-out $(PARTLY), $(call files, $(COMPILED)) $(DEBIAN) $(NEWEST))
-# With REST=1, test and test-long leave out what test-compiled, test-debian and test-newest run.
-test test-long: export PYTEST_ADDOPTS += $(if $(REST),$(addprefix --ignore=,$(COVERED)))
+VERSIONS = $(shell sed -nE 's/.*Python :: (3\.[0-9]+).*/\1/p' pyproject.toml)
+
+test-pythons: ## the quick tests on each supported version of Python (needs micromamba)
+	for version in $(VERSIONS); do \
+		home=$(CURDIR)/dist/python-$$version; \
+		[[ -x $$home/bin/python ]] || micromamba create -q -y -p $$home --override-channels -c conda-forge \
+			python=$$version python-gil || exit; \
+		make test PYTHON=$$home/bin/python VENV=dist/venv-$$version || exit; \
+	done
 
 # basedpyright is pyright with its own Node.js, so it downloads nothing when it runs. It has 280 MB.
 dist/pyright: requirements/types.lock | $(VENV)/.run
@@ -225,17 +213,21 @@ dist/browser: requirements/browser.lock | $(VENV)/.run
 test-browser: dist/browser $(VENV)/.dev ## the pages of the console (needs chromium); ARGS='-m slow' runs the costliest
 	PYTHONPATH=$(CURDIR)/dist/browser $(PYTEST) -n 2 tests/system/browser $(ARGS)
 
-##@ Longer tests, before a release
+##@ The longest stages of test-release
 
 slow: dist/examples $(VENV)/.run $(VENV)/.dev ## the slow tests, and property tests with all their examples
-	KVORUM_TEST_ALL_EXAMPLES=1 $(BIN)/python -m pytest -n 2 --dist worksteal -m "slow or hypothesis"
+	KVORUM_TEST_ALL_EXAMPLES=1 $(PYTEST) -n 3 \
+		$(call marked,(slow or hypothesis) and not (guide or helm or kubernetes or network))
+
+# SEED is the first of $(1) seeds. test-release draws a new one.
+seeds = --seeds $$(($(SEED) + 0))..$$(($(SEED) + $(1) - 1))
 
 sim: $(VENV)/.run $(VENV)/.dev ## a thousand simulated clusters with faults, 400 with self-repair, and its model checker
-	$(BIN)/python -m kvorum.sim --seeds 0..999 --processes 2
-	$(BIN)/python -m kvorum.sim --seeds 0..9 --set link_bytes_per_second=125000 --processes 2
-	$(BIN)/python -m kvorum.sim --repair --seeds 0..199 --processes 2
-	$(BIN)/python -m kvorum.sim --operator --seeds 0..99 --processes 2
-	$(BIN)/python -m kvorum.sim --paired --seeds 0..99 --processes 2
+	$(BIN)/python -m kvorum.sim $(call seeds,1000) --processes 2
+	$(BIN)/python -m kvorum.sim $(call seeds,10) --set link_bytes_per_second=125000 --processes 2
+	$(BIN)/python -m kvorum.sim --repair $(call seeds,200) --processes 2
+	$(BIN)/python -m kvorum.sim --operator $(call seeds,100) --processes 2
+	$(BIN)/python -m kvorum.sim --paired $(call seeds,100) --processes 2
 	for events in 1 2 3; do $(BIN)/python -m kvorum.sim.repair_model --events $$events || exit; done
 
 differential: $(VENV)/.run $(VENV)/.dev ## send the same random requests to etcd and Kvorum, and compare the responses
@@ -260,16 +252,16 @@ dist/kubernetes:
 	mv $@.new $@
 
 test-kubernetes: dist/kubernetes $(VENV)/.dev ## the guide "Kubernetes on Kvorum" (needs micromamba, and make peers with Go)
-	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest -m slow tests/system/operating/test_kubernetes.py
+	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest -m kubernetes
 
 test-helm: dist/kubernetes $(VENV)/.dev ## the Helm chart with a real API server and controllers (needs micromamba and make peers)
-	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest -m 'slow or not slow' tests/system/deploy/helm
+	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest -m helm
 
 test-hosts: dist/kubernetes $(VENV)/.dev ## deploy/ under real systemd and a real kubelet, in a QEMU guest (needs root on Debian, micromamba and make peers)
 	PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m tests.system.hosts $(ARGS)
 
 test-network: $(VENV)/.run $(VENV)/.dev ## clusters with TLS in network namespaces, with slow links and dropped packets (needs make peers)
-	CI=true $(PYTEST) -n 2 -m 'slow or not slow' tests/system/network $(ARGS)
+	CI=true $(PYTEST) -n 2 -m network $(ARGS)
 
 # Python for Windows, with the packages that the client and the console need.
 dist/windows: | $(VENV)/.run
@@ -283,7 +275,7 @@ test-windows: export WINEPREFIX := $(CURDIR)/dist/wine
 test-windows: export WINEDEBUG := -all
 test-windows: dist/windows $(VENV)/.dev ## the tests for Windows (needs wine and micromamba)
 	wine winecfg -v win10
-	WINDOWS_PYTHON=$(CURDIR)/dist/windows/python.exe PYTHONPATH=Z:$(CURDIR)/src $(BIN)/python -m pytest tests/system/portable
+	WINDOWS_PYTHON=$(CURDIR)/dist/windows/python.exe PYTHONPATH=Z:$(CURDIR)/src $(BIN)/python -m pytest -m windows
 
 ##@ Benchmarks
 

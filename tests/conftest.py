@@ -13,7 +13,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from kvorum.runtime import garbage
-from tests.support import process
+from tests.support import peers, process
 from tests.support.client import Client
 from tests.support.examples import examples
 from tests.support.process import Member, Program
@@ -35,7 +35,7 @@ collect_ignore += [] if find_spec("basedpyright") else ["system/types"]  # `make
 collect_ignore += ["system/hosts"]  # `make test-hosts` names its files, and gives them a private network
 
 _POSITION: Final = pytest.StashKey[int]()
-_ONLY_COSTLY_TESTS: Final = re.compile(rb"^pytestmark = \[?\s*pytest\.mark\.(long|slow)\b", re.M)
+_ONLY_COSTLY_TESTS: Final = re.compile(rb"^pytestmark = \[?\s*pytest\.mark\.(long|slow|tidy)\b", re.M)
 
 
 class StartMember(Protocol):
@@ -69,7 +69,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Keep ``make test`` from importing files without a quick test, which each worker would compile."""
-    if config.option.markexpr == "not slow and not long" and collection_path.match("test_*.py"):
+    if config.option.markexpr == "not slow and not long and not tidy" and collection_path.match("test_*.py"):
         return bool(_ONLY_COSTLY_TESTS.search(collection_path.read_bytes())) or None
     return None
 
@@ -84,6 +84,20 @@ def pytest_collection() -> Generator[None, object, object]:
         garbage.own_process()  # members in this process freeze their keys, as real ones do
         gc.freeze()
         gc.enable()
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Give a test the ``MARKERS`` of its packages, because pytest reads ``pytestmark`` only in modules."""
+    package = item.module.__name__
+    while package := package.rpartition(".")[0]:
+        for marker in getattr(sys.modules[package], "MARKERS", ()):
+            item.add_marker(marker)
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Leave out a test that cannot work with compiled modules."""
+    if item.get_closest_marker("interpreted"):
+        peers.needs_interpreted_modules()
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:

@@ -28,6 +28,8 @@ from tests.tidy.source import (
     tree,
 )
 
+pytestmark = pytest.mark.tidy
+
 SOURCE: Final = modules("src/kvorum")
 PYTHON: Final = (*SOURCE, *modules("tests"), *modules("bench"), *modules("scripts"))
 

@@ -28,7 +28,7 @@ jobs:
         with:
           go-version: "1.26"
           cache: false
-      # `make peers` installs MinIO with it, and `make test-newest` a Python.
+      # `make peers` installs MinIO and Helm with it.
       - uses: mamba-org/setup-micromamba@v2
       # The checkout belongs to another user than the container's, and some tests clone it.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"

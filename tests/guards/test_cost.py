@@ -20,7 +20,6 @@ from kvorum.config.sources import load
 from kvorum.member.member import Member
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.telemetry.logging import ERROR, Logger
-from tests.support.peers import needs_interpreted_modules
 from tests.support.ports import free_port
 
 pytestmark = pytest.mark.long
@@ -190,8 +189,8 @@ async def median_batch(name, folder):
 
 
 @pytest.mark.parametrize("name", RECORDED)
+@pytest.mark.interpreted
 def test_a_request_costs_no_more_calls_than_recorded(name, tmp_path):
-    needs_interpreted_modules()
     with asyncio.Runner(loop_factory=StoppableLoop) as runner:
         calls = runner.run(median_batch(name, tmp_path))
     cost = calls.total() / BATCH

@@ -1,1 +1,3 @@
 """The protobuf messages compared with the facts."""
+
+MARKERS = ("libraries",)

@@ -5,7 +5,6 @@ import pytest
 from kvorum.sim.bugs.injected_bugs import BUGS, run_with
 from kvorum.sim.profile import Profile
 from kvorum.sim.run import run
-from tests.support.peers import needs_interpreted_modules
 
 pytestmark = pytest.mark.long
 
@@ -72,8 +71,8 @@ COSTLY = {
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=[pytest.mark.slow] if name in COSTLY else []) for name in BUGS]
 )
+@pytest.mark.interpreted
 def test_a_bug_is_found(name: str) -> None:
-    needs_interpreted_modules()
     bug = BUGS[name]
     found = []
     first = FIRST_SEEDS.get(name, 1)

@@ -10,7 +10,6 @@ import pytest
 from kvorum.sim import cli
 from kvorum.sim.profile import Profile, adjusted, draw
 from kvorum.sim.run import run
-from tests.support.peers import needs_interpreted_modules
 
 pytestmark = pytest.mark.long
 
@@ -79,8 +78,8 @@ def test_the_same_seed_gives_the_same_trace() -> None:
     assert run(2, adjusted(draw(2), short)).digest != here
 
 
+@pytest.mark.interpreted
 def test_a_failed_seed_prints_the_command_to_replay_it(capsys: pytest.CaptureFixture[str]) -> None:
-    needs_interpreted_modules()
     assert cli.main(["--seed", "1", "--bug", "skip-fsync", "--set", "members=3"]) == 1
     printed = capsys.readouterr().out
     assert "persist-before-send" in printed

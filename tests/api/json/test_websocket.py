@@ -27,7 +27,7 @@ from tests.support.process import Member, kvorum
 from tests.support.turns import watched_turns
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.libraries]
 
 WATCH = {"create_request": {"key": b64(b"w")}}
 

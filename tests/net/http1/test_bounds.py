@@ -25,7 +25,6 @@ from kvorum.runtime import scheduler
 from kvorum.runtime.memory import ConnectionPool, Pool
 from tests.net.http1.serving import HOST, Serving, read_all, serving
 from tests.support.lanes import one_step_a_turn
-from tests.support.peers import needs_interpreted_modules
 
 pytestmark = pytest.mark.long
 
@@ -144,6 +143,7 @@ def test_a_request_does_not_time_out_while_it_waits_for_a_busy_server() -> None:
         assert [read_all(client)[-2:] for client in clients] == [b"ok"] * 4
 
 
+@pytest.mark.interpreted
 def test_a_long_read_is_parsed_in_several_turns(handlers: Handlers, monkeypatch: pytest.MonkeyPatch) -> None:
     """Chunks of one byte take a hundred times as long to parse as a large one."""
     receive, turns = HttpConnection.receive_piece, 0
@@ -153,7 +153,6 @@ def test_a_long_read_is_parsed_in_several_turns(handlers: Handlers, monkeypatch:
         turns += 1
         return receive(connection)
 
-    needs_interpreted_modules()
     monkeypatch.setattr(HttpConnection, "receive_piece", counted)
     monkeypatch.setattr(scheduler, "STEP_SECONDS", 0.0)
     head = b"POST /body HTTP/1.1\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n" + HOST + b"\r\n"

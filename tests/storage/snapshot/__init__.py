@@ -1,1 +1,3 @@
 """Snapshots: ``.snap`` files, bbolt files, and transfers between members."""
+
+MARKERS = ("portable",)

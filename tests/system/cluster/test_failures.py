@@ -21,6 +21,8 @@ from tests.support.waiting import wait_until
 from tests.system.cluster.conftest import Form
 from tests.system.e2e.turns import Party, Pending, key_of
 
+pytestmark = pytest.mark.portable
+
 ELECTION_SECONDS: Final = 1.0
 """The default of ``--election-timeout``."""
 SHORT: Final = 1.5

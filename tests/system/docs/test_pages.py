@@ -101,7 +101,7 @@ def test_the_two_commands() -> None:
     assert re.search(r"^\.venv/bin/python -m pytest", would_do[1], re.MULTILINE)
 
 
-@pytest.mark.parametrize("program", [pytest.param("etcdctl", marks=pytest.mark.slow), "kvorumctl"])
+@pytest.mark.parametrize("program", ["etcdctl", "kvorumctl"])
 def test_the_tour(program: str, tmp_path: Path) -> None:
     """The member is started as by ``make run``, on another port."""
     tour = page_commands(page("README.md").replace("etcdctl ", f"{program} "), TOUR)

@@ -32,7 +32,6 @@ from tests.support.client import Client, op_delete, op_put, op_range, refused_wi
 from tests.support.clients.etcdctl import Etcdctl
 from tests.support.clients.streams import WatchCall
 from tests.support.inside import Inside, running_inside
-from tests.support.peers import needs_interpreted_modules
 from tests.support.process import Member, clean_environment, distro_binary
 from tests.support.waiting import wait_until
 
@@ -315,11 +314,11 @@ def test_keys_attached_during_a_time_to_live_request_need_permission(
         inside.call(lambda: leases.lessor.detach(b"secret-name"))
 
 
+@pytest.mark.interpreted
 def test_an_election_only_delays_a_login(
     inside: Inside, users: Users, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """etcd's client logs in before it reopens a watch, and gives up the watch if that fails."""
-    needs_interpreted_modules()
     elections = [errors.ERR_LEADER_CHANGED(), errors.ERR_LEADER_CHANGED()]
     read = inside.node.reader.linearizable_read
 

@@ -19,7 +19,6 @@ from tests.state.auth.users import Users
 from tests.support.client import Client
 from tests.support.inside import running_inside
 from tests.support.memory import limit_pool
-from tests.support.peers import needs_interpreted_modules
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 from tests.system.e2e.conftest import Both
@@ -371,11 +370,11 @@ def test_waiting_calls_have_a_bound_for_long_requests(
             call.cancel()
 
 
+@pytest.mark.interpreted
 def test_refused_campaigns_have_a_bound_for_long_values(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Beside members of etcd 3.6, they are refused after a read, which takes long without a leader."""
-    needs_interpreted_modules()
     monkeypatch.setattr(gate, "LENIENT_VERSIONS", {"3.7.0"})
     limit_pool(monkeypatch, "reads", 1_500_000)
     flags = ["--strict-reconfig-check=false", "--bcrypt-cost=4"]

@@ -27,7 +27,6 @@ from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import Client
 from tests.support.inside import running_inside
-from tests.support.peers import needs_interpreted_modules
 from tests.support.process import Member, clean_environment, distro_binary
 from tests.support.waiting import wait_until
 from tests.system.e2e.conftest import Both
@@ -352,10 +351,10 @@ def test_repeated_calls_that_end_together_need_one_deletion_each(tmp_path: Path)
         assert inside.node.position.applied_index - before == len(calls)
 
 
+@pytest.mark.interpreted
 def test_a_busy_member_deletes_the_key_of_a_cancelled_call_later(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    needs_interpreted_modules()
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         p = Party(client)
         p.grant(0x891, 0x892)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.system.hosts import build
 
-_PARTS = {"systemd": (build.host,), "docker": (build.node,), "kubelet": (build.node, build.coredns)}
+PARTS = {"systemd": (build.host,), "docker": (build.node,), "kubelet": (build.node, build.coredns)}
 _PACKAGES = {
     "buildah": "buildah",
     "cc": "gcc",
@@ -31,16 +31,16 @@ _NETWORK = f"""
 
 def main():
     parser = argparse.ArgumentParser("make test-hosts ARGS=", epilog="Other arguments are passed to pytest.")
-    parser.add_argument("--only", choices=_PARTS, action="append", help="run only this part")
+    parser.add_argument("--only", choices=PARTS, action="append", help="run only this part")
     parser.add_argument("--no-build", action="store_true", help="use the last build, even if it is outdated")
     options, for_pytest = parser.parse_known_args()
     if os.geteuid() != 0 or os.uname().machine != "x86_64":
         parser.error("the guests can only be built by root on x86-64")
     if missing := [package for program, package in _PACKAGES.items() if not shutil.which(program)]:
         parser.error(f"first run: apt-get install {' '.join(missing)}")
-    parts = options.only or _PARTS
+    parts = options.only or PARTS
     for part in () if options.no_build else parts:
-        for step in _PARTS[part]:
+        for step in PARTS[part]:
             build.make(step)
     resolver = build.CACHE / "resolv.conf"
     resolver.write_text(f"nameserver {build.GATEWAY}\nsearch cluster.local\noptions ndots:5\n")

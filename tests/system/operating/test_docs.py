@@ -7,9 +7,14 @@ import pytest
 from tests.system.docs.guides.reader import follow, guides
 from tests.system.docs.pages import page
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.long, pytest.mark.guide]
 
 
-@pytest.mark.parametrize("name", guides(), ids=lambda name: Path(name).stem)
+def _guide(name):
+    stem = Path(name).stem
+    return pytest.param(name, id=stem, marks=() if stem == "production" else pytest.mark.slow)
+
+
+@pytest.mark.parametrize("name", [_guide(name) for name in guides()])
 def test_a_guide(name: str, tmp_path: Path) -> None:
     follow(name, page(name), tmp_path)

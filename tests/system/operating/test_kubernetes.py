@@ -76,12 +76,14 @@ def rehearse(tmp_path, guide):
 
 
 @pytest.mark.slow
+@pytest.mark.kubernetes
 @pytest.mark.timeout(1500)
 def test_history_does_not_fill_the_quota(tmp_path):
     rehearse(tmp_path, OVERWRITES)
 
 
 @pytest.mark.slow
+@pytest.mark.kubernetes
 @pytest.mark.timeout(1500)
 def test_no_object_is_lost(tmp_path):
     guide = HIDDEN.sub(r"```console\n\1```", page("docs/operating/kubernetes.md"))

@@ -1,0 +1,49 @@
+# Runs `make test-release` every week, so that the simulator keeps trying new seeds.
+name: Release tests
+
+on:
+  schedule:
+    - cron: "17 2 * * 0"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  stages:
+    strategy:
+      fail-fast: false
+      matrix:
+        # A job may last six hours, which is too short for all stages together.
+        stages:
+          - docs test-types test-compiled test-debian test-newest test-pythons test-windows test-browser test-guides
+          - test-long differential soak power-cuts damage
+          - test-network test-kubernetes test-helm ecosystem
+          - slow
+          - test-hosts
+          - sim
+    runs-on: ubuntu-latest
+    # ci.yml explains the container and the first steps.
+    container:
+      image: python:3.11-bookworm
+      options: --privileged
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+          cache: false
+      - uses: mamba-org/setup-micromamba@v2
+      - uses: dtolnay/rust-toolchain@stable
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: apt-get update && apt-get install -y buildah debootstrap maven postgresql qemu-system-x86 qemu-utils wine
+      - run: ls -d /usr/lib/postgresql/*/bin >>"$GITHUB_PATH"
+      - run: make test-release ARGS='--only peers ${{ matrix.stages }}'
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-${{ strategy.job-index }}
+          path: dist/release

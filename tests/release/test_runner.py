@@ -1,0 +1,85 @@
+"""The release command reports each stage, and repeats only what has not passed with the same files."""
+
+import re
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from tests.release.runner import run
+from tests.release.stages import Stage
+from tests.support.peers import program
+from tests.support.waiting import wait_until
+from tests.tidy.source import ROOT
+
+MAKEFILE = """
+good:
+\techo $(SEED) >>dist/runs
+bad:
+\ttest -e dist/fixed
+endless:
+\ttest -e dist/fixed || while touch dist/began; do sleep 1; done
+editing:
+\ttouch new.py
+"""
+
+
+@pytest.fixture
+def root(tmp_path):
+    subprocess.run([program("git"), "init", "-q", tmp_path], check=True)
+    (tmp_path / "Makefile").write_text(MAKEFILE)
+    (tmp_path / ".gitignore").write_text("dist")
+    return tmp_path
+
+
+def seeds(root):
+    return (root / "dist/runs").read_text().split()
+
+
+def test_the_table_has_each_result_and_a_failure_ends_no_other_stage(root, capsys):
+    assert run([Stage("bad"), Stage("odd", needs=("no-such-program",)), Stage("good")], root) == 1
+    table = r"bad +failed .* dist/.*/bad.log\nodd +could not run .* needs no-such-program\ngood +passed"
+    assert re.search(table, capsys.readouterr().out)
+
+
+def test_a_stage_that_cannot_run_qualifies_no_release(root):
+    assert run([Stage("good", needs=("no-such-program",))], root) == 1
+
+
+def test_a_second_run_repeats_only_what_has_not_passed(root):
+    stages = Stage("good"), Stage("bad")
+    assert run(stages, root) == 1
+    (root / "dist/fixed").touch()
+    assert run(stages, root) == 0
+    assert len(seeds(root)) == 1
+
+
+def test_other_files_or_a_fresh_run_need_new_results_with_new_seeds(root):
+    run([Stage("good")], root)
+    run([Stage("good")], root, is_fresh=True)
+    (root / "new.py").touch()
+    run([Stage("good")], root)
+    assert len(set(seeds(root))) == 3
+
+
+def test_a_stage_does_not_pass_if_the_files_change_meanwhile(root):
+    assert run([Stage("editing")], root) == 1
+
+
+@pytest.mark.long
+def test_an_interrupted_run_prints_its_table_and_continues(root):
+    script = (
+        "import pathlib, signal, sys; from tests.release import runner, stages\n"
+        "signal.signal(signal.SIGINT, signal.default_int_handler)\n"
+        "sys.exit(runner.run([*map(stages.Stage, ('good', 'endless', 'bad'))], pathlib.Path(sys.argv[1])))"
+    )
+    command = [sys.executable, "-c", script, root]
+    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as first:
+        wait_until((root / "dist/began").exists, what="the second stage")
+        first.send_signal(signal.SIGINT)
+        assert re.search(r"good +passed.*\nendless +interrupted.*\nbad +not started", first.stdout.read())
+    assert first.returncode == 1
+    (root / "dist/fixed").touch()
+    assert run([Stage("good"), Stage("endless"), Stage("bad")], root) == 0
+    assert len(seeds(root)) == 1
