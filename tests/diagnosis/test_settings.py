@@ -41,10 +41,8 @@ def test_limits_must_agree_but_the_token_need_not_without_self_repair(form, doct
 
 
 @pytest.mark.slow
-def test_a_mixed_cluster_has_only_the_differences_that_it_was_given(form, doctor, tmp_path):
-    cluster, _ = started(
-        form, [process.kvorum(), release("5d9a5a87", tmp_path / "src"), process.etcd()], FAST
-    )
+def test_a_mixed_cluster_has_only_the_differences_that_it_was_given(form, doctor):
+    cluster, _ = started(form, [process.kvorum(), release("5d9a5a87"), process.etcd()], FAST)
     new, old, etcd = cluster.members
     ask = partial(doctor, at(new))
     assert differing(ask()) == set()

@@ -143,8 +143,7 @@ def nothing_stays(inside: Inside) -> Iterator[None]:
         except WaitError:
             pytest.fail(f"still in memory: {inside.call(left)}")
     finally:
-        gc.enable()
-        gc.unfreeze()
+        gc.enable()  # without unfreezing, after which each collection would scan all modules and tests
 
 
 class Calls:

@@ -10,7 +10,7 @@ import pytest
 from kvorum.client import AsyncClient, DeadlineExceededError, WaitTimeoutError, limits, prefix
 from tests.client.asynchronous import SECONDS, wait_keys, with_clients, without_space
 from tests.support import process
-from tests.system.operating.old_releases import release
+from tests.system.operating.old_releases import source_of
 
 pytestmark = pytest.mark.long
 
@@ -204,11 +204,11 @@ def test_a_worker_needs_only_the_prefix_of_the_queue_and_32_operations(own_membe
     run(own_member, scenario)
 
 
-def test_old_and_new_workers_neither_lose_an_item_nor_hold_it_twice(member, tmp_path):
-    release("c3410197", tmp_path)
+def test_old_and_new_workers_neither_lose_an_item_nor_hold_it_twice(member):
+    old = source_of("c3410197")
 
     def start(name, delay=0):
-        source = [] if name.startswith("new") else [f"PYTHONPATH={tmp_path}"]
+        source = [] if name.startswith("new") else [f"PYTHONPATH={old}"]
         command = [sys.executable, "-c", WORKER, member.endpoint, name, str(delay)]
         return asyncio.create_subprocess_exec("env", *source, *command)
 

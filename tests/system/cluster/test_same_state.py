@@ -134,10 +134,10 @@ def test_members_that_get_snapshots_of_etcd_at_different_positions(form):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("old_at", [1, 2])
-def test_a_member_of_the_last_release_gets_the_index_of_its_equal(form, tmp_path, old_at):
+def test_a_member_of_the_last_release_gets_the_index_of_its_equal(form, old_at):
     """It has the same index as one of the two new members: the higher or the lower one."""
     cluster = form([process.etcd37()] * 3, SNAPSHOTS)
-    old = release(FORMAT_5, tmp_path / "release")
+    old = release(FORMAT_5)
     for at, member in enumerate(cluster.members):
         if at in (0, 3 - old_at):
             many(member, 60)
@@ -203,9 +203,9 @@ def test_members_of_etcd_apply_the_entries_that_raise_the_index(form):
 
 
 @pytest.mark.slow
-def test_a_cluster_that_the_last_release_has_divided_is_repaired(form, tmp_path):
+def test_a_cluster_that_the_last_release_has_divided_is_repaired(form):
     cluster = form([process.etcd37()] * 3, SNAPSHOTS)
-    convert(cluster, [release(FORMAT_5, tmp_path / "release")] * 3)
+    convert(cluster, [release(FORMAT_5)] * 3)
     first, _, wrong = cluster.members
     assert swap(cluster, first, "/owner") == ["new", "new", "old"]
     assert scrubbed(cluster.client(wrong)).damage

@@ -42,7 +42,7 @@ def test_a_new_member_gets_a_form_that_it_reads(tmp_path, sender, receiver, form
     programs = {
         "own": process.kvorum,
         "etcd": process.etcd37,
-        "old": lambda: release(FORMAT_2, tmp_path / "src"),
+        "old": lambda: release(FORMAT_2),
     }
     with forming(tmp_path, [programs[sender]()], FLAGS) as cluster:
         (leader,) = cluster.members

@@ -10,7 +10,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 from tests.support import peers, process
@@ -28,20 +28,36 @@ LAST_RELEASE = "5d9a5a87"
 """It has format 5, too, and is the last whose members follow a forced survivor although they have a log."""
 LAYOUTS = ("own", "taken-over", "taken-over-wal-dir")
 FLAGS = ("--enable-v2", "--snapshot-count=10", "--heartbeat-interval=10", "--election-timeout=100")
+_ROOT = Path(__file__).parents[3]
 _DATA = Path(__file__).with_name("data")
 _KEYS = 12
 
 
-def release(commit, folder):
-    """Return the program of a commit. Leaves out the running test if the history lacks it."""
-    command = [peers.program("git"), "archive", commit, "src"]
-    done = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, check=False)
-    if done.returncode:
-        peers.leave_out(f"no commit {commit} in the history")
-    with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
-        _extract(archive, "src", folder)
+def source_of(commit):
+    """Return a folder with the package of a commit. Leaves out the running test if the history lacks it.
+
+    All tests share it, because the first start of a member spends seconds on compiling it to bytecode.
+    """
+    folder = _ROOT / "dist" / "commits" / commit
+    if not folder.exists():
+        command = [peers.program("git"), "archive", commit, "src"]
+        done = subprocess.run(command, cwd=_ROOT, capture_output=True, check=False)
+        if done.returncode:
+            peers.leave_out(f"no commit {commit} in the history")
+        folder.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=folder.parent) as own:
+            with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
+                _extract(archive, "src", Path(own, "src"))
+            with suppress(OSError):  # another worker was faster
+                Path(own, "src").rename(folder)
+    assert (folder / "kvorum").is_dir(), "otherwise the current code would run in its place"
+    return folder
+
+
+def release(commit):
+    """Return the program of a commit."""
     code = "import sys; from kvorum.main import main; sys.exit(main())"
-    return Program(commit, ("env", f"PYTHONPATH={folder}", sys.executable, "-c", code))
+    return Program(commit, ("env", f"PYTHONPATH={source_of(commit)}", sys.executable, "-c", code))
 
 
 def member_in(folder, layout):
@@ -87,7 +103,7 @@ def read(member):
 
 
 def _record(commit, folder):
-    program = release(commit, folder / "src")
+    program = release(commit)
     with tarfile.open(_DATA / f"{commit}.tar.gz", "w:gz") as archive:
         for layout in LAYOUTS:
             with closing(member_in(folder / layout, layout)) as member:

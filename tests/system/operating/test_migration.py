@@ -24,8 +24,8 @@ FLAGS = ("--enable-v2", "--snapshot-count=10", *LOOSE)
 
 
 @pytest.fixture(scope="module")
-def old(tmp_path_factory):
-    return release(LAST_OF_FORMAT_4, tmp_path_factory.mktemp("src"))
+def old():
+    return release(LAST_OF_FORMAT_4)
 
 
 def database_of(member):

@@ -34,8 +34,8 @@ CHART = (*JOIN, "--auto-repair=true", "--auto-remove-after=300s", "--initial-clu
 
 
 @pytest.fixture(scope="module", params=[FIRST_WITH_HASHES, LAST_RELEASE])
-def old_release(request, tmp_path_factory):
-    return release(request.param, tmp_path_factory.mktemp("release"))
+def old_release(request):
+    return release(request.param)
 
 
 @pytest.fixture(params=["m1 is upgraded", "the others are upgraded"])
@@ -81,9 +81,9 @@ def test_the_runbook_with_self_repair(form, programs, doctor):
 
 
 @pytest.fixture(scope="module")
-def following_release(tmp_path_factory):
+def following_release():
     """The last release whose members follow a survivor, or serve beside it if they have a quorum."""
-    return release("5d9a5a87", tmp_path_factory.mktemp("following"))
+    return release("5d9a5a87")
 
 
 def force_beside_a_quorum(form, first, other):

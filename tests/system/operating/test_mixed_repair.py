@@ -20,7 +20,7 @@ def damage(member):
 @pytest.mark.parametrize("commit", [slow(FORMAT_5), slow(FIRST_WITH_HASHES), LAST_RELEASE])
 def test_each_release_repairs_the_other_and_a_change_of_release_keeps_all_ids(commit, tmp_path):
     """The first member to change is the only one of its release, so the other release leads its repairs."""
-    old = release(commit, tmp_path / "src")
+    old = release(commit)
     with forming(tmp_path, [old] * 3, REPAIR) as cluster:
         ids = wait_voters(cluster, cluster.members[0], 3)
         cluster.client(cluster.members[0]).put(b"account", b"amount=1000")

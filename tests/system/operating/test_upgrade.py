@@ -106,7 +106,7 @@ def test_an_upgrade_can_end_at_every_step(layout, removed, action, tmp_path):
 @pytest.mark.slow
 def test_the_last_release_can_be_started_at_every_step(tmp_path):
     """It refuses to start, or has all data, and then its writes are kept."""
-    old, outcomes = release(FORMAT_2, tmp_path / "src"), []
+    old, outcomes = release(FORMAT_2), []
     for step in itertools.count(1):
         with closing(unpack(FORMAT_2, "taken-over-wal-dir", tmp_path / str(step))) as member:
             if starts(member, f"conversion_after_step=kill@{step}"):
@@ -177,10 +177,10 @@ def test_a_newer_format_is_refused(kvorum, tmp_path, capsys):
 def test_a_killed_member_goes_back_to_format_2_and_is_upgraded_again(tmp_path):
     """That release ignores the record of the last synced commit, which must not undo its writes."""
     with closing(unpack(FORMAT_3, "own", tmp_path / "member")) as member:
-        member.program = release(LAST_OF_FORMAT_4, tmp_path / "last")
+        member.program = release(LAST_OF_FORMAT_4)
         member.start().kill()
         (member.data_dir / "member/snap/db").rename(member.data_dir / "member/snap/kvorum.lmdb")
-        member.program = release(FORMAT_2, tmp_path / "src")
+        member.program = release(FORMAT_2)
         write(member.start(), b"between")
         member.stop()
         member.program = process.kvorum()
@@ -193,7 +193,7 @@ def test_format_2_does_not_serve_a_renamed_file_of_format_5(tmp_path):
     with closing(unpack(FORMAT_3, "own", tmp_path / "member")) as member:
         member.start().stop()
         (member.data_dir / "member/snap/db").rename(member.data_dir / "member/snap/kvorum.lmdb")
-        member.program = release(FORMAT_2, tmp_path / "src")
+        member.program = release(FORMAT_2)
         assert not starts(member)
         member.program = process.kvorum()
         check_upgraded(member.start())
@@ -201,7 +201,7 @@ def test_format_2_does_not_serve_a_renamed_file_of_format_5(tmp_path):
 
 @pytest.mark.parametrize("commit", [slow(FORMAT_2), slow(FORMAT_4), LAST_OF_FORMAT_4])
 def test_a_rolling_upgrade_under_load_and_the_way_back(commit, tmp_path):
-    old = release(commit, tmp_path / "src")
+    old = release(commit)
     with forming(tmp_path, [old] * 3, (*LOOSE, "--snapshot-count=50")) as cluster:
         write(cluster.members[0], b"before")
         with Load(cluster, 1, workers=2).running(0.02) as load:

@@ -27,11 +27,11 @@ def _copy(source: Path, target: Path) -> None:
     subprocess.run(["cp", "--archive", "--sparse=always", source, target], check=True)
 
 
-def _old_release(folder: Path) -> Program:
+def _old_release() -> Program:
     look = ["git", "-C", Path(__file__).parent, "cat-file", "-e", FORMAT_4]
     if not shutil.which("git") or subprocess.run(look, capture_output=True, check=False).returncode:
         raise SetupError(f"the scenario migration needs git, and a clone that has the commit {FORMAT_4}")
-    return release(FORMAT_4, folder)
+    return release(FORMAT_4)
 
 
 async def _write_old_directory(site: Site, machine: Machine, old: Program) -> str:
@@ -100,7 +100,7 @@ async def rounds(site: Site) -> AsyncIterator[str]:
     """Upgrade copies of old directories, and yield a description after each check."""
     (machine,) = site.machines
     with TemporaryDirectory(prefix="kvorum-power-cuts-") as folder:
-        old, original = _old_release(Path(folder, "src")), Path(folder, "data")
+        old, original = _old_release(), Path(folder, "data")
         while True:
             ending = await _write_old_directory(site, machine, old)
             _copy(machine.member.data_dir, original)

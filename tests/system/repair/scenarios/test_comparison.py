@@ -68,4 +68,4 @@ def test_self_repair_does_no_harm_when(name, tmp_path):
     ],
 )
 def test_the_comparison_finds_the_known_faults_of_a_release(commit, name, fault, tmp_path):
-    assert fault in "\n".join(faults(SCENARIOS[name], release(commit, tmp_path / "src"), tmp_path))
+    assert fault in "\n".join(faults(SCENARIOS[name], release(commit), tmp_path))
