@@ -1,0 +1,1 @@
+"""Counts work instead of timing it, so that a busy machine changes no result."""
