@@ -213,6 +213,25 @@ dist/browser: requirements/browser.lock | $(VENV)/.run
 test-browser: dist/browser $(VENV)/.dev ## the pages of the console (needs chromium); ARGS='-m slow' runs the costliest
 	PYTHONPATH=$(CURDIR)/dist/browser $(PYTEST) -n 2 tests/system/browser $(ARGS)
 
+dist/coverage-tools dist/mutations-tools: dist/%-tools: requirements/%.lock | $(VENV)/.run
+	rm -rf $@ $@.new
+	$(PIP) install --no-deps --no-compile --require-hashes --target $@.new -r $<
+	mv $@.new $@
+
+COVERAGE := PYTHONPATH=$(CURDIR)/dist/coverage-tools $(BIN)/python -m coverage
+
+# scripts/measuring starts coverage.py in each process. The report is also written if a test fails.
+coverage: export COVERAGE_FILE := $(CURDIR)/dist/coverage/data
+coverage: dist/coverage-tools $(VENV)/.dev ## the lines and branches that no test reaches: dist/coverage/index.html; TESTS=tests/raft runs a part
+	rm -rf dist/coverage
+	COVERAGE_PROCESS_START=$(CURDIR)/pyproject.toml PYTHONPATH=$(CURDIR)/scripts/measuring:$(CURDIR)/dist/coverage-tools \
+		$(PYTEST) $(call again); status=$$?; \
+		$(COVERAGE) combine -q && $(COVERAGE) html $(ARGS) && $(COVERAGE) report $(ARGS) && exit $$status
+
+mutations: dist/mutations-tools $(VENV)/.dev ## plant 100 bugs in a copy of the source, and count those that tests find; SEED=2 draws others
+	PYTHONHASHSEED=0 PYTHONPATH=$(CURDIR)/dist/mutations-tools $(BIN)/python -u scripts/measuring/mutations.py \
+		$(TESTS) $(SEED:%=--seed %) $(ARGS)
+
 ##@ The longest stages of test-release
 
 slow: dist/examples $(VENV)/.run $(VENV)/.dev ## the slow tests, and property tests with all their examples

@@ -25,4 +25,6 @@ beside docs sphinx myst-parser furo
 beside wheels auditwheel patchelf
 beside browser playwright axe-playwright-python
 beside types basedpyright
+beside coverage coverage
+beside mutations mutmut
 beside examples fastapi uvicorn flask gunicorn gevent
