@@ -14,7 +14,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help run demo install wheels \
 	dev peers check docs reference proto lock screenshot clean \
 	test test-long test-release coverage mutations test-compiled test-guides test-portable test-lowest test-types test-browser \
-	test-debian test-newest test-pythons \
+	test-debian test-newest test-pythons test-stress \
 	slow sim differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-network test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
 
@@ -136,6 +136,10 @@ test-release: $(VENV)/.run $(VENV)/.dev ## all that CI leaves out, for many hour
 # The compiled modules run instead of the source, because PYTHONPATH comes first.
 test-compiled: dist/unpacked $(VENV)/.dev ## test and test-long with compiled modules; TESTS=tests/raft runs a part
 	PYTHONPATH=$(CURDIR)/dist/unpacked $(PYTEST) $(call again,not interpreted)
+
+test-stress: $(VENV)/.run $(VENV)/.dev ## the quick tests in a random order, beside eight busy processes; SEED=1 fixes the order
+	trap 'kill $$(jobs -p)' EXIT; for _ in {1..8}; do yes >/dev/null & done; \
+	PYTEST_ADDOPTS=--random-order-seed=$(or $(SEED),$(shell echo $$RANDOM)) make test
 
 # The web frameworks of examples/services, and gevent. Only slow tests use them.
 dist/examples: requirements/examples.lock | $(VENV)/.run

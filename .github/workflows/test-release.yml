@@ -17,7 +17,7 @@ jobs:
         # A job may last six hours, which is too short for all stages together.
         stages:
           - docs test-types test-compiled test-debian test-newest test-pythons test-windows test-browser test-guides
-          - test-long differential soak power-cuts damage
+          - test-long test-stress differential soak power-cuts damage
           - test-network test-kubernetes test-helm ecosystem
           - slow
           - test-hosts

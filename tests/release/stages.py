@@ -40,6 +40,7 @@ STAGES = (
     Stage("test-browser", ("ARGS=-m 'slow or not slow'",), (*_PEERS, "chromium")),
     Stage("test-guides", needs=(*_PEERS, "cc")),
     Stage("test-long", ("ONLY=not interpreted",), _PEERS),
+    Stage("test-stress", needs=_PEERS),
     Stage("differential", needs=_PEERS),
     Stage("soak", needs=_PEERS),
     Stage("power-cuts", needs=("root", "/dev/fuse", "/dev/loop-control", "mkfs.ext4")),
