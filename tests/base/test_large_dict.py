@@ -1,11 +1,9 @@
 """Compares ``LargeDict`` with ``dict``."""
 
 import random
-import time
-
-import pytest
 
 from kvorum.base.large_dict import LargeDict
+from tests.support.counting.work import peak_bytes
 
 
 def test_it_behaves_like_a_dict() -> None:
@@ -31,24 +29,11 @@ def test_it_behaves_like_a_dict() -> None:
     assert not len(large)
 
 
-def insertion_seconds() -> list[float]:
-    """Fill a new dictionary, and return the processor time for each thousand keys."""
-    large: LargeDict[bytes] = LargeDict()
-    times = []
-    for first in range(0, 720_000, 1000):
-        keys = [b"%d" % number for number in range(first, first + 1000)]
-        began = time.thread_time()
-        for key in keys:
-            large[key] = key
-        times.append(time.thread_time() - began)
-    return times
+def test_no_insertion_copies_many_keys() -> None:
+    """A dict copies itself when it grows, which blocks the event loop if it has millions of keys."""
+    keys = [b"%d" % number for number in range(6000)]
 
+    def largest_copy(table) -> int:
+        return max(peak_bytes(table.__setitem__, key, key) for key in keys)
 
-@pytest.mark.long
-def test_no_insertion_takes_long() -> None:
-    """A dict copies itself when it grows: at 700,000 keys, one insertion takes as long as 200,000 others.
-
-    It does so at the same key in each run. A pause of the machine does not.
-    """
-    times = [*map(min, insertion_seconds(), insertion_seconds())]
-    assert max(times) < sum(times) / 40
+    assert largest_copy(LargeDict()) < largest_copy({}) / 20

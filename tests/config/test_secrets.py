@@ -3,7 +3,6 @@
 import os
 import subprocess
 import sys
-import time
 from contextlib import closing
 from pathlib import Path
 
@@ -16,7 +15,6 @@ from kvorum.telemetry.redaction import without_credentials, without_secrets
 from tests.state.auth.users import http_ask
 from tests.support import process
 from tests.support.process import Member
-from tests.support.turns import check_cpu_time
 
 
 @pytest.mark.parametrize(
@@ -58,11 +56,13 @@ def test_no_password_remains_in_a_url(before: str, password: str) -> None:
     assert shown.endswith("://xxxxx@host")
 
 
+@pytest.mark.long
+@pytest.mark.timeout(60)
 def test_redaction_takes_linear_time() -> None:
-    started = time.process_time()
-    for text in ("://" * 100_000 + "@", "@" + "://" * 100_000, "://" + "@" * 300_000, "a" * 300_000 + "://@"):
-        without_credentials(text)
-    check_cpu_time(time.process_time() - started, 5)
+    """The steps of a regular expression cannot be counted, but a quadratic one would hang on these texts."""
+    schemes, word = "://" * 50_000, "a" * 3_000_000
+    for text in (f"{schemes}{word}@", f"@{schemes}{word}", "://" + "@" * 1_000_000, f"{word}://@"):
+        assert len(without_credentials(text)) == len(text)
 
 
 def test_a_member_reveals_no_secret(tmp_path: Path) -> None:

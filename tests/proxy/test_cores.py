@@ -1,7 +1,6 @@
 """The proxies' sans-IO cores compared with simple models: cache, watch broadcasts, director, namespace."""
 
 import random
-import time
 from dataclasses import dataclass, field
 
 import pytest
@@ -15,8 +14,8 @@ from kvorum.proxy.grpc.cache import RESPONSE_SECONDS, Cache, CacheEntry
 from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.responses import SharedResponse
 from kvorum.proxy.grpc.watch_broadcast import ClientWatcher, WatchBroadcast, WatchBroadcasts
+from tests.support.counting.work import count_lines
 from tests.support.examples import examples
-from tests.support.turns import check_cpu_time, fixed_work
 
 pytestmark = pytest.mark.long
 
@@ -95,14 +94,13 @@ def test_a_cache_is_bounded_in_number_and_bytes() -> None:
     assert cache.get(b"2") is None
 
 
-def test_a_request_with_thousands_of_ranges_is_handled_quickly() -> None:
+@pytest.mark.interpreted
+def test_a_request_with_many_ranges_visits_each_entry_once() -> None:
     cache = Cache()
-    for number in range(2000):
+    for number in range(500):
         request = rpc_pb2.RangeRequest(key=b"k%d" % number)
         cache.keep(cache.begin(request.key, request), b"answer")
-    began = time.thread_time()
-    cache.invalidate_each([(b"a%d" % number, b"b") for number in range(4000)])
-    check_cpu_time(time.thread_time() - began, fixed_work())
+    assert count_lines(cache.invalidate_each, [(b"a%d" % number, b"b") for number in range(500)]) < 50 * 500
     cache.check_invariants()
 
 

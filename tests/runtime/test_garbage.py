@@ -4,9 +4,9 @@ import asyncio
 import gc
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import grpc
@@ -26,30 +26,20 @@ from tests.state.watch.history import MemoryHistory
 from tests.state.watch.reader import header
 from tests.state.watch.test_hub import watch
 from tests.support.client import Client, op_delete, op_put
+from tests.support.counting.work import count_calls
 from tests.support.inside import running_inside
-from tests.support.turns import check_cpu_time, fixed_work
 
 pytestmark = pytest.mark.long
 
 
 @pytest.fixture
-def longest_collection(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], float]]:
-    """Return the processor time of the longest collection so far, in seconds."""
-    longest = began = 0.0
-
-    def measure(phase: str, _info: dict[str, Any]) -> None:
-        nonlocal longest, began
-        if phase == "start":
-            began = time.thread_time()
-        else:
-            longest = max(longest, time.thread_time() - began)
-
+def own_collector(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Exclude the objects of other tests, and restore the settings of the collector afterwards."""
     callbacks, thresholds = [*gc.callbacks], gc.get_threshold()
     gc.collect()
     gc.freeze()
     monkeypatch.setattr(garbage, "_scans_all", True)  # forget how much memory an earlier test has used
-    gc.callbacks.append(measure)
-    yield lambda: longest
+    yield
     gc.callbacks[:] = callbacks
     gc.set_threshold(*thresholds)
     gc.unfreeze()
@@ -61,7 +51,7 @@ def count_visible_keys() -> int:
     return sum(len(found) for found in lists if type(found[0]) is bytes and b"key/" in found[0])
 
 
-@pytest.mark.usefixtures("longest_collection")
+@pytest.mark.usefixtures("own_collector")
 def test_no_collection_visits_the_keys_of_a_set_and_they_are_still_freed() -> None:
     """If new keys are spread evenly, all blocks are split at about the same time, so all of them are new."""
     keys = tuple(b"key/%05d" % (number * 7919 % 20_000) for number in range(20_000))
@@ -75,7 +65,7 @@ def test_no_collection_visits_the_keys_of_a_set_and_they_are_still_freed() -> No
     assert sum(map(sys.getrefcount, keys)) == references
 
 
-@pytest.mark.usefixtures("longest_collection")
+@pytest.mark.usefixtures("own_collector")
 @pytest.mark.parametrize(
     "is_undone", [False, pytest.param(True, marks=pytest.mark.slow)], ids=["applied", "undone"]
 )
@@ -106,7 +96,7 @@ def test_no_collection_visits_all_keys_of_a_deletion(tmp_path: Path, is_undone: 
     assert 0 < most < keys * 0.6
 
 
-@pytest.mark.usefixtures("longest_collection")
+@pytest.mark.usefixtures("own_collector")
 def test_a_large_revision_for_a_watcher_causes_no_scan_of_all_objects() -> None:
     """Its events double the memory in use, which otherwise indicates cycles among the excluded objects."""
     keys = max(sys.getallocatedblocks() // 3, 3 * limits.MIN_KEYS_TO_FREEZE)
@@ -124,33 +114,36 @@ def test_a_large_revision_for_a_watcher_causes_no_scan_of_all_objects() -> None:
     assert set(scans_of_all) == {False}
 
 
-def test_most_collections_scan_few_objects(
-    longest_collection: Callable[[], float], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("kvorum.runtime.garbage.MIN_BLOCKS_TO_SCAN_AGAIN", 10_000_000)
+@pytest.mark.usefixtures("own_collector")
+def test_most_collections_scan_few_objects(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The simulated clock advances by half a microsecond for each object that a full collection scans."""
+    scanned = []
+
+    def count(phase: str, info: dict[str, Any]) -> None:
+        if (phase, info["generation"]) == ("stop", 2):
+            scanned.append(len(gc.get_objects()))
+
+    monkeypatch.setattr(garbage, "time", SimpleNamespace(thread_time=lambda: sum(scanned) * 0.5e-6))
+    monkeypatch.setattr(garbage, "MIN_BLOCKS_TO_SCAN_AGAIN", 100_000_000)
+    gc.collect()  # otherwise Python delays full collections because of the objects that are now frozen
+    gc.callbacks.insert(0, count)
     keep_collections_short()
-    kept: list[list[list[int]]] = [[[]] for _ in range(1_500_000)]
-    assert longest_collection() > 0
-    check_cpu_time(longest_collection(), fixed_work())
-    assert len(kept) == 1_500_000
+    kept = [[[]] for _ in range(200_000)]
+    assert 0 < max(scanned) < len(kept) / 2
 
 
-@pytest.mark.usefixtures("longest_collection")
+@pytest.mark.interpreted
+@pytest.mark.usefixtures("own_collector")
 def test_excluded_objects_take_no_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The callback after a collection blocks the event loop as well."""
-    monkeypatch.setattr("kvorum.runtime.garbage.MIN_BLOCKS_TO_SCAN_AGAIN", 100_000_000)
-    kept: list[list[int]] = [[] for _ in range(1_500_000)]
+    """The callback after a collection blocks the event loop, and ``get_freeze_count`` visits each object."""
+    monkeypatch.setattr(garbage, "MIN_BLOCKS_TO_SCAN_AGAIN", 100_000_000)
     keep_collections_short()
-    gc.freeze()
-    gc.collect()
-    began = time.thread_time()
-    for _ in range(10):
-        gc.collect()
-    check_cpu_time(time.thread_time() - began, fixed_work())
-    assert len(kept) == 1_500_000
+    calls = count_calls(lambda: [gc.collect() for _ in range(3)])
+    assert calls["_watch"] == 6
+    assert calls.keys() & vars(gc) <= {"collect", "freeze"}
 
 
-@pytest.mark.usefixtures("longest_collection")
+@pytest.mark.usefixtures("own_collector")
 def test_cycles_that_were_excluded_are_freed_in_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvorum.runtime.garbage.MIN_BLOCKS_TO_SCAN_AGAIN", 200_000)
     monkeypatch.setattr("kvorum.runtime.garbage.LONG_COLLECTION_SECONDS", 0.0)
@@ -164,7 +157,7 @@ def test_cycles_that_were_excluded_are_freed_in_the_end(monkeypatch: pytest.Monk
     assert gc.get_freeze_count() + len(gc.get_objects()) < 3 * before + 500_000
 
 
-@pytest.mark.usefixtures("longest_collection")
+@pytest.mark.usefixtures("own_collector")
 def test_garbage_is_still_collected() -> None:
     keep_collections_short()
     before = len(gc.get_objects())

@@ -1,10 +1,10 @@
 """Requests that no gRPC library sends, over real sockets. Each answer is that of grpc-go."""
 
 import gzip
+import itertools
 import random
 import socket
 import threading
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -314,11 +314,11 @@ def test_invalid_timeouts(text: str) -> None:
 def test_decompression_stops_at_its_bound() -> None:
     bomb = gzip.compress(bytes(100 * 1024 * 1024))
     with pytest.raises(StatusError) as failed:
-        decompress(bomb, 1000, time.thread_time)
+        decompress(bomb, 1000, lambda: 0.0)
     assert failed.value.code == 8
-    assert decompress(gzip.compress(bytes(1000)), 1000, time.thread_time) == bytes(1000)
+    assert decompress(gzip.compress(bytes(1000)), 1000, lambda: 0.0) == bytes(1000)
     many = gzip.compress(b"") * 1000
-    assert decompress(many, 1000, time.thread_time) == b""
+    assert decompress(many, 1000, lambda: 0.0) == b""
 
 
 def test_the_messages_of_one_frame_are_bounded_together(client: RawClient) -> None:
@@ -357,12 +357,13 @@ def test_gzip_that_takes_long_for_nothing_is_refused() -> None:
         "04c0818124310cc3b0fe2bfebf9d58041000070692c4300cc3faaff8ff76621140"
         "001c184812c3300cebbfe2ffdb89450001706020490cc330acff8aff6f271601"
     )
+    clock = itertools.count(step=0.0003).__next__  # each piece of the input takes this long
     head, end = gzip.compress(b"", mtime=0)[:10], b"\3\0" + bytes(8)
-    assert decompress(head + blocks + end, 100, time.thread_time) == b""
+    assert decompress(head + blocks + end, 100, clock) == b""
     with pytest.raises(StatusError, match="takes too long"):
-        decompress(head + blocks * (4_000_000 // len(blocks)) + end, 100, time.thread_time)
+        decompress(head + blocks * (4_000_000 // len(blocks)) + end, 100, clock)
     text = random.Random(1).randbytes(1_000_000).hex().encode()
-    assert decompress(gzip.compress(text), len(text), time.thread_time) == text
+    assert decompress(gzip.compress(text), len(text), clock) == text
 
 
 def test_a_stream_does_not_wait_behind_large_answers(server: Running) -> None:

@@ -4,7 +4,7 @@ import asyncio
 import socket
 import ssl
 import threading
-import time
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
@@ -19,14 +19,12 @@ from tests.net.http1.serving import serving
 from tests.net.tls.test_connections import routes
 from tests.net.tls.test_parts import sized
 from tests.support.certificates import Authority
-from tests.support.turns import check_cpu_time
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 pytestmark = pytest.mark.long
 
 PRIME: Final = next(p for k in range(2**15 + 1, 2**16, 2) if pow(3, (p := (k << 640) + 1) - 1, p) == 1)
 """A square root modulo this number takes very many steps."""
-LOOP_SECONDS: Final = 0.1
-"""Processor time of the loop's thread. One such certificate needs twice as much."""
 
 
 def der(tag: int, *parts: bytes) -> bytes:
@@ -38,7 +36,7 @@ def der(tag: int, *parts: bytes) -> bytes:
 
 
 def slow_certificates() -> bytes:
-    """Return a record of TLS 1.2 with certificates that have a curve of their own, and compressed points."""
+    """Return a record of TLS 1.2 with a certificate that has a curve of its own, and compressed points."""
 
     def integer(number: int) -> bytes:
         return der(2, number.to_bytes(number.bit_length() // 8 + 1, "big"))
@@ -52,18 +50,18 @@ def slow_certificates() -> bytes:
     algorithm, date = der(48, der(6, bytes.fromhex("2a8648ce3d040302"))), der(23, b"250101000000Z")
     signed = der(48, integer(1), algorithm, der(48), der(48, date, date), der(48), key)
     certificate = der(48, signed, algorithm, der(3, b"\0"))
-    return b"\x16\3\3" + sized(2, b"\x0b" + sized(3, sized(3, sized(3, certificate) * 5)))
+    return b"\x16\3\3" + sized(2, b"\x0b" + sized(3, sized(3, sized(3, certificate))))
 
 
 def slow_answer() -> bytes:
-    """Return a ServerHello for ECDHE-ECDSA-AES128-GCM-SHA256, and slow certificates."""
+    """Return a ServerHello for ECDHE-ECDSA-AES128-GCM-SHA256, and a slow certificate."""
     hello = b"\3\3" + bytes(33) + b"\xc0\x2b\0" + sized(2, b"\xff\1" + sized(2, b"\0"))
     return b"\x16\3\3" + sized(2, b"\2" + sized(3, hello)) + slow_certificates()
 
 
 async def connect(tls: ClientTls, own: socket.socket, address: str) -> None:
     """Make a handshake, and close the connection."""
-    handshake = await tls.new_handshake("localhost", address)
+    handshake = await tls.new_handshake(address.partition(":")[0], address)
     transport, _ = await asyncio.get_running_loop().create_connection(lambda: handshake, sock=own)
     try:
         await handshake.secured(asyncio.Protocol())
@@ -71,37 +69,59 @@ async def connect(tls: ClientTls, own: socket.socket, address: str) -> None:
         transport.abort()
 
 
+def observed_tls(authority: Authority, before_step: Callable[[str], None]) -> ClientTls:
+    """Return settings that pass the server's name to a function before each step of OpenSSL's handshake."""
+
+    class Observed(ssl.SSLObject):
+        def do_handshake(self) -> None:
+            before_step(self.server_hostname)
+            super().do_handshake()
+
+    context = authority.context()
+    context.sslobject_class = Observed
+    return ClientTls.of(context)
+
+
 def test_from_a_server(tmp_path: Path) -> None:
-    tls = ClientTls.of(Authority(tmp_path).context())
+    threads = []
+    tls = observed_tls(Authority(tmp_path), lambda _: threads.append(threading.current_thread()))
     own, server = socket.socketpair()
     with server:
         server.sendall(slow_answer())
-        before = time.thread_time()
         with pytest.raises(HandshakeError, match="x509"):
             asyncio.run(connect(tls, own, "slow:1"))
-        check_cpu_time(time.thread_time() - before, LOOP_SECONDS)
+    _, *after_hello = threads
+    assert after_hello
+    assert threading.current_thread() not in after_hello
 
 
 def test_a_slow_server_has_one_thread_and_delays_no_other(tmp_path: Path) -> None:
+    blocked, released, loop_thread = [], threading.Event(), threading.current_thread()
+
+    def block(name: str) -> None:
+        if name == "slow" and threading.current_thread() is not loop_thread:
+            blocked.append(name)
+            released.wait()
+
     authority = Authority(tmp_path)
-    pair, tls = authority.issue("server"), ClientTls.of(authority.context())
+    pair, tls = authority.issue("server"), observed_tls(authority, block)
     options = {"tls": ServerTls.load(TlsInfo(cert_file=str(pair.cert), key_file=str(pair.key)), Logger([]))}
 
     async def dial(honest: socket.socket, stack: ExitStack) -> None:
-        slow, before = [], time.process_time()
+        slow = []
         for _ in range(8):
             own, server = socket.socketpair()
-            stack.enter_context(server).sendall(slow_answer())
+            stack.enter_context(server).sendall(slow_answer()[:10])
             slow.append(asyncio.create_task(connect(tls, own, "slow:1")))
-        await connect(tls, honest, "honest:2")
-        is_fast = time.process_time() - before < 0.5  # a later OpenSSL may refuse such keys at once
-        assert is_fast or sum(task.done() for task in slow) <= 2
-        assert sum(thread.name == "kvorum-handshake" for thread in threading.enumerate()) < 4
+        await asyncio.to_thread(wait_until, lambda: bool(blocked), "a slow step")
+        await asyncio.wait_for(connect(tls, honest, "localhost:2"), WAIT_SECONDS)
+        assert len(blocked) == 1
         for task in slow:
             task.cancel()
         await asyncio.wait(slow)
 
     with serving(routes, url="https://127.0.0.1:0", listener_options=options) as server, ExitStack() as stack:
+        stack.callback(released.set)
         asyncio.run(dial(server.connect(), stack))
 
 

@@ -1,6 +1,5 @@
 """Permission to read a range whose end is not after its key. etcd's answer depends on its search tree."""
 
-import time
 from itertools import product
 from random import Random
 from typing import Final
@@ -12,8 +11,8 @@ from kvorum.state.auth.search_tree import SearchTree
 from tests.conftest import StartMember
 from tests.state.auth.users import AuthClient, Kind, Users
 from tests.support import process
+from tests.support.counting.work import count_lines
 from tests.support.process import Member
-from tests.support.turns import check_cpu_time, fixed_work
 
 KEYS: Final = [b"a", b"b", b"b\0", b"c", b"d", b"e", b"f", b"g", b"h"]
 REVERSED: Final = [(key, end) for key, end in product(KEYS, KEYS) if end <= key]
@@ -64,10 +63,10 @@ def test_reversed_ranges_are_permitted_as_in_etcd(start_member: StartMember, see
     assert permitted(start_member(process.kvorum(), flags=flags), seed) == expected
 
 
+@pytest.mark.interpreted
 def test_checks_among_many_permissions_are_short() -> None:
     """A transaction may contain a thousand such ranges. The range with the key is the last in the tree."""
     ranges = [(b"a", b"z"), *((b"b%04d" % at, b"b%04d\0" % at) for at in range(999))]
     tree = SearchTree(ranges, sorts_ends=True)
-    started = time.thread_time()
-    assert all(tree.finds(b"y", b"x") for _ in range(1000))
-    check_cpu_time(time.thread_time() - started, fixed_work())
+    assert tree.finds(b"y", b"x")
+    assert count_lines(tree.finds, b"y", b"x") < 300

@@ -1,6 +1,5 @@
 """The auth store compared with a simple model: errors, revisions, permissions; and etcd's encoding."""
 
-import time
 from itertools import pairwise
 from typing import Any, Final
 
@@ -19,9 +18,9 @@ from kvorum.state.auth.identity import ANONYMOUS, Identity
 from kvorum.state.auth.store import AuthStore
 from kvorum.storage.snapshot.schema import from_etcd, to_etcd
 from tests.state.auth import model
+from tests.support.counting.work import count_lines
 from tests.support.examples import examples
 from tests.support.tables import MemoryTables
-from tests.support.turns import check_cpu_time, fixed_work
 
 WRITE: Final = Permission.Type.WRITE
 KEYS: Final = st.sampled_from([b"", b"\0", b"a", b"aa", b"b", b"b\0", b"c", b"d", b"\xff"])
@@ -165,7 +164,7 @@ TestAgainstTheModel = AgainstTheModel.TestCase
 TestAgainstTheModel.settings = settings(max_examples=examples(60), stateful_step_count=30)
 
 
-@pytest.mark.long
+@pytest.mark.interpreted
 def test_adjacent_ranges_of_two_roles_are_merged_once() -> None:
     """One role has every even range and the other every odd one. The users may read them all together."""
     tables = MemoryTables()
@@ -174,7 +173,7 @@ def test_adjacent_ranges_of_two_roles_are_merged_once() -> None:
         store.add_role(f"{role}")
         permissions = [
             Permission(permType=WRITE, key=b"%06d" % number, range_end=b"%06d" % (number + 1))
-            for number in range(role, 40_000, 2)
+            for number in range(role, 1000, 2)
         ]
         record = Role(name=b"%d" % role, keyPermission=permissions)
         tables.table(b"authRoles").put(b"%d" % role, record.SerializeToString())
@@ -183,12 +182,15 @@ def test_adjacent_ranges_of_two_roles_are_merged_once() -> None:
         store.add_user(user, b"", None)
         store.grant_role(user, "0")
         store.grant_role(user, "1")
-    began = time.thread_time()
-    for user in users:
+
+    def check(user: str) -> None:
         who = Identity(user, store.revision)
-        assert store.refuses_write(who, b"000000", b"040000") is None
-        assert store.refuses_write(who, b"000000", b"040001") is not None
-    check_cpu_time(time.thread_time() - began, 3 * fixed_work())
+        assert store.refuses_write(who, b"000000", b"001000") is None
+        assert store.refuses_write(who, b"000000", b"001001") is not None
+
+    first, *others = (count_lines(check, user) for user in users)
+    assert first < 50 * 1000
+    assert max(others) < 300
 
 
 def test_requests_without_a_user_are_rejected_once_enabled() -> None:

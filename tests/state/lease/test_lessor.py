@@ -1,7 +1,6 @@
 """Leases from grant to revocation, compared with etcd's behaviour step by step."""
 
-import time
-from collections.abc import Callable
+import sys
 from functools import partial
 from itertools import pairwise
 
@@ -15,11 +14,16 @@ from kvorum.base.limits import MAX_LEASE_TTL_SECONDS
 from kvorum.proto.lease_pb2 import Lease
 from kvorum.state.lease.codec import encode
 from kvorum.state.lease.deadlines import MAX_RENEWED_LEASES_PER_SEARCH, Deadlines, Spread
-from kvorum.state.lease.lessor import LEASE_REVOKE_BURST, MAX_LEASE_CHECKPOINTS_PER_ENTRY, Lessor
+from kvorum.state.lease.lessor import (
+    _STEP_LEASES,
+    LEASE_REVOKE_BURST,
+    MAX_LEASE_CHECKPOINTS_PER_ENTRY,
+    Lessor,
+)
 from kvorum.state.lease.types import NotPrimaryError, TimeToLive, choose_id, minimum_ttl
-from tests.support.colliding import colliding_numbers, cost_of_collisions
+from tests.support.colliding import count_predictable_hashes
+from tests.support.counting.work import count_lines, peak_bytes
 from tests.support.tables import MemoryTable
-from tests.support.turns import check_cpu_time, fixed_work
 
 
 def lessor(table: MemoryTable | None = None, interval: float | None = None, primary: bool = True) -> Lessor:
@@ -252,25 +256,18 @@ def test_a_new_leader_spreads_expiries_and_shortens_no_lease() -> None:
     assert at[-1] == 61 + (5000 - 1) // 750
 
 
-@pytest.mark.long
-def test_an_election_takes_many_short_turns() -> None:
-    """With 500,000 leases, it would block the event loop for a second."""
+@pytest.mark.interpreted
+def test_an_election_takes_many_short_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With 500,000 leases, it would block the event loop for a second. So would freeing their deadlines."""
+    monkeypatch.setattr("kvorum.state.lease.lessor._STEP_LEASES", _STEP_LEASES // 250)
     leases = lessor(primary=False)
-    for lease_id in range(1, 200_001):
+    for lease_id in range(1, 2001):
         leases.grant(lease_id, 60, 0.0)
-    turns: list[float] = []
-
-    def measure(turn: Callable[[], object]) -> None:
-        began = time.thread_time()
-        turn()
-        turns.append(time.thread_time() - began)
-
     for change in (partial(leases.promote, 1.0, 100.0), leases.demote, partial(leases.promote, 1.0, 100.0)):
-        measure(change)
-        for _ in range(50):
-            measure(leases.continue_election)
-            measure(partial(leases.expired, 100.0))
-    check_cpu_time(max(turns), 1.5 * fixed_work())
+        for turn in (change, *[leases.continue_election, partial(leases.expired, 100.0)] * 100):
+            references = sum(map(sys.getrefcount, leases.names()))
+            assert count_lines(turn) < 1500
+            assert references - sum(map(sys.getrefcount, leases.names())) < 200
 
 
 def test_renewals_do_not_touch_the_heap() -> None:
@@ -298,50 +295,45 @@ def test_take_limits_the_entries_it_examines() -> None:
     deadlines.check_invariants()
 
 
-@pytest.mark.long
+@pytest.mark.interpreted
 def test_a_list_of_all_leases_is_made_quickly() -> None:
     leases = lessor(MemoryTable())
-    for lease_id in range(1, 100_001):
+    for lease_id in range(1, 1001):
         leases.grant(lease_id, 60, 0.0)
-    began = time.thread_time()
-    names = leases.names()
-    check_cpu_time(time.thread_time() - began, fixed_work() / 4)
-    assert sorted(map(number_of, names)) == [*range(1, 100_001)]
+    assert count_lines(leases.names) < 20
+    assert peak_bytes(leases.names) < 10 * 1000, "only the list is new"
+    assert sorted(map(number_of, leases.names())) == [*range(1, 1001)]
 
 
-@pytest.mark.long
+@pytest.mark.interpreted
 def test_keys_are_attached_quickly_after_a_snapshot() -> None:
     """Only the grouping takes long, which another thread does before the snapshot is installed."""
     leases = lessor(MemoryTable())
     for lease_id in range(1, 101):
         leases.grant(lease_id, 60, 0.0)
-    attached = LargeDict({b"%d" % number: number % 100 + 1 for number in range(200_000)}.items())
+    attached = LargeDict({b"%d" % number: number % 100 + 1 for number in range(5000)}.items())
     keys = group_keys(attached)
-    began = time.thread_time()
-    leases.reattach(attached, keys)
-    check_cpu_time(time.thread_time() - began, fixed_work())
+    assert count_lines(leases.reattach, attached, keys) < 1000
+    assert leases.attached(1) is keys[name_of(1)], "the keys are not copied"
     leases.check_invariants()
 
 
-@pytest.mark.long
 def test_chosen_ids_do_not_slow_leases_down() -> None:
-    leases = lessor()
-    ids, missing = colliding_numbers()
-    for lease_id in ids[1:]:  # no lease has the ID 0
+    leases, ids = lessor(), range(1, 101)
+    for lease_id in ids:
         leases.grant(lease_id, 60, 0.0)
-    for search in (leases.__contains__, leases.needs_reset, leases.attached):
-        check_cpu_time(cost_of_collisions(search, missing), 20)
-    attached = LargeDict({b"%d" % lease_id: lease_id for lease_id in ids[1:]}.items())
+        leases.checkpoint(lease_id, 30, 0.0)
+    attached = LargeDict({b"%d" % lease_id: lease_id for lease_id in ids}.items())
     leases.reattach(attached, group_keys(attached))
-    check_cpu_time(cost_of_collisions(leases.attached, missing), 20)
+    assert leases.expired(100.0)
+    assert count_predictable_hashes(leases) == 0
 
 
 def test_chosen_ttls_do_not_slow_an_election_down() -> None:
-    ttls, missing = colliding_numbers()
-    spread = Spread(0.0, len(ttls))
-    for ttl in ttls:
+    spread = Spread(0.0, 2)
+    for ttl in (*range(100), *range(50)):
         spread.choose(ttl)
-    check_cpu_time(cost_of_collisions(spread.choose, missing), 20)
+    assert count_predictable_hashes(spread) == 0
 
 
 @pytest.mark.long

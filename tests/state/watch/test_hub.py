@@ -1,6 +1,5 @@
 """The responses of each watch, in order. Costs are measured in reads and built events, not in time."""
 
-import time
 from collections.abc import Iterable
 from itertools import pairwise
 from pathlib import Path
@@ -16,9 +15,9 @@ from kvorum.storage.mvcc.store import Store
 from tests.state.watch.history import MemoryHistory
 from tests.state.watch.invariants import check_hub
 from tests.state.watch.reader import header
-from tests.support.colliding import colliding_numbers, cost_of_collisions
+from tests.support.colliding import count_predictable_hashes
+from tests.support.counting.work import count_lines
 from tests.support.memory import limit_pool
-from tests.support.turns import check_cpu_time, fixed_work
 
 
 class HubWithStore:
@@ -104,13 +103,11 @@ def test_ids_are_assigned_as_in_etcd() -> None:
     assert [(got.watch_id, got.cancel_reason) for got in refused] == [(-1, DUPLICATE_ID), (-1, EMPTY_RANGE)]
 
 
-@pytest.mark.long
 def test_chosen_ids_do_not_slow_a_stream_down() -> None:
     stream = HubWithStore(queue_bytes=1 << 30).hub.open_stream(0.0)
-    ids, missing = colliding_numbers()
-    for watch_id in ids:
+    for watch_id in range(1, 101):
         watch(stream, b"k", watch_id=watch_id)
-    check_cpu_time(cost_of_collisions(stream.cancel, missing), 20)
+    assert count_predictable_hashes(stream) < 10
 
 
 def test_a_compacted_start_ends_with_the_compact_revision_and_keeps_its_id() -> None:
@@ -190,19 +187,16 @@ def test_a_progress_request_waits_for_unsynced_watchers() -> None:
     assert [got.watch_id for got in responses_of(stream)] == [-1]
 
 
-@pytest.mark.long
-def test_a_progress_request_takes_the_same_time_for_any_number_of_watches() -> None:
+@pytest.mark.interpreted
+def test_a_progress_request_costs_the_same_for_any_number_of_watches() -> None:
     setup = HubWithStore(queue_bytes=1 << 30)
     stream = setup.hub.open_stream(0.0)
-    for number in range(20_000):
-        watch(stream, b"k", start_revision=1000 * (number % 2))
+    for number in range(1000):
+        watch(stream, b"k", start_revision=10 * (300 < number < 700))
     responses_of(stream)
-    began = time.thread_time()
-    for _ in range(1000):
-        stream.request_progress()
-    check_cpu_time(time.thread_time() - began, fixed_work())
+    assert count_lines(stream.request_progress) < 50
     assert not responses_of(stream)
-    for _ in range(1000):
+    for _ in range(10):
         setup.put(b"other")
     stream.request_progress()
     assert len(responses_of(stream)) == 1
@@ -586,17 +580,15 @@ def test_very_many_watchers_of_compacted_revisions_end_in_steps() -> None:
     assert sum(got.compact_revision == 50 for got in responses_of(stream)) == 1000
 
 
-@pytest.mark.long
+@pytest.mark.interpreted
 def test_very_many_watchers_continue_quickly_after_a_snapshot() -> None:
     setup = HubWithStore()
-    streams = [setup.hub.open_stream(0.0) for _ in range(30_000)]
+    streams = [setup.hub.open_stream(0.0) for _ in range(1000)]
     for number, stream in enumerate(streams):
         watch(stream, b"%d" % (number // 3), start_revision=0 if number % 100 else 9)
     setup.catch_up()
     setup.history.apply([(b"%d" % number, b"v") for number in range(100)])
-    began = time.thread_time()
-    setup.hub.restore(setup.history.revision)
-    check_cpu_time(time.thread_time() - began, fixed_work() / 2)
+    assert count_lines(setup.hub.restore, setup.history.revision) < 3 * len(streams)
     check_hub(setup.hub, streams)
     setup.catch_up()
     assert setup.hub.events == 300 - 3

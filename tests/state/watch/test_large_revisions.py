@@ -2,7 +2,6 @@
 
 import gc
 import sys
-import time
 import tracemalloc
 from collections.abc import Iterator
 from itertools import count, pairwise
@@ -20,7 +19,7 @@ from tests.state.watch.history import MemoryHistory
 from tests.state.watch.invariants import check_hub
 from tests.state.watch.reader import header
 from tests.state.watch.test_hub import HubWithStore, keys, responses_of, watch
-from tests.support.turns import check_cpu_time, least_time
+from tests.support.counting.work import count_calls, count_lines, peak_bytes
 
 pytestmark = pytest.mark.long
 
@@ -136,18 +135,17 @@ def test_a_revision_with_few_long_values_is_read_in_steps() -> None:
     assert len(keys(responses_of(stream))) == 20
 
 
-def test_no_slice_of_a_large_revision_takes_much_of_its_time() -> None:
-    hub = WatchHub(MemoryHistory(), 1, header, lambda: 0.0, max_response_bytes=20_000)
+@pytest.mark.interpreted
+def test_no_slice_of_a_large_revision_does_much_of_its_work(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvorum.storage.mvcc.sorting.RUN_SIZE", 200)
+    hub = WatchHub(MemoryHistory(), 1, header, lambda: 0.0, max_response_bytes=1000, catch_up_steps=50)
     watch(hub.open_stream(0.0), b"a", range_end=b"b", fragment=True)
-    hub.notify(2, [KeyValue(key=b"a%06d" % n, mod_revision=2).SerializeToString() for n in range(100_000)])
-    times = [time.thread_time()]
-    gc.disable()
-    try:
-        while hub.catch_up():
-            times.append(time.thread_time())
-    finally:
-        gc.enable()
-    assert max(after - before for before, after in pairwise(times)) < (times[-1] - times[0]) / 20
+    changes = [KeyValue(key=b"a%06d" % n, mod_revision=2).SerializeToString() for n in range(5000)]
+    lines = [count_lines(hub.notify, 2, changes)]
+    while hub.catching_up:
+        lines.append(count_lines(hub.catch_up))
+    assert hub.events == len(changes)
+    assert max(lines) < sum(lines) / 40
 
 
 def test_a_revision_that_is_compacted_while_it_is_read_is_freed_in_steps() -> None:
@@ -165,6 +163,7 @@ def test_a_revision_that_is_compacted_while_it_is_read_is_freed_in_steps() -> No
     assert blocks[-1] - blocks[0] < (max(blocks) - blocks[0]) / 10
 
 
+@pytest.mark.interpreted
 @pytest.mark.parametrize("is_synced", [False, True])
 @pytest.mark.parametrize("end", [b"z", b"\0"])
 def test_the_ranges_that_contain_a_key_are_searched_in_steps(end: bytes, is_synced: bool) -> None:
@@ -174,40 +173,27 @@ def test_the_ranges_that_contain_a_key_are_searched_in_steps(end: bytes, is_sync
     if not is_synced:
         hub.notify(2, changes)
     stream = hub.open_stream(0.0)
-    for number in range(15_000):
+    for number in range(3000):
         watch(stream, b"a%05d" % number, range_end=end, start_revision=2)
     stream.advance(len(stream.queue))
-    gc.disable()
-    try:
-        times = [time.thread_time()]
-        if is_synced:
-            hub.notify(2, changes)
-        while len(stream.queue) < 15_000:
-            times.append(time.thread_time())
-            hub.catch_up()
-    finally:
-        gc.enable()
-    assert times[1 if is_synced else 2] - times[0] < (times[-1] - times[0]) / 20, "the first step"
-    assert sorted(got.watch_id for got in responses_of(stream)) == list(range(15_000))
+    lines = [count_lines(hub.notify, 2, changes)] if is_synced else []
+    while len(stream.queue) < 3000:
+        lines.append(count_lines(hub.catch_up))
+    assert lines[0] < sum(lines) / 20, "the first step"
+    assert sorted(got.watch_id for got in responses_of(stream)) == list(range(3000))
 
 
+@pytest.mark.interpreted
 @pytest.mark.parametrize(("is_snapshot", "start"), [(False, 0), (True, 0), (True, 1000)])
 def test_all_watchers_begin_to_catch_up_in_a_short_step(is_snapshot: bool, start: int) -> None:
     setup = HubWithStore(steps=10)
     stream = setup.hub.open_stream(0.0)
-    began = time.thread_time()
-    for number in range(30_000):
+    for number in range(1000):
         watch(stream, b"%d" % number, start_revision=start)
-    creating = time.thread_time() - began
     changes = setup.history.apply([(b"k%d" % number, b"") for number in range(30)])
-    gc.collect()
-    began = time.thread_time()
-    if is_snapshot:
-        setup.hub.restore(2)
-    else:
-        setup.hub.notify(2, changes)
-    check_cpu_time(time.thread_time() - began, creating / 400)
-    assert stream.slow_watchers == 30_000
+    lines = count_lines(setup.hub.restore, 2) if is_snapshot else count_lines(setup.hub.notify, 2, changes)
+    assert lines < 200
+    assert stream.slow_watchers == 1000
 
 
 def test_no_responses_are_built_for_watchers_whose_stream_is_full() -> None:
@@ -330,16 +316,23 @@ def test_overlapping_ranges_copy_little_in_one_step(values: list[int]) -> None:
     assert counts == list(range(1, 61))
 
 
+@pytest.mark.interpreted
 @pytest.mark.parametrize("fragment", [False, True])
 def test_a_large_response_is_measured_once_for_all_watchers(fragment: bool) -> None:
-    """So a response in 2,000 pieces costs each further watcher no more than one in four pieces."""
+    """So a response in 500 pieces costs each further watcher no more than one in four pieces."""
     event = Event(2, b"k", KeyValue(key=b"k", value=bytes(20_000), mod_revision=2).SerializeToString())
 
-    def time_for(events: int) -> float:
+    def further_watcher(events: int):
         batch = EventBatch(b"", [event] * events, HubWithStore().hub)
         ids = map(encode_id, count(1000))
-        if fragment:
-            return least_time(lambda: [batch.fragments(0, next(ids), events * 15_000) for _ in range(1000)])
-        return least_time(lambda: [batch.message(0, next(ids)) for _ in range(1000)])
 
-    check_cpu_time(time_for(2000), 4 * time_for(4))
+        def respond():
+            return batch.fragments(0, next(ids), events * 15_000) if fragment else batch.message(0, next(ids))
+
+        respond()
+        return respond
+
+    large, small = further_watcher(500), further_watcher(4)
+    assert count_lines(large) == count_lines(small)
+    assert peak_bytes(large) < peak_bytes(small) + 2000
+    assert "sum" not in count_calls(large)

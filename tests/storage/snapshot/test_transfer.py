@@ -48,7 +48,7 @@ from kvorum.storage.v2.tables import Records
 from kvorum.telemetry.log_outputs import FdOutput
 from kvorum.telemetry.logging import JSON, Logger
 from tests.storage.v2.clock import Clock
-from tests.support.turns import check_cpu_time, fixed_work
+from tests.support.counting.work import count_lines
 
 pytestmark = pytest.mark.long
 
@@ -160,26 +160,26 @@ def test_an_export_of_small_records_needs_more_room_than_the_database(
     run(test())
 
 
+@pytest.mark.interpreted
 def test_very_many_leases_are_installed_in_a_moment(members: Callable[[], SnapshotMember]) -> None:
     theirs, own = members(), members()
     table = theirs.store.table(b"lease")
-    for lease_id in range(1, 100_001):
+    for lease_id in range(1, 5001):
         table.put(name_of(lease_id), codec.encode(lease_id, 1, 0))
     with theirs.store.write() as txn:
         txn.put(b"key", b"", 7)
     theirs.fill(1)
     lessor = Lessor(own.store.table(b"lease"), minimum_ttl=2)
-    lessor.grant(100_001, 60, 0.0)
+    lessor.grant(5001, 60, 0.0)
 
     async def test() -> None:
         message, content = await sent(theirs)
         await own.sink.receive(message, pieces_of(content, size=1 << 20))
-        started = time.thread_time()
-        lessor.restore(own.sink.install(message.snapshot.metadata.index).leases)
-        check_cpu_time(time.thread_time() - started, fixed_work())
+        index = message.snapshot.metadata.index
+        assert count_lines(lambda: lessor.restore(own.sink.install(index).leases)) < 2500
 
     run(test())
-    assert (len(lessor), lessor.keys(7)) == (100_000, [b"key"])
+    assert (len(lessor), lessor.keys(7)) == (5000, [b"key"])
     assert lessor.expiries([7]) == [(0.0, 7)]
     lessor.promote(0.0, 0.0)
     assert lessor.expiries([7])[0][0] >= 2.0

@@ -15,7 +15,7 @@ from kvorum.storage.v2.deep_json import parse, parse_deep
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.paths import clean, is_hidden
 from kvorum.storage.v2.times import format_time, parse_time
-from tests.support.turns import check_cpu_time, least_time
+from tests.support.counting.work import count_lines, peak_bytes
 
 FACTS = Path(__file__).parents[3] / "tests" / "facts" / "v2_errors.csv"
 EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
@@ -95,10 +95,11 @@ def test_hidden_paths(watched: str, path: str, hidden: bool) -> None:
     assert is_hidden(watched, path) is hidden
 
 
+@pytest.mark.interpreted
 def test_a_deep_key_is_not_cleaned_again_for_each_watcher() -> None:
     path = "/.name" * 1000  # the dots make `clean` visit each part
-    checking = least_time(lambda: [is_hidden("/", path) for _ in range(100)])
-    check_cpu_time(checking, least_time(lambda: [clean(path) for _ in range(100)]) / 3)
+    assert count_lines(is_hidden, "/", path) < 20
+    assert peak_bytes(is_hidden, "/", path) < 4 * len(path), "the path is not split"
 
 
 JSON = st.recursive(

@@ -1,6 +1,6 @@
 """Counts the work of a function: its lines of Python, its calls, or the memory that it allocates.
 
-Compiled modules report neither lines nor calls, so a ``long`` test that counts them must be ``interpreted``.
+Compiled modules report neither lines nor calls, so a test that counts them is marked ``interpreted``.
 A loop inside a built-in function is one line. If that loop copies or sorts, ``peak_bytes`` shows it.
 """
 
