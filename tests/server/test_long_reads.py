@@ -33,14 +33,14 @@ from kvorum.state.apply.decode import range_of
 from kvorum.state.apply.range import STEP_KEYS
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.support.client import Client, op_delete, op_put, op_range, refused_with
+from tests.support.counting.turns import MB, watched_turns
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
-from tests.support.lanes import most_steps
-from tests.support.turns import watched_turns
+from tests.support.lanes import most_steps, one_step_a_turn
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
-KEYS: Final = 50_000
+KEYS: Final = 20_000
 ORDER: Final = pb.RangeRequest.SortOrder
 TARGET: Final = pb.RangeRequest.SortTarget
 BIG: Final[dict[str, dict[str, Any]]] = {
@@ -64,11 +64,18 @@ def inside(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inside]:
         yield inside
 
 
+def slow_down_reads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Pause after each step, so that a read of all keys takes long on a fast machine too."""
+    one_step_a_turn(monkeypatch, "long", rest_turns=10**9)
+    monkeypatch.setattr(scheduler, "REST_SECONDS", 0.01)
+
+
+@pytest.mark.interpreted
 @pytest.mark.parametrize("fields", BIG.values(), ids=BIG)
 def test_a_long_read_does_not_block_the_loop(inside: Inside, fields: dict[str, Any]) -> None:
     with Client(inside.endpoint) as client, watched_turns(inside) as turns:
         client.range(b"k", b"l", **fields)
-    turns.check()
+    turns.check(calls=30_000)
 
 
 @pytest.mark.parametrize(("seconds", "distance"), [(1000.0, 1 + SHARES["long"].rest_turns), (0.0, 1)])
@@ -123,7 +130,8 @@ def test_a_cancelled_read_leaves_its_queue_at_once() -> None:
     asyncio.run(read())
 
 
-def test_a_reset_call_leaves_the_queue_of_long_reads(inside: Inside) -> None:
+def test_a_reset_call_leaves_the_queue_of_long_reads(inside: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
+    slow_down_reads(monkeypatch)
     reads = inside.node.background_jobs.reads
     queues = reads._new, reads._short.waiting, reads._long.waiting
 
@@ -184,6 +192,7 @@ def test_a_read_does_not_wait_for_all_reads_of_another_client() -> None:
     asyncio.run(read())
 
 
+@pytest.mark.interpreted
 def test_an_election_among_all_keys_does_not_block_the_loop(inside: Inside) -> None:
     """Its leader is the oldest of all keys with the election's prefix."""
     request = epb.LeaderRequest(name=b"k")
@@ -201,7 +210,7 @@ def test_an_election_among_all_keys_does_not_block_the_loop(inside: Inside) -> N
         assert next(observed).kv == leader.kv
         assert leader.kv.key == b"k/000000"
         observed.cancel()
-    turns.check()
+    turns.check(calls=30_000)
 
 
 def test_an_observer_of_a_large_election_is_answered_between_writes(inside: Inside) -> None:
@@ -265,7 +274,8 @@ def test_a_long_read_sees_one_revision(inside: Inside) -> None:
         thread.join()
 
 
-def test_a_read_ends_when_its_call_is_cancelled(inside: Inside) -> None:
+def test_a_read_ends_when_its_call_is_cancelled(inside: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
+    slow_down_reads(monkeypatch)
     with Client(inside.endpoint) as client:
         client.timeout_seconds = 0.02
         for _ in range(5):
@@ -276,6 +286,7 @@ def test_a_read_ends_when_its_call_is_cancelled(inside: Inside) -> None:
     assert not inside.call(lambda: inside.node.store.pinned_revisions)
 
 
+@pytest.mark.interpreted
 def test_a_client_that_does_not_read_gets_one_large_response_at_a_time(inside: Inside) -> None:
     """Its other calls wait, because all responses together would not fit into memory."""
     answered = 0
@@ -308,7 +319,7 @@ def test_a_client_that_does_not_read_gets_one_large_response_at_a_time(inside: I
                 answered += sum(isinstance(event, ResponseReceived) for event in events)
         client.delete(b"big/", b"big0")
     assert answered == 1
-    turns.check()
+    turns.check(size=20 * MB)
 
 
 def test_gets_wait_until_their_client_reads(inside: Inside) -> None:
@@ -340,6 +351,7 @@ def test_a_page_needs_one_step(inside: Inside) -> None:
         assert inside.call(partial(steps, **fields)) == 0
 
 
+@pytest.mark.interpreted
 def test_a_stream_of_ranges_alternates_with_others(inside: Inside) -> None:
     with Client(inside.endpoint) as client, watched_turns(inside) as turns:
         parts = client.range_stream(b"k", b"l")
@@ -405,13 +417,14 @@ def test_a_delayed_time_to_live_confirms_the_leader_again(inside: Inside) -> Non
     assert int(told["grpc-status"]) == errors.ERR_LEADER_CHANGED.code
 
 
-@pytest.mark.parametrize(("number", "size"), [(200_000, 0), (60, 1_000_000)])
+@pytest.mark.interpreted
+@pytest.mark.parametrize(("number", "size"), [(30_000, 0), (20, 1_000_000)])
 def test_a_followers_request_for_a_lease_with_many_keys_does_not_block(
     inside: Inside, number: int, size: int
 ) -> None:
     node = inside.node
     request = LeaseInternalRequest(LeaseTimeToLiveRequest=pb.LeaseTimeToLiveRequest(ID=8, keys=True))
-    keys = [b"%d" % (at * 7919 % 200_000) + bytes(size) for at in range(number)]
+    keys = [b"%d" % (at * 7919 % 30_000) + bytes(size) for at in range(number)]
     (url,) = node.cluster.members[node.position.member_id].peer_urls
 
     def attach() -> None:
@@ -427,11 +440,12 @@ def test_a_followers_request_for_a_lease_with_many_keys_does_not_block(
         inside.call(attach)
         with watched_turns(inside) as turns:
             asked = urllib.request.Request(f"{url}/leases/internal", request.SerializeToString())
-            with urllib.request.urlopen(asked, timeout=WAIT_SECONDS) as answer:
-                body = answer.read()
+            answer = urllib.request.urlopen(asked, timeout=WAIT_SECONDS)
+        with answer:  # the member writes for as long as a client keeps up, so this part has no fixed count
+            body = answer.read()
         inside.call(detach)
         client.revoke(8)
-    turns.check()
+    turns.check(size=16 * MB)  # the socket's buffers take some of the keys at once
     lease = LeaseInternalResponse.FromString(body).LeaseTimeToLiveResponse
     assert (lease.ID, lease.grantedTTL, list(lease.keys)) == (8, 600, sorted(keys))
 
@@ -471,6 +485,8 @@ def test_streams_that_are_not_read_count_only_against_their_connection(
         return inside.call(lambda: sum(connection.held for connection in connections))
 
     with Client(inside.endpoint) as client, RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:
+        for number in range(3):  # more than the buffers of a stream take
+            client.put(b"k+%d" % number, bytes(1_000_000))
         stream = raw.request("/etcdserverpb.KV/RangeStream", prefixed(request))
         while stream not in raw.headers:
             raw.pump()
@@ -478,6 +494,7 @@ def test_streams_that_are_not_read_count_only_against_their_connection(
         assert held_bytes() >= len(request)
         assert raw.finish(stream)["grpc-status"] == "0"
         assert not held_bytes()
+        client.delete(b"k+", b"k,")
 
 
 def test_one_connection_gets_only_a_share_of_the_room_for_long_requests(

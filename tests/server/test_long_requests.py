@@ -7,7 +7,7 @@ import threading
 from collections.abc import Iterator
 from typing import Final
 from urllib.error import HTTPError
-from urllib.request import Request, urlopen
+from urllib.request import urlopen
 
 import grpc
 import pytest
@@ -22,8 +22,8 @@ from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.net.http2.engine_kit import block
 from tests.support.client import Client, refused_with
 from tests.support.clients.streams import WatchCall
+from tests.support.counting.turns import MB, watched_turns
 from tests.support.inside import Inside, running_inside
-from tests.support.turns import check_cpu_time, watched_turns
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -50,12 +50,15 @@ def talk(inside: Inside, request: bytes, answers: int) -> bytes:
         return read
 
 
+@pytest.mark.interpreted
 def test_pipelined_requests_alternate_with_others(inside: Inside) -> None:
+    talk(inside, b"HEAD /metrics" + HOST + b"\r\n", 1)  # the first answer formats all labels
     with watched_turns(inside) as turns:
-        talk(inside, (b"HEAD /metrics" + HOST + b"\r\n") * 200, 200)
-    turns.check()
+        talk(inside, (b"HEAD /metrics" + HOST + b"\r\n") * 20, 20)
+    turns.check(calls=40_000)
 
 
+@pytest.mark.interpreted
 @pytest.mark.parametrize(
     ("body", "told"),
     [
@@ -69,13 +72,14 @@ def test_a_body_that_is_not_a_member_is_refused_quickly(inside: Inside, body: by
     head = b"POST /v2/members" + HOST + b"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n"
     with watched_turns(inside) as turns:
         assert told in talk(inside, head % len(body) + body, 1)
-    turns.check()
+    turns.check(calls=60_000)  # three for each byte of the longest body that is parsed
 
 
 LONG_NUMBER: Final = b"%de-1075" % (3 * 5**1075)
 """A number that is hard to round: exactly between two floats."""
 
 
+@pytest.mark.interpreted
 @pytest.mark.parametrize(
     ("target", "header", "body", "told"),
     [
@@ -97,14 +101,15 @@ def test_a_request_that_takes_long_to_parse_is_refused_quickly(
     head = target + HOST + header + b"Content-Length: %d\r\n\r\n" % len(body)
     with watched_turns(inside) as turns:
         assert told in talk(inside, head + body, 1)
-    turns.check()
+    turns.check(size=10 * MB)
 
 
+@pytest.mark.interpreted
 def test_listing_very_many_v2_nodes_alternates_with_others(inside: Inside) -> None:
     store = inside.node.v2.store
 
     def fill() -> None:
-        for number in range(50_000):
+        for number in range(10_000):
             store.create(f"/1/many/{number % 50}/{number}", value="v")
         store.create("/1/many/_hidden/x", value="v")
 
@@ -118,9 +123,10 @@ def test_listing_very_many_v2_nodes_alternates_with_others(inside: Inside) -> No
     turns.check()
 
 
+@pytest.mark.interpreted
 def test_listing_a_v2_directory_alternates_with_writes_to_it(inside: Inside) -> None:
     store = inside.node.v2.store
-    keys = [f"/wide/{number * 7919 % 50_000:05}" for number in range(50_000)]
+    keys = [f"/wide/{number * 7919 % 10_000:05}" for number in range(10_000)]
 
     def fill() -> None:
         for key in keys:
@@ -128,30 +134,31 @@ def test_listing_a_v2_directory_alternates_with_writes_to_it(inside: Inside) -> 
 
     inside.call(fill)
     base = f"http://{inside.endpoint}/v2/keys"
-    answers: list[bytes] = []
-    with watched_turns(inside) as turns:
-        written = before = 0
-        while written - before <= 5 and len(answers) < 10:  # one slow sync can take as long as a listing
-            reader = threading.Thread(
-                target=lambda: answers.append(urlopen(f"{base}/wide?sorted=true", timeout=30).read())
-            )
-            reader.start()
-            before = written
-            while reader.is_alive():
-                urlopen(Request(f"{base}/wide/new{written}", b"value=w", method="PUT"), timeout=30).close()
-                urlopen(Request(f"{base}{keys[written]}", method="DELETE"), timeout=30).close()
-                written += 1
-    nodes = json.loads(answers[-1])["node"]["nodes"]
-    names = [node["key"] for node in nodes]
-    assert names == sorted(names)
-    added = sum("new" in name for name in names)
-    removed = 50_000 + added - len(names)
-    assert {*names} == {f"/wide/new{number}" for number in range(added)}.union(keys[removed:])
-    assert removed in (added, added - 1), "the listing shows one state"
-    assert written - before > 5
+    written = 0
+
+    def write() -> None:
+        """Change the directory in each turn of the listing."""
+        nonlocal written
+        if store.listings:
+            store.create(f"/1/wide/new{written}", value="w")
+            store.delete(f"/1{keys[written * 101 % len(keys)]}", False, False)
+            written += 1
+        if not listed.is_set():
+            inside.loop.call_soon(write)
+
+    listed = threading.Event()
+    inside.call(write)
+    try:
+        with watched_turns(inside) as turns, urlopen(f"{base}/wide?sorted=true", timeout=30) as answer:
+            nodes = json.load(answer)["node"]["nodes"]
+    finally:
+        listed.set()
+    assert [node["key"] for node in nodes] == sorted(keys), "the listing shows the state at its start"
+    assert written > 5
     turns.check()
 
 
+@pytest.mark.interpreted
 def test_a_grpc_request_with_very_many_fields_is_refused_quickly(inside: Inside) -> None:
     filters = pb.WatchRequest()
     filters.create_request.filters.extend([pb.WatchCreateRequest.FilterType.NOPUT] * 2_000_000)
@@ -166,10 +173,14 @@ def test_a_grpc_request_with_very_many_fields_is_refused_quickly(inside: Inside)
             request = pb.MemberAddRequest(peerURLs=refused)
             with pytest.raises(grpc.RpcError):
                 client.call("etcdserverpb.Cluster/MemberAdd", request, pb.MemberAddResponse)
-    check_cpu_time(turns.longest, 3 * turns.allowed)  # protobuf needs about ``allowed`` for one such message
+    turns.check(calls=200_000)  # the fields are counted only up to their limit
 
 
-def test_a_request_of_very_many_gzip_members_is_refused_quickly(inside: Inside) -> None:
+@pytest.mark.interpreted
+def test_a_request_of_very_many_gzip_members_is_refused_quickly(
+    inside: Inside, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("kvorum.net.grpc.connection.thread_time", lambda: 0.0)  # the other limit is a time
     body = prefixed(gzip.compress(b"") * 100_000, 1)
     with RawClient(int(inside.endpoint.rpartition(":")[2])) as client, watched_turns(inside) as turns:
         stream_id = client.request("/etcdserverpb.KV/Put", fields={"grpc-encoding": "gzip"}, ended=False)
@@ -189,7 +200,8 @@ def test_a_request_of_very_many_gzip_members_is_refused_quickly(inside: Inside) 
     turns.check()
 
 
-def test_a_long_version_is_refused_quickly(inside: Inside) -> None:
+@pytest.mark.interpreted
+def test_a_long_version_is_refused(inside: Inside) -> None:
     request = pb.DowngradeRequest(version="3.6.0-" + "a" * 1_400_000 + "!")
     refused = refused_with(errors.ERR_WRONG_DOWNGRADE_VERSION_FORMAT())
     with Client(inside.endpoint) as client, watched_turns(inside) as turns, refused:
@@ -197,6 +209,7 @@ def test_a_long_version_is_refused_quickly(inside: Inside) -> None:
     turns.check()
 
 
+@pytest.mark.interpreted
 def test_a_member_cannot_renew_very_many_leases_at_once(inside: Inside) -> None:
     peer = inside.call(lambda: inside.node.cluster.listed()[0].peer_urls[0])
     renewals = b"\x0a\x00" * (LEASE_BODY_BYTES // 2)
@@ -223,6 +236,7 @@ def test_clients_cannot_raise_alarms_without_limit(inside: Inside, monkeypatch: 
         change(client, actions.DEACTIVATE, 2)
 
 
+@pytest.mark.interpreted
 def test_thousands_of_calls_in_one_read_alternate_with_others(inside: Inside) -> None:
     fields = block(
         [
@@ -235,27 +249,28 @@ def test_thousands_of_calls_in_one_read_alternate_with_others(inside: Inside) ->
         ]
     )
     sent = [frames.CLIENT_PREFACE, frames.settings_frame({}), frames.window_update_frame(0, 1 << 30)]
-    for stream_id in range(1, 16_000, 2):
+    for stream_id in range(1, 2000, 2):
         sent.append(frames.frame(frames.HEADERS, frames.END_HEADERS, stream_id, fields))
         sent.append(frames.frame(frames.DATA, frames.END_STREAM, stream_id, prefixed(b"")))
     host, _, port = inside.endpoint.partition(":")
     with socket.create_connection((host, int(port)), 30) as client, watched_turns(inside) as turns:
         client.sendall(b"".join(sent))
         read = b""
-        while read.count(ETCD_VERSION.encode()) < 8000:  # each answer has the version
+        while read.count(ETCD_VERSION.encode()) < 1000:  # each answer has the version
             piece = client.recv(65536)
             assert piece
             read += piece
     turns.check()
 
 
+@pytest.mark.interpreted
 def test_closing_a_stream_with_very_many_watches_alternates_with_others(inside: Inside) -> None:
     hub = inside.node.watch_hub
     with Client(inside.endpoint) as client:
         watches = WatchCall(client)
-        for number in range(8000):
+        for number in range(2000):
             watches.ask(b"%07d" % number, b"x")
-        wait_until(lambda: inside.call(lambda: hub.watchers) == 8000, deadline_seconds=120)
+        wait_until(lambda: inside.call(lambda: hub.watchers) == 2000)
         with watched_turns(inside) as turns:
             watches.close()
             wait_until(lambda: inside.call(lambda: hub.watchers + len(hub.streams)) == 0)

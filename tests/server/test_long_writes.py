@@ -27,14 +27,16 @@ from kvorum.state.watch.stream import WatchStream
 from tests.net.grpc.grpc_kit import prefixed
 from tests.support.client import Client, op_delete, op_put, refused_with
 from tests.support.clients.streams import WatchCall
+from tests.support.counting.turns import MB, watched_turns
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.lanes import one_step_a_turn
-from tests.support.turns import check_cpu_time, watched_turns
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
-KEYS: Final = 12_000
+KEYS: Final = 6000
+DELETION_CALLS: Final = 65_000
+"""The first turn of a long entry has up to five steps, which delete 2,560 keys."""
 LEASE: Final = 7
 DELETE_PATH: Final = "/etcdserverpb.KV/DeleteRange"
 
@@ -47,7 +49,8 @@ def fill(client: Client, **fields: int) -> None:
 
 @pytest.fixture(scope="module")
 def inside(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inside]:
-    with running_inside(tmp_path_factory.mktemp("long-writes")) as inside:
+    """Its log is not replayed, because that would also read the ranges of calls that have ended."""
+    with running_inside(tmp_path_factory.mktemp("long-writes"), replay=False) as inside:
         yield inside
 
 
@@ -86,6 +89,7 @@ def next_pause(inside: Inside, action: Callable[[], object] = lambda: None) -> t
     return paused
 
 
+@pytest.mark.interpreted
 def test_a_deletion_is_visible_completely_or_not_at_all(inside: Inside) -> None:
     with Client(inside.endpoint) as client, Client(inside.endpoint) as other:
         fill(client)
@@ -116,11 +120,12 @@ def test_a_deletion_is_visible_completely_or_not_at_all(inside: Inside) -> None:
         assert deleted.header.revision == before + 1
         assert counts <= {0, KEYS}
         assert KEYS in counts
-        turns.check()
+        turns.check(calls=DELETION_CALLS)
         assert client.range(b"k", b"l").count == 0
     inside.call(inside.node.store.check_invariants)
 
 
+@pytest.mark.interpreted
 def test_watchers_of_a_large_revision_do_not_block_the_loop(inside: Inside) -> None:
     with Client(inside.endpoint) as client, WatchCall(client) as live, WatchCall(client) as late:
         fill(client)
@@ -132,7 +137,7 @@ def test_watchers_of_a_large_revision_do_not_block_the_loop(inside: Inside) -> N
             assert live.take().events[0].kv.value == b"next"
             late.create(b"k", b"l", prev_kv=True, start_revision=revision)
             assert late.take().events == deleted.events
-        turns.check()
+        turns.check(calls=DELETION_CALLS)
         assert [event.kv.key for event in deleted.events] == [b"k%06d" % number for number in range(KEYS)]
         assert {(event.kv.mod_revision, event.prev_kv.value) for event in deleted.events} == {
             (revision, b"v")
@@ -140,9 +145,10 @@ def test_watchers_of_a_large_revision_do_not_block_the_loop(inside: Inside) -> N
         client.delete(b"k")
 
 
+@pytest.mark.interpreted
 def test_many_overlapping_watches_do_not_block_the_loop(inside: Inside) -> None:
     """Neither time nor memory may grow with the changes times the ranges that match them."""
-    count = 1000
+    count = 300
     with Client(inside.endpoint) as client, WatchCall(client) as many, WatchCall(client) as other:
         fill(client)
         for number in range(count):
@@ -154,7 +160,7 @@ def test_many_overlapping_watches_do_not_block_the_loop(inside: Inside) -> None:
             assert other.events(1)[0].kv.mod_revision == revision
             client.txn(success=[op_put(b"k%06d" % number, b"") for number in range(100)])
             assert other.events(1)[0].kv.mod_revision == revision + 1
-        turns.check()
+        turns.check(calls=DELETION_CALLS)
         got = many.take()
         assert [event.kv.key for event in got.events] == [b"k%06d" % n for n in range(got.watch_id, KEYS)]
         client.delete(b"k", b"l")
@@ -195,8 +201,9 @@ def test_events_for_very_many_watches_take_several_turns(inside: Inside) -> None
     assert max(after - before for before, after in pairwise(totals)) < watches
 
 
+@pytest.mark.interpreted
 def test_long_keys_do_not_block_the_loop(inside: Inside) -> None:
-    names = [b"long%02d" % number + bytes(1_000_000) for number in range(40)]
+    names = [b"long%02d" % number + bytes(1_000_000) for number in range(20)]
     with Client(inside.endpoint) as client, WatchCall(client) as watch:
         client.grant(600, LEASE)
         for name in names:
@@ -205,10 +212,10 @@ def test_long_keys_do_not_block_the_loop(inside: Inside) -> None:
         with watched_turns(inside) as turns:
             request = pb.LeaseTimeToLiveRequest(ID=LEASE, keys=True)
             found = client.call("etcdserverpb.Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse)
-            assert client.delete(b"long", b"long20").deleted == 20
+            assert client.delete(b"long", b"long10").deleted == 10
             client.revoke(LEASE)
-            deleted = [event.kv.key for event in watch.events(40)]
-        turns.check()
+            deleted = [event.kv.key for event in watch.events(20)]
+        turns.check(size=17 * MB)
     assert (found.ID, found.grantedTTL, [*found.keys]) == (LEASE, 600, names)
     assert deleted == names
 
@@ -234,17 +241,19 @@ def test_an_observer_of_an_election_gets_a_large_revision_in_several_turns(insid
     assert max(turns) < KEYS / 2
 
 
+@pytest.mark.interpreted
 def test_large_values_are_deleted_a_few_at_a_time(inside: Inside) -> None:
     """Their previous values are read for the response."""
     with Client(inside.endpoint) as client:
-        for number in range(100):
+        for number in range(30):
             client.put(b"k%03d" % number, bytes(500_000))
         with watched_turns(inside) as turns:
             deleted = client.delete(b"k", b"l", prev_kv=True)
-        assert [kv.key for kv in deleted.prev_kvs] == [b"k%03d" % number for number in range(100)]
-        turns.check()
+        assert [kv.key for kv in deleted.prev_kvs] == [b"k%03d" % number for number in range(30)]
+        turns.check(size=17 * MB)
 
 
+@pytest.mark.interpreted
 def test_revoking_a_lease_deletes_its_keys(inside: Inside) -> None:
     with Client(inside.endpoint) as client:
         client.grant(600, LEASE)
@@ -253,16 +262,17 @@ def test_revoking_a_lease_deletes_its_keys(inside: Inside) -> None:
             looked = client.time_to_live(LEASE, keys=True)
         assert list(looked.keys) == [b"k%06d" % number for number in range(KEYS)]
         assert (looked.ID, looked.grantedTTL) == (LEASE, 600)
-        turns.check()
+        turns.check(calls=12_000)
         before = client.status().header.revision
         with watched_turns(inside) as turns:
             assert client.revoke(LEASE).header.revision == before + 1
-        turns.check()
+        turns.check(calls=150_000)  # each key is deleted separately
         assert client.range(b"k", b"l").count == 0
         assert LEASE not in client.leases()
     inside.call(inside.node.lessor.check_invariants)
 
 
+@pytest.mark.interpreted
 def test_a_transaction_that_fails_at_its_end_changes_nothing(inside: Inside) -> None:
     with Client(inside.endpoint) as client:
         fill(client)
@@ -273,13 +283,13 @@ def test_a_transaction_that_fails_at_its_end_changes_nothing(inside: Inside) -> 
         with watched_turns(inside) as turns:
             inside.call(lambda: inside.node.proposer.propose(request_numbers.TXN, body, applied.set_result))
             assert applied.result(WAIT_SECONDS).error == ERR_KEY_NOT_FOUND()
-        turns.check()
+        turns.check(calls=DELETION_CALLS)
         found = client.range(b"k", b"l", count_only=True)
         assert (found.count, found.header.revision) == (KEYS, before)
         compare = pb.Compare(key=b"k", range_end=b"l", target=pb.Compare.CompareTarget.VERSION, version=2)
         with watched_turns(inside) as turns:
             answer = client.txn([compare], [op_put(b"x", b"")], [op_delete(b"k", b"l")])
-        turns.check()
+        turns.check(calls=DELETION_CALLS)
         assert not answer.succeeded
         assert answer.responses[0].response_delete_range.deleted == KEYS
     inside.call(inside.node.store.check_invariants)
@@ -473,6 +483,7 @@ def test_an_interrupted_entry_is_applied_again(tmp_path: Path) -> None:
         inside.call(inside.node.store.check_invariants)
 
 
+@pytest.mark.interpreted
 def test_many_entries_at_once_hold_up_nothing(inside: Inside) -> None:
     """Each deletion is small enough to be applied at once, and all are committed together."""
     deletions = (
@@ -488,6 +499,7 @@ def test_many_entries_at_once_hold_up_nothing(inside: Inside) -> None:
     turns.check()
 
 
+@pytest.mark.interpreted
 def test_passwords_in_log_entries_hold_up_nothing(inside: Inside) -> None:
     """Members of etcd 3.4 log passwords, so that every member has to hash them."""
     add = pb.AuthUserAddRequest(name="old", password="first").SerializeToString()
@@ -499,4 +511,5 @@ def test_passwords_in_log_entries_hold_up_nothing(inside: Inside) -> None:
         )
     stored = inside.call(lambda: inside.node.auth.store.known_user("old").password)
     assert matches_now(b"second", stored)
-    check_cpu_time(turns.longest, turns.allowed / 3)  # to hash one password takes about ``allowed``
+    assert not turns.builtins["hashpw"]
+    turns.check()

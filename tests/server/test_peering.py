@@ -12,8 +12,8 @@ from kvorum.raft.codec import encode_message
 from kvorum.raft.types import MSG_APP, MSG_PROP, MSG_SNAP, ConfState, Message, Snapshot, SnapshotMetadata
 from kvorum.runtime import failpoint
 from tests.support.client import Client
+from tests.support.counting.turns import watched_turns
 from tests.support.inside import Inside, running_inside
-from tests.support.turns import watched_turns
 
 STRANGER = 7
 
@@ -68,13 +68,14 @@ def test_a_snapshot_without_its_database_changes_nothing(tmp_path: Path) -> None
         assert client.get(b"key") == b"another"
 
 
+@pytest.mark.interpreted
 def test_messages_for_another_member_do_not_block_the_loop(tmp_path: Path) -> None:
-    """Decoding so many entries takes 0.3 s."""
+    """Their entries are not decoded."""
     with running_inside(tmp_path / "member") as inside:
         identity = MemberIdentity(STRANGER, inside.node.cluster.id)
         (url,) = inside.node.cluster.members[inside.node.position.member_id].peer_urls
         entry = b"\x3a\x04\x08\x00\x10\x01"
-        body = encode_message(Message(MSG_APP, to=STRANGER, from_=STRANGER)) + 174_000 * entry
+        body = encode_message(Message(MSG_APP, to=STRANGER, from_=STRANGER)) + 20_000 * entry
 
         async def post() -> int:
             peer = HttpClient(keep_alive=False)

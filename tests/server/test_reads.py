@@ -20,8 +20,8 @@ from kvorum.server.reads.linearizable import (
 )
 from kvorum.telemetry.logging import Logger
 from tests.support.client import Client
+from tests.support.counting.work import count_lines
 from tests.support.inside import running_inside
-from tests.support.turns import check_cpu_time, fixed_work, least_time
 from tests.support.waiting import wait_until
 
 
@@ -88,13 +88,15 @@ def test_answered_health_checks_take_no_room_from_other_reads() -> None:
     assert c.reads.pool.used == 0
 
 
+@pytest.mark.interpreted
 def test_waiting_reads_are_searched_for_health_checks_once() -> None:
     """The search runs in each turn of a long entry, while more and more reads wait."""
     c = Conversation()
-    for _ in range(20_000):
+    for _ in range(2 * READS_PER_ROUND):
         c.ask("a")
         c.reads.confirmed(c.request(0.0), 5)
-    check_cpu_time(least_time(lambda: c.reads.run_health_checks(5)), fixed_work() / 100)
+    c.reads.run_health_checks(5)
+    assert count_lines(c.reads.run_health_checks, 5) < 20
     c.reads.run(5)  # answers a part of the searched reads
     c.reads.wait(HealthCheck(lambda error: c.answers.append(("healthy", error))))
     c.reads.confirmed(c.request(0.0), 6)

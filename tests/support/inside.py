@@ -4,12 +4,14 @@ It is a complete member with its files and its port, on an event loop whose cloc
 """
 
 import asyncio
+import selectors
 import sys
 import threading
+import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final, TypeVar, final
+from typing import Any, Final, Protocol, TypeVar, final
 
 from kvorum.config.sources import load
 from kvorum.member.member import Member
@@ -23,13 +25,51 @@ T = TypeVar("T")
 WAIT_SECONDS: Final = 30.0
 
 
+class Work(Protocol):
+    """Counts what an event loop does."""
+
+    def seconds(self) -> float: ...
+
+    def end_turn(self) -> None: ...
+
+
+class _Selector(selectors.DefaultSelector):
+    """The loop calls ``select`` once between two turns."""
+
+    work: Work | None = None
+    idle_seconds = 0.0
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        if self.work is None:
+            return super().select(timeout)
+        self.work.end_turn()
+        began = time.monotonic()
+        ready = super().select(timeout)
+        self.idle_seconds += min(time.monotonic() - began, timeout or 0.0)
+        return ready
+
+
 class _SkippingLoop(asyncio.SelectorEventLoop):
     """An event loop whose time is the machine's plus the skipped time."""
 
     skipped_seconds = 0.0
 
+    def __init__(self) -> None:
+        self._turns: Final = _Selector()
+        self._source: tuple[Work | None, float] = None, 0.0
+        """What drives the clock, and an offset. They change together, because other threads read them."""
+        super().__init__(self._turns)
+
     def time(self) -> float:
-        return super().time() + self.skipped_seconds
+        work, offset = self._source
+        seconds = time.monotonic() if work is None else work.seconds() + self._turns.idle_seconds
+        return seconds + offset + self.skipped_seconds
+
+    def drive_clock(self, work: Work | None) -> None:
+        """Let time pass only by counted work and while the loop is idle. None returns to the real clock."""
+        seconds = time.monotonic() if work is None else work.seconds() + self._turns.idle_seconds
+        self._source = work, self.time() - self.skipped_seconds - seconds
+        self._turns.work = work
 
 
 @final
@@ -83,7 +123,7 @@ class Inside:
 
 
 @contextmanager
-def running_inside(data_dir: Path, flags: Sequence[str] = ()) -> Iterator[Inside]:
+def running_inside(data_dir: Path, flags: Sequence[str] = (), *, replay: bool = True) -> Iterator[Inside]:
     """Start a member on a new or existing data directory, and stop it cleanly after the block."""
     port = free_port()
     inside = Inside(f"127.0.0.1:{port}")
@@ -115,4 +155,5 @@ def running_inside(data_dir: Path, flags: Sequence[str] = ()) -> Iterator[Inside
             inside.run(inside.member.stop())  # an open socket would fail a later test
     finally:
         inside.end()
-    check_replay(data_dir, compare=False)  # tests write to such a member's store without the log
+    if replay:
+        check_replay(data_dir, compare=False)  # tests write to such a member's store without the log

@@ -14,9 +14,9 @@ import pytest
 from kvorum.base import limits
 from tests.state.auth.users import http_call
 from tests.support.client import Client, op_put
+from tests.support.counting.turns import MB, watched_turns
 from tests.support.inside import WAIT_SECONDS, running_inside
 from tests.support.process import Member
-from tests.support.turns import check_cpu_time, watched_turns
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -269,13 +269,14 @@ def test_calls_are_counted_once(tmp_path: Path) -> None:
         assert (counters.started, counters.handled[0], sum(counters.handled)) == (2, 1, 2)
 
 
+@pytest.mark.interpreted
 def test_an_event_for_many_watches_does_not_block_the_member(tmp_path: Path) -> None:
     with (
         running_inside(tmp_path / "member") as inside,
         Client(inside.endpoint) as client,
         ExitStack() as stack,
     ):
-        created, count = {"create_request": {"key": b64(b"x")}}, 300
+        created, count = {"create_request": {"key": b64(b"x")}}, 100
         watches = [stack.enter_context(asked(inside.endpoint, "/v3/watch", created)) for _ in range(count)]
         for watch in watches:
             watch.readline()
@@ -300,39 +301,47 @@ def test_a_message_larger_than_the_window_follows_a_smaller_one(tmp_path: Path) 
             received += len(json.loads(watch.readline())["result"]["events"])
 
 
+@pytest.mark.interpreted
 def test_long_values_do_not_block_the_member(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         keys, values = {"key": b64(b"k"), "range_end": b64(b"l")}, {}
         with asked(inside.endpoint, "/v3/watch", {"create_request": {**keys, "prev_kv": True}}) as watch:
             watch.readline()
-            for number in range(60):
-                values[b64(b"k%02d" % number)] = value = bytes([number]) * 1_400_000
+            for number in range(24):
+                values[b64(b"k%02d" % number)] = value = bytes([number]) * 700_000
                 client.put(b"k%02d" % number, value)
                 watch.readline()
             with watched_turns(inside) as turns:
                 found = ask(inside.endpoint, "/v3/kv/range", keys)[1]["kvs"]
+            turns.check(size=20 * MB)
+            with watched_turns(inside) as turns:
                 first = {"limit": 1, "sort_target": "VALUE", "sort_order": "DESCEND"}
                 assert ask(inside.endpoint, "/v3/kv/range", keys | first)[1]["kvs"] == found[-1:]
+            turns.check(size=45 * MB)  # a step reads 16 records before it looks at their size
+            with watched_turns(inside) as turns:
                 client.delete(b"k", b"l")
                 events = json.loads(watch.readline())["result"]["events"]
-            turns.check()
+            turns.check(size=20 * MB)
         assert [kv["key"] for kv in found] == [event["kv"]["key"] for event in events] == [*values]
         for kv in [*found, *(event["prev_kv"] for event in events)]:
             assert base64.b64decode(kv["value"]) == values[kv["key"]]
 
 
+@pytest.mark.interpreted
 def test_a_large_wrong_key_does_not_block_the_member(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside:
         text = json.dumps({"key": "é" * limits.MAX_REQUEST_BYTES}, ensure_ascii=False).encode()
         with watched_turns(inside) as turns:
             assert ask(inside.endpoint, "/v3/kv/put", text.decode("latin-1"))[0] == 400
-        turns.check()
+        turns.check(size=8 * MB)
+        assert not turns.builtins["translate"], "that is slow for text outside ASCII"
 
 
+@pytest.mark.interpreted
 def test_many_streams_of_small_objects_do_not_block_the_member(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside, ExitStack() as stack:
         host, _, port = inside.endpoint.partition(":")
-        clients = [stack.enter_context(create_connection((host, int(port)))) for _ in range(100)]
+        clients = [stack.enter_context(create_connection((host, int(port)))) for _ in range(20)]
         head = b"POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: 99999\r\n\r\n"
         with watched_turns(inside) as turns:
             for client in clients:
@@ -343,10 +352,11 @@ def test_many_streams_of_small_objects_do_not_block_the_member(tmp_path: Path) -
         turns.check()
 
 
+@pytest.mark.interpreted
 def test_large_requests_that_end_together_do_not_block_the_member(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside, ExitStack() as stack:
         host, _, port = inside.endpoint.partition(":")
-        clients = [stack.enter_context(create_connection((host, int(port)))) for _ in range(20)]
+        clients = [stack.enter_context(create_connection((host, int(port)))) for _ in range(6)]
         body = b'{"key": "' + b"\\n" * limits.MAX_REQUEST_BYTES + b'"}'
         head = b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % len(body)
         for client in clients:
@@ -357,12 +367,12 @@ def test_large_requests_that_end_together_do_not_block_the_member(tmp_path: Path
                 client.sendall(body[-1:])
 
         http = inside.member._ports.http
-        wait_until(lambda: http.buffered.used >= 20 * (len(body) - 1), "the requests")
+        wait_until(lambda: http.buffered.used >= 6 * (len(body) - 1), "the requests")
         with watched_turns(inside) as turns:
             inside.call(end_all)  # in one turn
             for client in clients:
                 assert client.recv(12) == b"HTTP/1.1 400"
-        check_cpu_time(turns.longest, 3 * turns.allowed)  # all twenty take about ten times ``allowed``
+        turns.check(size=24 * MB)  # each request counts with 8 MB, and two may share a turn
 
 
 def test_a_stream_is_refused_before_its_end(tmp_path: Path) -> None:
@@ -397,14 +407,15 @@ def test_unread_answers_have_a_common_limit(tmp_path: Path, monkeypatch: pytest.
         wait_until(lambda: not inside.call(lambda: unsent.used), "the end of the watch")
 
 
+@pytest.mark.interpreted
 def test_large_answers_and_lost_clients(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
-        for first in range(0, 20_000, 100):
+        for first in range(0, 4000, 100):
             client.txn(success=[op_put(b"k%05d" % number, b"v" * 50) for number in range(first, first + 100)])
         with watched_turns(inside) as turns:
             status, answer = ask(inside.endpoint, "/v3/kv/range", {"key": b64(b"k"), "range_end": b64(b"l")})
         assert status == 200
-        assert [kv["key"] for kv in answer["kvs"]] == [b64(b"k%05d" % number) for number in range(20_000)]
+        assert [kv["key"] for kv in answer["kvs"]] == [b64(b"k%05d" % number) for number in range(4000)]
         turns.check()
         value = b64(bytes(limits.MAX_REQUEST_BYTES - 1000))
         assert ask(inside.endpoint, "/v3/kv/put", {"key": b64(b"large"), "value": value})[0] == 200

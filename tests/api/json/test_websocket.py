@@ -22,9 +22,9 @@ from tests.api.json.test_gateway import ask, b64, comparable
 from tests.support.certificates import Authority
 from tests.support.client import Client
 from tests.support.clients.websocket import connect
+from tests.support.counting.turns import watched_turns
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.process import Member, kvorum
-from tests.support.turns import watched_turns
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.libraries]
@@ -229,22 +229,28 @@ def test_a_stopping_member_says_goodbye(tmp_path: Path) -> None:
         assert client.close_code == CloseCode.GOING_AWAY
 
 
+@pytest.mark.interpreted
 def test_many_small_frames_do_not_block_the_member(inside: Inside) -> None:
     with dialled(inside.endpoint, "/v3/lease/keepalive") as client:
         with watched_turns(inside) as turns:
-            client.socket.sendall(b"\x81\x80\0\0\0\0" * 30_000)  # empty messages
+            client.socket.sendall(b"\x81\x80\0\0\0\0" * 5000)  # empty messages
             say(client, {"ID": 99})
             assert hear(client)["result"]["ID"] == "99"
         turns.check()
 
 
-@pytest.mark.parametrize("text", ['"', "{", "\n"])
-def test_a_large_message_does_not_block_the_member(inside: Inside, text: str) -> None:
+@pytest.mark.interpreted
+@pytest.mark.parametrize(
+    ("text", "answer"),
+    [('"' * 40_000, "error"), ("{" * 20_000 + "}" * 20_000, "error"), ("\n" * 40_000, "result")],
+    ids=["quotes", "braces", "lines"],
+)
+def test_a_large_message_does_not_block_the_member(inside: Inside, text: str, answer: str) -> None:
     with dialled(inside.endpoint, "/v3/watch") as client:
         with watched_turns(inside) as turns:
-            client.send(text * limits.MAX_REQUEST_BYTES)
-            assert client.ping().wait(WAIT_SECONDS)
-        turns.check()
+            client.send(f"{text}\n{json.dumps(WATCH)}")
+            assert answer in hear(client)
+        turns.check(calls=30_000)
 
 
 def test_a_websocket_waits_until_the_client_has_read_earlier_answers(

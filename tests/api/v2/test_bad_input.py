@@ -7,14 +7,16 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from pathlib import Path
 
-import psutil
 import pytest
 
 from kvorum.base import limits
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import Client
+from tests.support.counting.turns import watched_turns
+from tests.support.inside import running_inside
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 from tests.system.differential_v2.steps import FORM
@@ -182,13 +184,15 @@ def test_long_and_deep_keys(client: Connection) -> None:
     assert client.ask("GET", b"/v2/keys/" + b"k" * 200_000, (), b"").status == 431
 
 
-def test_expensive_forms_are_refused(client: Connection, member: Member) -> None:
-    times = psutil.Process(member.pid).cpu_times
-    for body in (b"&" * MIB, b"a=b&" * 100_000, b"%41=%42&" * 100_000):
-        began = times().user
-        answer = put(client, "a", body)
-        assert (answer.status, json.loads(answer.body)["errorCode"]) == (400, 210)
-        assert times().user - began < 0.5
+@pytest.mark.interpreted
+def test_expensive_forms_are_refused(tmp_path: Path) -> None:
+    with running_inside(tmp_path) as inside:
+        port = int(inside.endpoint.rpartition(":")[2])
+        with closing(Connection(port)) as client, watched_turns(inside) as turns:
+            for body in (b"&" * MIB, b"a=b&" * 100_000, b"%41=%42&" * 100_000):
+                answer = put(client, "a", body)
+                assert (answer.status, json.loads(answer.body)["errorCode"]) == (400, 210)
+    turns.check()
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 import tracemalloc
 from contextlib import suppress
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -10,11 +11,11 @@ from hypothesis import strategies as st
 
 from kvorum.api.v2.key_request import expiration_of, parse_key_request, store_path
 from kvorum.base import limits
+from kvorum.net.http1 import forms
 from kvorum.net.http1.forms import media_type
 from kvorum.net.http1.types import HttpRequest
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.request import V2Request
-from tests.support.turns import check_cpu_time, least_time
 
 NOW = 1_700_000_000_000_000_000
 FORM = "application/x-www-form-urlencoded"
@@ -205,12 +206,18 @@ def test_too_many_pairs_are_refused_before_they_cost_anything() -> None:
     assert parsed("PUT", body=b"a&" * (limits.HTTP1_FORM_PAIRS - 2) + b"value=x").val == "x"
 
 
-def test_a_broken_escape_is_not_searched_among_all_of_a_long_value() -> None:
-    valid = b"value=" + b"%41" * 500_000
-    broken = valid + b"%zz"
+@pytest.mark.interpreted
+def test_a_broken_escape_is_not_searched_among_all_of_a_long_value(monkeypatch: pytest.MonkeyPatch) -> None:
+    pattern, searched = forms._BROKEN_ESCAPE, []
+
+    def search(text: bytes, start: int = 0) -> object:
+        searched.append(len(text) - start)
+        return pattern.search(text, start)
+
+    monkeypatch.setattr(forms, "_BROKEN_ESCAPE", SimpleNamespace(search=search))
+    broken = b"value=" + b"%41" * 200_000 + b"%zz"
     assert refusal("PUT", body=broken) == (210, 'invalid URL escape "%zz"')
-    parsing = least_time(lambda: parsed("PUT", body=valid))
-    check_cpu_time(least_time(lambda: refusal("PUT", body=broken)), 2 * parsing)
+    assert 0 < sum(searched) < 100_000
 
 
 def test_a_form_is_not_decoded_beyond_its_first_error() -> None:

@@ -1,10 +1,9 @@
 """A member that missed v2 writes gets the v2 tree from another one: snapshots of etcd 3.7 have none."""
 
 import threading
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Final
@@ -196,14 +195,21 @@ def test_a_directory_of_an_old_version_may_have_a_tree_that_lacks_writes(tmp_pat
 
 @contextmanager
 def hanging_source(port: int) -> Iterator[threading.Event]:
-    """Offer a complete tree at a peer port, and answer nothing after the request for it. Yield that event."""
+    """Offer a complete tree at a peer port, and answer nothing after the request for it. Yield that event.
+
+    The transfer gets single bytes, so that it never times out. Only another request shows the hang.
+    """
     asked, ended = threading.Event(), threading.Event()
 
     class Source(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             if self.path == TREE_PATH:
                 asked.set()
-            if asked.is_set():
+                with suppress(OSError):
+                    self.wfile.write(b"HTTP/1.0 200 OK\r\nContent-Length: 100000\r\n\r\n")
+                    while not ended.wait(1):
+                        self.wfile.write(b"x")
+            elif asked.is_set():
                 ended.wait()
             elif self.path == STATE_PATH:
                 self.wfile.write(b"HTTP/1.0 200 OK\r\nContent-Length: 8\r\n\r\ncomplete")
@@ -232,9 +238,7 @@ def test_a_member_takes_the_tree_of_another_one_if_the_source_hangs(tmp_path: Pa
         with hanging_source(hung.peer_port) as asked:
             late.start()
             wait_until(asked.is_set, "the member asks for the tree")
-            started = time.monotonic()
             late.wait_log("got the v2 tree of another member", V2_TREE_SECONDS * 2)
-            assert time.monotonic() - started < V2_TREE_SECONDS / 2
         assert read_when_complete(late, "/missed") == 200
         late.stop()  # a kill may lose the commit of the new tree
 

@@ -20,9 +20,9 @@ from kvorum.base import limits
 from kvorum.base.golang import json_string
 from kvorum.net.http1.connection import HttpConnection
 from tests.net.http1.serving import read_until
+from tests.support.counting.turns import MB, watched_turns
 from tests.support.inside import Inside, running_inside
 from tests.support.lanes import one_step_a_turn
-from tests.support.turns import check_cpu_time, watched_turns
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -63,14 +63,15 @@ def test_a_listing_with_a_quorum_runs_in_steps_also_with_wait(inside: Inside) ->
         assert len(json.load(answer)["node"]["nodes"]) == 5000
 
 
+@pytest.mark.interpreted
 def test_events_with_long_keys_are_written_in_several_turns(inside: Inside) -> None:
     store = inside.node.v2.store
-    keys = [f"/1/_long/{number}\b" + "\udcff" * 40_000 for number in range(60)]
+    keys = [f"/1/_long/{number}\b" + "\udcff" * 40_000 for number in range(30)]
     first = inside.call(lambda: [store.set(key, False, "x", 0) for key in keys])[0].index
     url = f"http://{inside.endpoint}/v2/keys/_long?wait=true&recursive=true&stream=true&waitIndex={first}"
     with watched_turns(inside) as turns, urlopen(url, timeout=30) as answer:
         assert all(answer.readline() for _ in keys)
-    turns.check()
+    turns.check(size=10 * MB)
 
 
 def test_each_event_is_one_chunk(inside: Inside) -> None:
@@ -189,33 +190,37 @@ def test_many_events_of_one_turn_reach_all_streams_in_order(
             assert keys == [b"%d" % number for number in range(100)]
 
 
+@pytest.mark.interpreted
 def test_listing_long_keys_alternates_with_others(inside: Inside) -> None:
     store, directory = inside.node.v2.store, "d" * 100_000
-    inside.call(lambda: [store.set(f"/1/{directory}/{n * 7 % 400}", False, "", 0) for n in range(400)])
+    inside.call(lambda: [store.set(f"/1/{directory}/{n * 7 % 150}", False, "", 0) for n in range(150)])
     url = f"http://{inside.endpoint}/v2/keys/{directory}?sorted=true"
     with watched_turns(inside) as turns, urlopen(url, timeout=30) as answer:
-        assert len(answer.read()) > 40_000_000
+        assert len(answer.read()) > 15_000_000
     turns.check()
 
 
-def test_a_large_json_document_is_written_quickly(inside: Inside) -> None:
+@pytest.mark.interpreted
+def test_a_large_json_document_is_written_in_large_pieces(inside: Inside) -> None:
     document = b'{"name":"value"},' * (limits.MAX_REQUEST_BYTES // 18)
     with watched_turns(inside) as turns:
         for _ in range(2):  # the second answer has the previous value as well
             answer = put(inside, "document", b"value=" + document)
     assert answer.count(b'{\\"name\\":\\"value\\"},') == 2 * document.count(b"{")
-    check_cpu_time(turns.longest, 2 * turns.allowed)
+    turns.check(size=24 * MB)  # a dozen copies of the form
 
 
-def test_the_longest_form_is_decoded_within_the_longest_pause(inside: Inside) -> None:
-    """Each byte of the value is escaped. That one turn takes about as long as the limit of other tests."""
+@pytest.mark.interpreted
+def test_the_longest_form_is_decoded_in_large_pieces(inside: Inside) -> None:
+    """Each byte of the value is escaped. One turn makes several copies, but no call for each escape."""
     value = bytes(range(256)) * (1_400_000 // 256)
     with watched_turns(inside) as turns:
         answer = put(inside, "escaped", f"value=%{value.hex('%')}".encode())
     assert json_string(value.decode("utf-8", "surrogateescape")).encode() in answer
-    check_cpu_time(turns.longest, 2 * turns.allowed)
+    turns.check(size=45 * MB)
 
 
+@pytest.mark.interpreted
 def test_large_binary_values_alternate_with_others(inside: Inside) -> None:
     value = bytes(range(256)) * (1_400_000 // 256)
     escaped = re.sub(rb"[%&+;]", lambda found: b"%%%02x" % found[0][0], value)
@@ -240,15 +245,16 @@ def test_large_binary_values_alternate_with_others(inside: Inside) -> None:
         assert answers[name] == b'{"action":"set","node":%b,"prevNode":%b}\n' % (new, old)
     assert answers["binary"] == b'{"action":"get","node":%b}\n' % new
     assert new in answers["?recursive=true"]
-    turns.check()
+    turns.check(size=28 * MB)  # most of it for decoding a form
 
 
+@pytest.mark.interpreted
 def test_many_clients_that_continue_to_read_a_long_value_take_turns(
     inside: Inside, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("kvorum.base.golang._JSON_PIECE", 1 << 18)
     monkeypatch.setattr("kvorum.base.limits.V2_HISTORY_CHARACTERS", 1 << 25)
-    store, paths = inside.node.v2.store, [f"long/{number}" for number in range(40)]
+    store, paths = inside.node.v2.store, [f"long/{number}" for number in range(10)]
     inside.call(lambda: [store.set(f"/1/{path}", False, path + "\udcff" * 600_000, 0) for path in paths])
     query = f"?wait=true&waitIndex={store.index - len(paths) + 1}"
     with ExitStack() as stack:
@@ -267,7 +273,7 @@ def test_many_clients_that_continue_to_read_a_long_value_take_turns(
         with watched_turns(inside) as turns:
             inside.call(resume)
             wait_until(lambda: not any(each._current for each in waiting), "the rest of the answers")
-    turns.check()
+    turns.check(size=12 * MB)
 
 
 def test_a_long_listing_is_refused_if_its_user_loses_the_permission(
@@ -334,7 +340,7 @@ def burst(inside: Inside, request: bytes, count: int) -> set[bytes]:
         with watched_turns(inside) as turns:
             inside.call(lambda: [client.send(request[-1:]) for client in clients])
             statuses = {client.recv(12)[-3:] for client in clients}
-    turns.check()
+    turns.check(calls=40_000)
     return statuses
 
 
@@ -342,15 +348,17 @@ def with_json(line: bytes, body: bytes) -> bytes:
     return line + HOST + b"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n" % len(body) + body
 
 
+@pytest.mark.interpreted
 def test_requests_that_waited_for_the_leader_continue_in_several_turns(inside: Inside) -> None:
     store = inside.node.v2.store
     inside.call(lambda: [store.set(f"/1/_some/{number}", False, "x", 0) for number in range(490)])
-    assert burst(inside, b"GET /v2/keys/_some?quorum=true" + HOST + b"\r\n", 300) == {b"200"}
+    assert burst(inside, b"GET /v2/keys/_some?quorum=true" + HOST + b"\r\n", 30) == {b"200"}
 
 
+@pytest.mark.interpreted
 def test_many_changes_of_members_are_parsed_in_several_turns(inside: Inside) -> None:
     request = with_json(b"POST /v2/members", b'{"x":[' + b"1," * 1000 + b"1]}")
-    assert burst(inside, request, 200) == {b"400"}
+    assert burst(inside, request, 30) == {b"400"}
 
 
 def test_a_body_with_very_many_names_is_not_parsed() -> None:

@@ -1,7 +1,5 @@
 """The state behind ``Election.Observe``, compared with the full history of an election."""
 
-import time
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -11,8 +9,8 @@ from kvorum.base.limits import ELECTION_OBSERVER_QUEUE_VALUES
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.runtime.memory import Pool
 from kvorum.storage.mvcc.keyvalue import encode
+from tests.support.counting.work import peak_bytes
 from tests.support.examples import examples
-from tests.support.turns import check_cpu_time, fixed_work
 
 BOUND = 200
 
@@ -157,19 +155,27 @@ def test_a_value_larger_than_the_queue_is_sent() -> None:
     assert leadership.take() is None
 
 
-@pytest.mark.long
+@pytest.mark.interpreted
 def test_a_long_key_is_not_compared_for_each_observer() -> None:
+    class Key(bytes):
+        comparisons = 0
+        __hash__ = bytes.__hash__
+
+        def __eq__(self, other: object) -> bool:
+            Key.comparisons += 1
+            return super().__eq__(other)
+
     election = Election()
-    observers = [Leadership(lambda: None, BOUND) for _ in range(2000)]
+    observers = [Leadership(lambda: None, BOUND) for _ in range(20)]
     for leadership in observers:
         leadership.store_read(1, None)
     for _ in range(2):
-        key = b"e/" + bytes(5_000_000)
+        key = Key(b"e/" + bytes(100_000))
         kv = election.put(key, b"")
-        started = time.thread_time()
+        Key.comparisons = 0
         for leadership in observers:
-            leadership.key_changed(key, kv)
-        check_cpu_time(time.thread_time() - started, fixed_work())
+            assert peak_bytes(leadership.key_changed, key, kv) < len(key), "the key is not copied"
+        assert not Key.comparisons
         assert all(leadership.take() == (election.revision, kv) for leadership in observers)
 
 

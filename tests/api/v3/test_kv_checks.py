@@ -1,6 +1,5 @@
 """Validation of KV requests: etcd's errors, and a simple model for writes of the same key."""
 
-import time
 from itertools import product
 
 import pytest
@@ -18,8 +17,8 @@ from kvorum.proto.rpc_pb2 import (
     TxnRequest,
 )
 from kvorum.state.apply.decode import delete_of, put_of, range_of, txn_of
+from tests.support.counting.work import count_lines
 from tests.support.examples import examples
-from tests.support.turns import check_cpu_time
 
 
 def error_of(check, *arguments):
@@ -148,10 +147,10 @@ def test_a_valid_transaction_puts_no_key_twice(ops: list[RequestOp]) -> None:
         assert (error == errors.ERR_DUPLICATE_KEY()) == bool(puts & deletes)
 
 
-def test_many_keys_and_ranges_are_checked_in_a_moment() -> None:
-    puts = [put(b"put/%05d" % number) for number in range(5000)]
-    deletes = [delete(b"delete/%05d" % number, b"delete/%05d/" % number) for number in range(5000)]
+@pytest.mark.interpreted
+def test_many_keys_and_ranges_are_not_compared_in_pairs() -> None:
+    puts = [put(b"put/%05d" % number) for number in range(300)]
+    deletes = [delete(b"delete/%05d" % number, b"delete/%05d/" % number) for number in range(300)]
     opened = txn_of(TxnRequest(success=[*deletes, *puts]))
-    began = time.thread_time()
     assert error_of(kv_checks.check_txn, opened, 10_000) is None
-    check_cpu_time(time.thread_time() - began, 0.3)  # 25 million comparisons take seconds
+    assert count_lines(kv_checks.check_txn, opened, 10_000) < 50 * 600  # there are 90,000 pairs

@@ -23,8 +23,8 @@ from kvorum.server.propose import Done
 from kvorum.state import request_numbers
 from tests.state.auth.users import AuthClient, Users, http_ask, http_call
 from tests.support.client import Client, op_put, refused_with
+from tests.support.counting.turns import watched_turns
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
-from tests.support.turns import watched_turns
 from tests.support.waiting import wait_until
 from tests.system.e2e.turns import Party
 
@@ -61,8 +61,9 @@ def test_a_role_has_a_largest_size(tmp_path: Path) -> None:
         auth.auth("RoleGrantPermission", name="large", perm=permissions[4])
 
 
+@pytest.mark.interpreted
 def test_a_user_who_reads_a_very_large_role_does_not_block_the_loop(tmp_path: Path) -> None:
-    permissions = [Permission(permType=Permission.READ, key=b"%d" % number) for number in range(50_000)]
+    permissions = [Permission(permType=Permission.READ, key=b"%d" % number) for number in range(20_000)]
     with running_inside(tmp_path / "member", ("--bcrypt-cost=4",)) as inside:
         users = Users(inside.endpoint)
         users.add("root", "root")
@@ -368,6 +369,7 @@ def test_old_and_invented_routes_do_not_exist(v3: Inside, path: str) -> None:
         assert http_call(method, f"http://{v3.endpoint}{path}", b"{}", {})[0] in (307, 404, 405)
 
 
+@pytest.mark.interpreted
 def test_renewals_of_a_large_lease_do_not_block_the_loop(tmp_path: Path) -> None:
     """At each renewal, the member checks whether the user may write all keys of the lease."""
     request = pb.LeaseKeepAliveRequest(ID=7)
@@ -376,7 +378,7 @@ def test_renewals_of_a_large_lease_do_not_block_the_loop(tmp_path: Path) -> None
         Client(inside.endpoint) as client,
     ):
         client.grant(600, 7)
-        for first in range(0, 12_800, 128):
+        for first in range(0, 5120, 128):
             client.txn(
                 success=[op_put(b"k%d" % number, b"", lease=7) for number in range(first, first + 128)]
             )
@@ -390,8 +392,9 @@ def test_renewals_of_a_large_lease_do_not_block_the_loop(tmp_path: Path) -> None
             request_serializer=pb.LeaseKeepAliveRequest.SerializeToString,
             response_deserializer=pb.LeaseKeepAliveResponse.FromString,
         )
+        metadata = users.log_in("user").metadata
         with watched_turns(inside) as turns:
-            answers = list(renew(iter([request] * 200), metadata=users.log_in("user").metadata))
+            answers = list(renew(iter([request] * 200), metadata=metadata))
         users.close()
     assert [answer.TTL for answer in answers] == [600] * 200
     turns.check()

@@ -1,7 +1,6 @@
 """Whether a user may use all keys of a lease. Every put with a lease checks this, and leases can be large."""
 
 import random
-import time
 from pathlib import Path
 from typing import Final
 
@@ -16,9 +15,10 @@ from kvorum.state.auth.store import AuthStore
 from kvorum.state.lease.lessor import Lessor
 from tests.state.auth.users import Users
 from tests.support.client import op_put
+from tests.support.counting.turns import watched_turns
+from tests.support.counting.work import count_lines
 from tests.support.inside import running_inside
 from tests.support.tables import MemoryTable, MemoryTables
-from tests.support.turns import check_cpu_time, fixed_work, watched_turns
 
 pytestmark = pytest.mark.long
 
@@ -77,21 +77,22 @@ def test_the_result_equals_separate_checks_of_all_keys(
     assert 1000 < allowed < 4000
 
 
+@pytest.mark.interpreted
 def test_many_keys_are_compared_with_many_permissions_only_once() -> None:
-    names = [b"%d" % number for number in range(50_000)]
+    names = [b"%d" % number for number in range(2000)]
     keys, permitted = KeySet.of(names), coverage.Coverage([(name, b"") for name in names])
-    started = time.thread_time()
-    assert permitted.has_all(keys)
-    first = time.thread_time() - started
+    first, later = count_lines(permitted.has_all, keys), 0
     for number in range(20):
         keys.remove(names[number])
         keys.add(names[number])
+        later += count_lines(permitted.has_all, keys)
         assert permitted.has_all(keys)
-    check_cpu_time(time.thread_time() - started, 2 * first)
+    assert later < first
     keys.add(b"other")
     assert not permitted.has_all(keys)
 
 
+@pytest.mark.interpreted
 def test_leases_with_many_keys_do_not_block_the_loop(tmp_path: Path) -> None:
     """The user may write two ranges, so the first and the last key of a lease are not enough."""
     with running_inside(tmp_path / "member", ("--bcrypt-cost=4",)) as inside:
@@ -107,7 +108,7 @@ def test_leases_with_many_keys_do_not_block_the_loop(tmp_path: Path) -> None:
             user.grant(600, lease)
         keys = LargeDict(
             {
-                b"%c%d/%d" % (b"ac"[key % 2], lease, key): lease for lease in leases for key in range(10_000)
+                b"%c%d/%d" % (b"ac"[key % 2], lease, key): lease for lease in leases for key in range(2000)
             }.items()
         )
         inside.call(lambda: lessor.reattach(keys, group_keys(keys)))
@@ -120,14 +121,13 @@ def test_leases_with_many_keys_do_not_block_the_loop(tmp_path: Path) -> None:
     turns.check()
 
 
+@pytest.mark.interpreted
 def test_new_keys_cost_no_more_than_a_check_of_all_ranges() -> None:
     """A transaction may name hundreds of such leases."""
     permitted = coverage.Coverage([(b"%d/" % at, b"%d0" % at) for at in range(9)])
-    leases = [KeySet.of([b"%d/" % at for at in range(9)]) for _ in range(300)]
-    for keys in leases:
-        assert permitted.has_all(keys)
-        for number in range(990):
-            keys.add(b"0/%d" % number)
-    started = time.thread_time()
-    assert all(map(permitted.has_all, leases))
-    check_cpu_time(time.thread_time() - started, 2 * fixed_work())
+    keys = KeySet.of([b"%d/" % at for at in range(9)])
+    first = count_lines(permitted.has_all, keys)
+    for number in range(990):
+        keys.add(b"0/%d" % number)
+    assert count_lines(permitted.has_all, keys) < 2 * first
+    assert permitted.has_all(keys)
