@@ -28,8 +28,6 @@ settings.register_profile(
 )
 settings.load_profile("kvorum")
 
-pytest_plugins = ["tests.remeasure"]
-
 collect_ignore = [] if find_spec("playwright") else ["system/browser"]  # `make test-browser` installs it
 collect_ignore += [] if find_spec("basedpyright") else ["system/types"]  # `make test-types` installs it
 collect_ignore += ["system/hosts"]  # `make test-hosts` names its files, and gives them a private network

@@ -1,7 +1,5 @@
 """The helpers for processes, tested with etcd and Kvorum."""
 
-import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -67,34 +65,3 @@ def test_a_member_that_dies_shows_its_log(tmp_path: Path) -> None:
     with pytest.raises(MemberError, match="no-such-flag"):
         member.start()
     assert member.wait_exit() == 2
-
-
-@pytest.mark.long
-def test_only_an_exceeded_cpu_time_is_measured_again(tmp_path):
-    (tmp_path / "test_sample.py").write_text("""
-import pytest
-from tests.remeasure import CpuTimeError
-
-attempts = []
-
-@pytest.fixture(scope="module")
-def shared():
-    return []
-
-def test_noise(shared):
-    assert not shared
-    shared.append(1)
-    attempts.append(1)
-    if len(attempts) == 1:
-        raise CpuTimeError
-
-def test_slow(shared):
-    raise CpuTimeError
-
-def test_wrong(shared):
-    assert shared
-""")
-    words = sys.executable, "-m", "pytest", "-q", "-n1", "-p", "tests.remeasure", tmp_path
-    result = subprocess.run(words, cwd=Path(__file__).parents[1], capture_output=True, text=True, check=False)
-    assert "r.rrFF" in result.stdout
-    assert "2 failed, 1 passed, 3 remeasured" in result.stdout
