@@ -12,11 +12,13 @@ from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import grpc  # noqa: F401 - once for all forks
 import psutil
 import pytest
 from hypothesis import Phase, settings
+from hypothesis.internal.conjecture import providers
 
-_TEST_CPU_SECONDS = 5
+_TEST_CPU_SECONDS = 8
 _PROCESS_CPU_SECONDS = 120
 _HANG_SECONDS = 30
 _HEAP_BYTES = 4 << 30
@@ -47,6 +49,8 @@ class _Plugin:
         phases = (Phase.explicit, Phase.generate)
         settings.register_profile("same", settings(), derandomize=True, database=None, phases=phases)
         settings.load_profile("same")
+        # It would also draw the constants of the imported modules, which differ from run to run.
+        providers._get_local_constants = lambda: providers._local_constants
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         self._passed &= report.passed
