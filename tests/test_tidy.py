@@ -199,6 +199,17 @@ def test_no_test_is_skipped_or_expected_to_fail() -> None:
     )
 
 
+def test_no_test_reads_a_cpu_clock() -> None:
+    """CPU time varies with the load of the machine. ``tests/support/counting`` counts work instead."""
+    found = list(matches(rules.CPU_CLOCKS, modules("tests")))
+    none_of(
+        f"{name_of(path)}:{line}: {text} (count the work, or measure it in bench)"
+        for path, line, text in found
+        if name_of(path) not in rules.CPU_CLOCK_USERS
+    )
+    assert rules.CPU_CLOCK_USERS.keys() <= {name_of(path) for path, _, _ in found}, "shorten the list"
+
+
 def test_there_are_no_unfinished_notes() -> None:
     marks = r"\b(?:TO" + r"DO|FIX" + r"ME)\b"
     none_of(f"{name_of(path)}:{line}: {text}" for path, line, text in matches(marks, tree()))

@@ -138,3 +138,13 @@ LONG_FILES: Final[dict[str, Long]] = {
 
 LONG_FUNCTIONS: Final[dict[str, Long]] = {}
 """By ``path::qualified name``."""
+
+CPU_CLOCKS: Final = (
+    r"\b(?:(?:thread|process)_time(?:_ns)?|cpu_times|os\.times|ru_[us]time|CLOCK_\w+_CPUTIME_ID)\b(?![=\x22])"
+)
+"""Matches a use of a CPU clock, but not its name as a keyword or a string, with which a test replaces it."""
+CPU_CLOCK_USERS: Final = {
+    "tests/tidy/rules.py": "names the clocks",
+    "tests/net/tls/test_hostile.py": "prints the cost of each attack when it is run as a program",
+    "tests/system/bench/test_methods.py": "tests how the benchmarks measure CPU time",
+}
