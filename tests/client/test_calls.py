@@ -38,7 +38,7 @@ from kvorum.proto import rpc_pb2 as pb
 from tests.client.asynchronous import with_clients
 from tests.client.root import enable_root
 from tests.support.process import Member
-from tests.support.waiting import wait_until
+from tests.support.waiting import NEVER_SECONDS, wait_until
 
 pytestmark = pytest.mark.libraries
 
@@ -254,9 +254,7 @@ def test_a_watch_reports_its_progress_on_request(client: Client) -> None:
         revision = client.put("other", "").revision
         for _ in range(2):  # the second answer has the same revision
             watch.request_progress()
-            started = time.monotonic()
-            assert (watch.batch(wait_seconds=20), watch.revision) == ((), revision)
-            assert time.monotonic() - started < 20
+            assert (watch.batch(wait_seconds=NEVER_SECONDS), watch.revision) == ((), revision)
 
 
 def test_a_closed_watch_ends_for_its_reader(client: Client) -> None:

@@ -39,7 +39,7 @@ from tests.support.certificates import Authority
 from tests.support.cluster import Cluster
 from tests.support.ports import free_port
 from tests.support.process import Member
-from tests.support.waiting import wait_until
+from tests.support.waiting import NEVER_SECONDS, wait_until
 
 pytestmark = pytest.mark.long
 
@@ -280,14 +280,12 @@ def test_a_certificate_that_was_never_trusted_is_reported_at_once(tmp_path: Path
     flags = [f"--cert-file={wrong.cert}", f"--key-file={wrong.key}"]
     with (
         Member(process.kvorum(), tmp_path / "tls.etcd", flags=flags, client_scheme="https") as member,
-        Client(member.url, tls=Tls(ca=str(trusted.path)), timeout=60) as client,
+        Client(member.url, tls=Tls(ca=str(trusted.path)), timeout=NEVER_SECONDS) as client,
     ):
-        started = time.monotonic()
         with pytest.raises(UnavailableError, match="certificate verify failed"):
             client.get("a")
         with pytest.raises(UnavailableError, match="certificate verify failed"), client.watch("a"):
             pass
-        assert time.monotonic() - started < 20
         shutil.copy(right.cert, wrong.cert)
         shutil.copy(right.key, wrong.key)
 
@@ -549,10 +547,11 @@ def test_a_member_that_asks_for_https_or_a_certificate_is_reported_at_once(tmp_p
     ]  # fmt: skip
     with Member(process.kvorum(), tmp_path / "tls.etcd", flags=flags, client_scheme="https") as member:
         for tls, text in ((None, "needs https"), (Tls(ca=str(authority.path)), "needs a client certificate")):
-            started = time.monotonic()
-            with Client(member.endpoint, tls=tls, timeout=30) as client, pytest.raises(EtcdError, match=text):
+            with (
+                Client(member.endpoint, tls=tls, timeout=NEVER_SECONDS) as client,
+                pytest.raises(EtcdError, match=text),
+            ):
                 client.get("a")
-            assert time.monotonic() - started < 20
 
 
 @pytest.mark.parametrize("by_recipe", [False, True])

@@ -1,5 +1,6 @@
 """Clusters that a Python program embeds, and the faults that it can cause."""
 
+import signal
 import subprocess
 import sys
 import time
@@ -176,15 +177,16 @@ def test_two_groups_and_a_paused_member(cluster: Cluster) -> None:
         client.put("resumed", "1")
 
 
+def were_killed(cluster: Cluster) -> bool:
+    """Return whether the members of a closed cluster have ended without a clean stop, which may wait."""
+    return all(member.stop() == -signal.SIGKILL for member in cluster.members)
+
+
 def test_three_members_stop_quickly() -> None:
     """None waits for another one that stops as well."""
-
-    def seconds_to_stop() -> float:
-        with Cluster(3):
-            started = time.monotonic()
-        return time.monotonic() - started
-
-    assert any(seconds_to_stop() < 0.5 for _ in range(3))  # other tests may slow an attempt down
+    with Cluster(3) as cluster:
+        pass
+    assert were_killed(cluster)
 
 
 def test_the_ready_event_follows_a_majority(cluster: Cluster) -> None:
@@ -207,8 +209,7 @@ def test_a_leader_does_not_wait_for_followers_whose_disks_hang() -> None:
             member.slow_disk(100)
         with pytest.raises(EtcdError):
             first.client().with_timeout(0.1).put("hangs", "")
-        started = time.monotonic()
-    assert time.monotonic() - started < 3
+    assert were_killed(cluster)
 
 
 def test_a_write_without_a_majority_does_not_delay_the_end() -> None:
@@ -220,9 +221,8 @@ def test_a_write_without_a_majority_does_not_delay_the_end() -> None:
         with ThreadPoolExecutor(1) as pool, client:
             writing = pool.submit(client.put, "waits", "")
             wait_until(lambda: metric(leader.endpoint, "etcd_server_proposals_pending"), "the proposal")
-            started = time.monotonic()
             cluster.close()
-            assert time.monotonic() - started < 3
+            assert were_killed(cluster)
             assert isinstance(writing.exception(), EtcdError)
 
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import threading
-import time
 from contextlib import closing
 
 import pytest
@@ -10,7 +9,7 @@ import pytest
 from kvorum.embed import Cluster, LoopMember, Member
 from kvorum.embed.member import START_SECONDS
 from tests.support.ports import free_port
-from tests.support.waiting import wait_until
+from tests.support.waiting import NEVER_SECONDS, wait_until
 
 ANY_PORT = "http://127.0.0.1:0"
 
@@ -71,27 +70,27 @@ def check_that_a_timeout_ends_the_start(started: Member | Cluster, seconds: floa
         async with asyncio.timeout(seconds), started:
             pass
 
-    began = time.monotonic()
     with pytest.raises(TimeoutError):
         asyncio.run(run())
-    assert time.monotonic() - began < START_SECONDS / 2
 
 
 def test_a_timeout_ends_the_start_of_a_member_that_waits_for_its_peer() -> None:
     own = f"http://127.0.0.1:{free_port()}"
-    member = Member(listen_peer_urls=own, initial_cluster=f"default={own},missing=http://127.0.0.1:1")
+    peers = f"default={own},missing=http://127.0.0.1:1"
+    member = Member(listen_peer_urls=own, initial_cluster=peers, start_timeout=NEVER_SECONDS)
     check_that_a_timeout_ends_the_start(member, 1)
     assert not member.running
 
 
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.long
-def test_a_timeout_ends_a_start_that_waits_for_the_disk(size: int) -> None:
+def test_a_timeout_ends_a_start_that_waits_for_the_disk(size: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Such a member does not react to SIGTERM."""
-    started = Member() if size == 1 else Cluster(size)
+    monkeypatch.setattr("kvorum.embed.cluster.START_SECONDS", NEVER_SECONDS)
+    started = Member(start_timeout=NEVER_SECONDS) if size == 1 else Cluster(size)
     members = [started] if isinstance(started, Member) else started.members
     for member in members:
-        member.slow_disk(2 * START_SECONDS)
+        member.slow_disk(NEVER_SECONDS)
     check_that_a_timeout_ends_the_start(started, 2)
     assert not any(member.running for member in members)
 
@@ -103,16 +102,14 @@ def test_a_cancellation_ends_the_wait_for_the_first_leader(monkeypatch: pytest.M
     def late_leader(cluster: Cluster) -> Member:
         is_ready.set()
         wait_until(lambda: not any(member.running for member in cluster.members), "the members have ended")
-        return leader(cluster)
+        return leader(cluster, NEVER_SECONDS)
 
     async def run() -> None:
         starting = asyncio.create_task(Cluster(3).__aenter__())
         await asyncio.to_thread(is_ready.wait, START_SECONDS)
-        began = time.monotonic()
         starting.cancel()
         with pytest.raises(asyncio.CancelledError):
             await starting
-        assert time.monotonic() - began < START_SECONDS / 2
 
     monkeypatch.setattr(Cluster, "leader", late_leader)
     asyncio.run(run())

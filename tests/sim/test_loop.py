@@ -1,7 +1,6 @@
 """The loop with simulated time: it skips waits, keeps the order, and reports errors and deadlocks."""
 
 import asyncio
-import time
 
 import pytest
 
@@ -21,11 +20,9 @@ def test_time_passes_at_once_and_in_order() -> None:
     async def sleepers() -> None:
         await asyncio.gather(sleeper("late", 3600.0), sleeper("soon", 1.0), sleeper("too", 1.0))
 
-    began = time.monotonic()
     loop.run_until_complete(sleepers())
     loop.close()
     assert seen == [(1.0, "soon"), (1.0, "too"), (3600.0, "late")]
-    assert time.monotonic() - began < 60
 
 
 def test_a_deadlock_is_an_error() -> None:

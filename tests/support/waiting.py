@@ -8,6 +8,8 @@ T = TypeVar("T")
 
 POLL_SECONDS: Final = 0.02
 WAIT_SECONDS: Final = 30.0
+NEVER_SECONDS: Final = 900
+"""A timeout for which the code must not wait. It is longer than pytest lets a test run."""
 
 
 class WaitError(AssertionError):

@@ -1,6 +1,5 @@
 """The pytest plugin, in runs of pytest as its users have them."""
 
-import time
 from functools import partial
 
 import pytest
@@ -402,10 +401,10 @@ def test_a_killed_member_without_a_majority_is_replaced() -> None:
     with Shared(Member) as shared:
         first = shared.fresh()
         shared.client.members.add("http://127.0.0.1:1")
+        killed = first.pid
         first.kill()
-        started = time.monotonic()
         assert shared.fresh() is not first
-        assert time.monotonic() - started < 30, "a start of the old one fails after a minute"
+        assert first.pid == killed, "a start of the old one would fail after a minute"
 
 
 @pytest.mark.parametrize("flag", ["data-dir", "wal_dir"])

@@ -5,7 +5,6 @@ import itertools
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
@@ -26,7 +25,7 @@ from kvorum.client import (
 )
 from tests.client.asynchronous import SECONDS, wait_keys
 from tests.support.process import Member
-from tests.support.waiting import wait_until
+from tests.support.waiting import NEVER_SECONDS, wait_until
 
 pytestmark = pytest.mark.long
 
@@ -221,10 +220,8 @@ def test_all_recipes_outlast_an_outage(
         await until(lambda: "'late lock' waits until" in caplog.text and config.stale, "the warning")
         cluster.members[0].pause()
         await released.release()
-        began = time.monotonic()
         with pytest.raises((UnavailableError, DeadlineExceededError)):
-            await other.lock("limited").acquire(wait_seconds=0.5)
-        assert time.monotonic() - began < SECONDS / 3, "it has waited for the client's timeout"
+            await other.with_timeout(NEVER_SECONDS).lock("limited").acquire(wait_seconds=0.5)
         cluster.kill(cluster.members[0])
         await until(lambda: "'config/' is out of date" in caplog.text, "the warning of the mapping")
         assert sum(task.done() for task in tasks) <= 2, "only the early observer and registration are done"

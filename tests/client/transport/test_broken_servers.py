@@ -243,27 +243,28 @@ def test_the_silence_of_a_member_counts_from_its_last_answer() -> None:
 
 
 def test_a_login_and_its_call_share_the_timeout() -> None:
-    async def run() -> None:
-        def answer(served: Served, stream: int, path: str) -> None:
-            """Answer the login late, and the call not at all."""
-            if path.endswith("Authenticate"):
-                asyncio.get_running_loop().call_later(0.6, reply, served, stream)
+    """The clock advances only when a request arrives, so a call with its own timeout would never end."""
+    now = time.monotonic()
 
-        def reply(served: Served, stream: int) -> None:
+    def answer(served: Served, stream: int, path: str) -> None:
+        """Answer the login late, and the call not at all."""
+        nonlocal now
+        now += 0.06
+        if path.endswith("Authenticate"):
             served.reply(stream, pb.AuthenticateResponse(token="t"))
-            served.flush()
 
+    async def run() -> None:
         async with (
             serving(answer) as (endpoint, connections),
-            AsyncClient(endpoint, user="ann", password="p", timeout=1.2) as client,
+            AsyncClient(endpoint, user="ann", password="p", timeout=0.1) as client,
         ):
-            begin = asyncio.get_running_loop().time()
             with pytest.raises(DeadlineExceededError):
                 await client.get("a")
-            assert asyncio.get_running_loop().time() - begin < 0.6 + 1.2
             assert len(connections[0].requests) == 2
 
-    asyncio.run(run())
+    with asyncio.Runner() as runner, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(runner.get_loop(), "time", lambda: now)
+        runner.run(run())
 
 
 def test_calls_that_wait_for_a_login_keep_their_timeouts() -> None:

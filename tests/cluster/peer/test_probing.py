@@ -1,6 +1,7 @@
 """Probes: what is measured for healthy peers, and logged for others."""
 
 import json
+import time
 from datetime import UTC, datetime
 
 import pytest
@@ -28,16 +29,18 @@ def probing_answer(body: bytes) -> bytes:
 
 
 def test_round_trips_are_recorded(run: Run) -> None:
+    began = time.monotonic()
+
     async def talk() -> None:
         async with FakeMember(A) as a, FakeMember(B) as b:
             a.transport.add_peer(B, [b.url])
             seconds = a.transport.metrics.round_trip_seconds["b"]
             # the prober has no event; the connection attempt every 0.1 s repeats the check
             await a.until(lambda: seconds.count >= 2)
-            assert 0 < seconds.total < 10
+            assert 0 < seconds.total / seconds.count < time.monotonic() - began
             peer = a.transport.peer(B)
             assert peer is not None
-            assert 0 < peer.prober.round_trip_seconds < 5
+            assert 0 < peer.prober.round_trip_seconds < time.monotonic() - began
             assert not a.logged("prober")
 
     run(talk())

@@ -11,6 +11,7 @@ import pytest
 from kvorum.errors import ERR_LEASE_NOT_FOUND, OK, OUT_OF_RANGE
 from kvorum.net.grpc.server import GrpcOptions
 from tests.net.grpc.grpc_kit import LOOPS, SECONDS, Running, channel, running
+from tests.support.waiting import NEVER_SECONDS, wait_until
 
 
 @pytest.fixture(params=list(LOOPS), scope="module")
@@ -173,21 +174,20 @@ def test_compressed_requests(client: grpc.Channel) -> None:
 
 @pytest.mark.parametrize("method", ["Never", "Hang"])
 def test_deadlines(server: Running, client: grpc.Channel, method: str) -> None:
-    """On a busy machine, a short deadline may pass before the handler starts. Then a longer one is tried."""
-    service = server.service
+    """A short deadline may pass before the handler starts, so a long one shows what the handler sees."""
+    service, path = server.service, f"/test.Svc/{method}"
     service.cancelled.clear()
     before = len(service.calls)
-    for seconds in (0.2, 2.0, SECONDS):
-        with pytest.raises(grpc.RpcError) as failed:
-            client.stream_unary(f"/test.Svc/{method}")(iter([b""]), timeout=seconds)
-        error: Any = failed.value
-        assert error.code() == grpc.StatusCode.DEADLINE_EXCEEDED
-        if len(service.calls) > before:
-            break
+    waiting = client.stream_unary(path).future(iter([b""]), timeout=NEVER_SECONDS)
+    wait_until(lambda: len(service.calls) > before, "the handler")
+    assert service.calls[before].method == path
+    assert service.calls[before].deadline is not None
+    with pytest.raises(grpc.RpcError) as failed:
+        client.stream_unary(path)(iter([b""]), timeout=0.2)
+    assert failed.value.code() == grpc.StatusCode.DEADLINE_EXCEEDED
+    assert waiting.cancel()
     assert service.cancelled.wait(SECONDS)
-    seen = service.calls[before]
-    assert server.ask(lambda: (seen.method, seen.cancelled)) == (f"/test.Svc/{method}", True)
-    assert seen.deadline is not None
+    wait_until(lambda: all(seen.cancelled for seen in service.calls[before:]), "the end of the handlers")
 
 
 @pytest.mark.parametrize("method", ["Never", "Hang"])

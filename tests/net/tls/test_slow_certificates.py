@@ -1,4 +1,4 @@
-"""Slow certificates of a server delay neither the event loop nor other handshakes."""
+"""Slow certificates of a server, and slow clients, delay neither the event loop nor other handshakes."""
 
 import asyncio
 import socket
@@ -15,11 +15,11 @@ from kvorum.net.tls import ServerTls, TlsInfo
 from kvorum.net.tls.contexts import client_context
 from kvorum.net.tls.dial import ClientTls, HandshakeError
 from kvorum.telemetry.logging import Logger
-from tests.net.http1.serving import serving
-from tests.net.tls.test_connections import routes
+from tests.net.http1.serving import read_all, serving
+from tests.net.tls.test_connections import ASK, BOUND, client_hello, routes, secure
 from tests.net.tls.test_parts import sized
 from tests.support.certificates import Authority
-from tests.support.waiting import WAIT_SECONDS, wait_until
+from tests.support.waiting import NEVER_SECONDS, WAIT_SECONDS, wait_until
 
 pytestmark = pytest.mark.long
 
@@ -128,3 +128,23 @@ def test_a_slow_server_has_one_thread_and_delays_no_other(tmp_path: Path) -> Non
 def test_a_server_cannot_begin_another_handshake() -> None:
     """It would run on the event loop, between the records of data."""
     assert client_context(TlsInfo()).options & ssl.OP_NO_RENEGOTIATION
+
+
+@pytest.mark.parametrize("plain", [False, True], ids=["uvloop", "asyncio"])
+def test_unfinished_handshakes_delay_no_other(tmp_path: Path, plain: bool) -> None:
+    authority = Authority(tmp_path)
+    pair = authority.issue("server")
+    hello, *_ = client_hello(authority.context())
+    tls = ServerTls.load(TlsInfo(cert_file=str(pair.cert), key_file=str(pair.key)), Logger([]))
+    options = {"tls": tls, "handshakes": BOUND, "handshake_seconds": NEVER_SECONDS}
+    with (
+        serving(routes, url="https://127.0.0.1:0", plain=plain, listener_options=options) as server,
+        server.connect(),
+        server.connect() as dribbling,
+        server.connect() as stalled,
+    ):
+        dribbling.sendall(hello[:7])
+        stalled.sendall(hello)
+        with secure(server, authority.context()) as honest:
+            honest.sendall(ASK)
+            assert read_all(honest).endswith(b"ok")

@@ -61,7 +61,13 @@ def test_one_slow_refresh_does_not_delay_the_next_ones(page: Page, console: Cons
     visit(page, console)
     script = """async () => {
       const { throttled } = await import("./lib/schedule.js");
-      const began = performance.now();
+      const realTimeout = setTimeout;
+      let now = 0;
+      performance.now = () => now;
+      window.setTimeout = (wake, milliseconds) => {
+        now += milliseconds;
+        queueMicrotask(wake);
+      };
       let runs = 0;
       await new Promise((resolve) => {
         const request = throttled(async () => {
@@ -71,9 +77,11 @@ def test_one_slow_refresh_does_not_delay_the_next_ones(page: Page, console: Cons
         }, new AbortController().signal);
         request();
       });
-      return performance.now() - began;
+      window.setTimeout = realTimeout;
+      delete performance.now;
+      return now;
     }"""
-    assert page.evaluate(script) < 10_000
+    assert page.evaluate(script) == 2000, "simulated milliseconds"
 
 
 def common_length(before: list[str], after: list[str]) -> int:

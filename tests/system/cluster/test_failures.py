@@ -1,30 +1,27 @@
 """Members that are killed or paused, or whose disk stalls: what the cluster serves, and what it must not."""
 
-import statistics
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from typing import Final
 
 import grpc
 import pytest
 
 from kvorum.proto import rpc_pb2 as pb
+from tests.member.test_gofail import ask as ask_gofail
 from tests.support import process
 from tests.support.client import Client
 from tests.support.clients.load import Load
 from tests.support.cluster import Cluster
 from tests.support.failover import first_acknowledged
+from tests.support.ports import free_port
 from tests.support.process import Member
-from tests.support.waiting import wait_until
+from tests.support.waiting import NEVER_SECONDS, wait_until
 from tests.system.cluster.conftest import Form
 from tests.system.e2e.turns import Party, Pending, key_of
 
 pytestmark = pytest.mark.portable
 
-ELECTION_SECONDS: Final = 1.0
-"""The default of ``--election-timeout``."""
 SHORT: Final = 1.5
 """Timeout of calls that must not succeed."""
 
@@ -44,21 +41,14 @@ def in_log(member: Member, text: bytes) -> bool:
     return any(text in segment.read_bytes() for segment in member.data_dir.glob("member/wal/*.wal"))
 
 
-def test_writes_resume_within_two_election_timeouts_of_a_leader_crash(trio: Cluster) -> None:
-    cluster = trio
-    took: list[float] = []
-    # A split vote or a busy machine costs one more election round; the limit is for the usual case.
-    while len(took) < 3 or (statistics.median(took) >= 2 * ELECTION_SECONDS and len(took) < 9):
-        leader = cluster.wait_leader()
-        cluster.wait_level()
-        others = cluster.followers()
-        survivors = [cluster.client(member) for member in others]
-        started = time.monotonic()
-        leader.kill()
-        took.append(first_acknowledged(survivors, b"after", b"%d" % len(took)) - started)
-        leader.start()
-    cluster.check_equal()
-    assert statistics.median(took) < 2 * ELECTION_SECONDS, took
+def test_writes_resume_after_a_leader_crash(trio: Cluster) -> None:
+    """``tests/server/test_early_elections.py`` limits simulated time, and ``bench`` measures real time."""
+    leader = trio.wait_leader()
+    survivors = [trio.client(member) for member in trio.followers()]
+    leader.kill()
+    first_acknowledged(survivors, b"after", b"the crash")
+    leader.start()
+    trio.check_equal()
 
 
 @pytest.mark.long
@@ -73,10 +63,8 @@ def test_a_follower_keeps_requests_for_the_next_leader(form: Form) -> None:
     client = trio.client(follower)
     with ThreadPoolExecutor() as pool:
         updating = pool.submit(client.member_update, number, other.peer_url)
-        started = time.monotonic()
-        client.put(b"k", b"for the next leader")
+        client.put(b"k", b"for the next leader")  # a lost request would time out
         updating.result()
-    assert time.monotonic() - started < 6.0, "the request timeout is 7 s"
     leader.start()
     trio.check_equal()
 
@@ -88,18 +76,18 @@ def _lost_streams(lines: list[str]) -> int:
 @pytest.mark.long
 def test_no_request_waits_for_a_leader_that_has_handed_over(trio: Cluster) -> None:
     """Followers forward requests to the old leader for a moment, also while it stops."""
-    longest = dict.fromkeys(range(12), 0.0)
+    failures = []
     ended = threading.Event()
 
     def put(number: int, member: Member) -> None:
         while not ended.is_set():
-            started = time.monotonic()
-            with suppress(grpc.RpcError):  # the member stops
+            try:
                 trio.client(member).put(b"k%d" % number, b"v")
-            longest[number] = max(longest[number], time.monotonic() - started)
+            except grpc.RpcError as error:  # also when the member stops
+                failures.append(error.details().lower())
 
-    with ThreadPoolExecutor(len(longest)) as pool:
-        for number in longest:
+    with ThreadPoolExecutor(12) as pool:
+        for number in range(12):
             pool.submit(put, number, trio.followers()[number % 2])
         try:
             for _ in range(6):
@@ -108,7 +96,7 @@ def test_no_request_waits_for_a_leader_that_has_handed_over(trio: Cluster) -> No
                 trio.wait_leader().restart()
         finally:
             ended.set()
-    assert max(longest.values()) < 6.0, "the request timeout is 7 s"
+    assert not [text for text in failures if "timed out" in text or "deadline" in text]
 
 
 @pytest.mark.long
@@ -139,7 +127,7 @@ def test_a_minority_serves_no_writes_and_no_linearizable_reads(trio: Cluster) ->
         no_majority(client)
         assert client.get(b"tail", serializable=True) == b"of all"
         assert in_log(leader, b"of a minority")
-        wait_until(lambda: client.status().leader == 0, "it gives up leadership", 5 * ELECTION_SECONDS)
+        wait_until(lambda: client.status().leader == 0, "it gives up leadership")
     leader.pause()
     for member in others:
         member.start(wait=False)
@@ -246,21 +234,21 @@ def test_a_member_that_was_paused_takes_a_lock_from_no_client(trio: Cluster, ser
 @pytest.mark.long
 def test_a_leader_with_a_stalled_disk_steps_down(form: Form) -> None:
     """In etcd such a leader keeps its term and blocks the cluster (etcd issue 13527)."""
-    cluster = form([process.kvorum()] * 3, failpoints={0: "wal_before_fsync=sleep(6)@60*1"})
-    stalling = cluster.members[0]
-    cluster.lead(stalling)
-    with cluster.fresh_client(stalling, 0.5) as client:
-        while not any("failpoint wal_before_fsync: sleep" in line for line in stalling.log_lines):
-            with suppress(grpc.RpcError):
-                client.put(b"k", b"v")
-    started = time.monotonic()
-    others = [member for member in cluster.members if member is not stalling]
-    survivors = [cluster.client(member) for member in others]
-    took = first_acknowledged(survivors, b"after", b"the stall") - started
-    assert took < 5 * ELECTION_SECONDS, took
-    assert cluster.status(stalling) is not None, "it answers probes meanwhile"
-    wait_until(lambda: cluster.leader() in others, "another leader", 4 * ELECTION_SECONDS)
-    cluster.check_equal()
+    port, kvorum = free_port(), process.kvorum()
+    with_gofail = process.Program("kvorum", ("env", f"GOFAIL_HTTP=127.0.0.1:{port}", *kvorum.command))
+    cluster = form([with_gofail, kvorum, kvorum])
+    stalling, *others = cluster.members
+    for seconds in (NEVER_SECONDS, 3):  # a disk that is dead, and one that recovers
+        cluster.lead(stalling)
+        assert ask_gofail(port, "PUT", "walBeforeSync", f'sleep("{seconds}s")')[0] == 204
+        first_acknowledged([cluster.client(member) for member in others], b"during", b"the stall")
+        wait_until(lambda: cluster.leader() in others, "another leader")
+        assert cluster.client(stalling).status().raftTerm, "it answers probes meanwhile"
+        assert ask_gofail(port, "DELETE", "walBeforeSync")[0] == 204
+        if seconds == NEVER_SECONDS:
+            stalling.kill()
+            stalling.start()
+        cluster.check_equal()
 
 
 @pytest.mark.long

@@ -5,8 +5,8 @@ import os
 import re
 import time
 import urllib.request
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Final
 
@@ -14,15 +14,14 @@ import grpc
 import pytest
 
 from kvorum import errors
-from kvorum.base import limits
 from kvorum.proto import rpc_pb2 as pb
 from tests.support import process
-from tests.support.client import Client, refused_with
+from tests.support.client import refused_with
 from tests.support.clients.load import Load
 from tests.support.cluster import Cluster
 from tests.support.ports import free_port
 from tests.support.process import Member
-from tests.support.waiting import wait_until
+from tests.support.waiting import WAIT_SECONDS, wait_until
 from tests.system.cluster.conftest import Form, programs
 
 pytestmark = pytest.mark.long
@@ -91,24 +90,20 @@ def test_a_member_that_was_down_when_it_was_removed_learns_of_it(form: Form) -> 
     assert "removed" in removed.log_tail()
 
 
-def seconds_of_the_first_refusal(client: Client) -> float:
-    """Write until a call fails. Return how long that call took."""
-    while True:
-        started = time.monotonic()
-        try:
-            client.put(b"a", b"1")
-        except grpc.RpcError:
-            return time.monotonic() - started
-
-
 def test_a_removed_member_lets_no_call_wait(form: Form) -> None:
+    """The member answers the write. Otherwise it would close the connection after its grace period."""
     cluster = form()
     removed = cluster.followers()[0]
-    with Client(removed.endpoint, wait_for_ready=False) as client, ThreadPoolExecutor(1) as pool:
-        client.put(b"a", b"1")
-        refused = pool.submit(seconds_of_the_first_refusal, client)
-        cluster.remove(removed, through=cluster.wait_leader())
-        assert refused.result() < limits.SHUTDOWN_GRACE_SECONDS / 2
+    number = cluster.id_of(removed)
+    with closing(HTTPConnection("127.0.0.1", removed.client_port, timeout=WAIT_SECONDS)) as connection:
+        connection.request("POST", "/v3/kv/put", b'{"key": "YQ=="}')
+        assert b"revision" in connection.getresponse().read()
+        removed.pause()
+        cluster.client(cluster.wait_leader()).member_remove(number)
+        connection.request("POST", "/v3/kv/put", b'{"key": "YQ=="}')
+        removed.resume()
+        assert b"etcdserver: server stopped" in connection.getresponse().read()
+    removed.wait_exit()
 
 
 def test_a_removed_member_ends_while_a_name_server_does_not_answer(form: Form, tmp_path: Path) -> None:

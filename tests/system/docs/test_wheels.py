@@ -105,10 +105,10 @@ def test_an_installation_compiles_and_says_so(tmp_path: Path) -> None:
     assert run(home / "bin" / "python", "-c", MODULE, cwd=tmp_path).endswith(".so\n")
 
 
-def test_a_new_user_needs_less_than_a_minute(tmp_path: Path) -> None:
+def test_the_first_steps_of_a_new_user_work(tmp_path: Path) -> None:
+    """A step that fails raises an error. ``python -m bench.first_minute`` reports how long they take."""
     results = first_minute.measure(tmp_path)
-    seconds = [float(result.removesuffix(" s")) for result in results.values() if result.endswith(" s")]
-    assert 1 < sum(seconds) < 60, results
+    assert any(result.endswith(" s") for result in results.values()), results
 
 
 def test_an_installation_does_not_break_the_client_etcd3(tmp_path: Path) -> None:

@@ -17,11 +17,19 @@ from tests.support.clients.etcdctl import Etcdctl
 from tests.support.clients.streams import KeepAliveCall, WatchCall, metric
 from tests.support.inside import running_inside
 from tests.support.process import Member
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
 MINIMUM_TTL: Final = 2
 """With the default heartbeat and election timeout."""
+CLOCK_ERROR: Final = 0.01
+"""Seconds of tolerance, because the clock of a member counts whole milliseconds."""
+
+
+def is_rest_of(ttl: int, remaining: int, began: float) -> bool:
+    """Return whether a TTL that started after ``began`` can have this much left, rounded down."""
+    return int(ttl - (time.monotonic() - began) - CLOCK_ERROR) <= remaining < ttl
 
 
 @pytest.fixture(scope="module")
@@ -58,11 +66,13 @@ def test_grant(client: Client) -> None:
 
 def test_the_remaining_ttl_is_rounded_down(client: Client) -> None:
     for lease in range(1, 51):
+        began = time.monotonic()
         client.grant(600, lease_id=lease)
-        assert client.time_to_live(lease).TTL == 599
+        assert is_rest_of(600, client.time_to_live(lease).TTL, began)
 
 
 def test_keys_are_deleted_with_their_lease(client: Client) -> None:
+    began = time.monotonic()
     lease = client.grant(100).ID
     other = client.grant(100).ID
     for key in (b"keys/c", b"keys/a", b"keys/b"):
@@ -71,7 +81,7 @@ def test_keys_are_deleted_with_their_lease(client: Client) -> None:
     client.txn(success=[op_put(b"keys/d", b"", lease=lease)])
     left = client.time_to_live(lease, keys=True)
     assert (left.ID, left.grantedTTL, list(left.keys)) == (lease, 100, [b"keys/b", b"keys/c", b"keys/d"])
-    assert left.TTL in (99, 100)
+    assert is_rest_of(100, left.TTL, began)
     assert not client.time_to_live(lease).keys
     with WatchCall(client) as watch:
         watch.create(b"keys/", b"keys0")
@@ -124,21 +134,32 @@ def test_no_space_for_a_lease(start_member: StartMember) -> None:
 # --- renewing and expiring --------------------------------------------------------------------------------
 
 
-def test_a_renewed_lease_survives_and_an_expired_one_deletes_its_keys(client: Client) -> None:
-    kept, left = client.grant(MINIMUM_TTL).ID, client.grant(MINIMUM_TTL).ID
-    client.put(b"expiry/kept", b"", lease=kept)
-    client.put(b"expiry/left", b"", lease=left)
-    with KeepAliveCall(client) as stream, WatchCall(client) as watch:
-        watch.create(b"expiry/", b"expiry0", prev_kv=True)
-        begun = time.monotonic()
-        while client.get(b"expiry/left") is not None:
-            assert [answer.TTL for answer in stream.renew(kept)] == [MINIMUM_TTL]
-        assert time.monotonic() - begun > MINIMUM_TTL - 0.5, "too early"
-        event = watch.events(1)[0]
-        assert (event.type, event.kv.key, event.prev_kv.lease) == (Event.DELETE, b"expiry/left", left)
-        assert [answer.TTL for answer in stream.renew(kept, left)] == [MINIMUM_TTL, 0]
-        assert client.get(b"expiry/kept") == b""
-        client.revoke(kept)
+def test_a_lease_expires_but_not_before_its_ttl(client: Client) -> None:
+    began = time.monotonic()
+    lease = client.grant(MINIMUM_TTL).ID
+    wait_until(lambda: lease not in client.leases(), "the expiry")
+    assert time.monotonic() - began > MINIMUM_TTL - CLOCK_ERROR
+
+
+def test_a_renewed_lease_survives_and_an_expired_one_deletes_its_keys(tmp_path: Path) -> None:
+    with (
+        running_inside(tmp_path / "m.etcd") as inside,
+        Client(inside.endpoint) as client,
+    ):
+        kept, left = client.grant(1000).ID, client.grant(1000).ID
+        client.put(b"expiry/kept", b"", lease=kept)
+        revision = client.put(b"expiry/left", b"", lease=left).header.revision
+        inside.skip(800)
+        with KeepAliveCall(client) as stream:
+            assert [answer.TTL for answer in stream.renew(kept)] == [1000]
+        assert client.get(b"expiry/left") == b"", "too early"
+        inside.skip(200)
+        with KeepAliveCall(client) as stream, WatchCall(client) as watch:
+            watch.create(b"expiry/", b"expiry0", prev_kv=True, start_revision=revision + 1)
+            event = watch.events(1)[0]
+            assert (event.type, event.kv.key, event.prev_kv.lease) == (Event.DELETE, b"expiry/left", left)
+            assert [answer.TTL for answer in stream.renew(kept, left)] == [1000, 0]
+        assert (client.get(b"expiry/kept"), client.get(b"expiry/left")) == (b"", None)
 
 
 def test_many_keepalives_are_answered_in_order(client: Client) -> None:
@@ -172,11 +193,12 @@ def test_a_restart_keeps_leases_and_their_keys(member: Member) -> None:
 
 def test_a_restart_begins_with_the_full_ttl(tmp_path: Path) -> None:
     with running_inside(tmp_path / "m.etcd") as inside, Client(inside.endpoint) as client:
+        began = time.monotonic()
         lease = client.grant(1000).ID
         inside.skip(400)
-        assert client.time_to_live(lease).TTL in (598, 599, 600)
+        assert is_rest_of(600, client.time_to_live(lease).TTL, began)
     with running_inside(tmp_path / "m.etcd") as inside, Client(inside.endpoint) as client:
-        assert client.time_to_live(lease).TTL >= 995
+        assert is_rest_of(1001, client.time_to_live(lease).TTL, began), "the TTL, and an election"
 
 
 def test_a_restart_keeps_the_ttl_of_checkpoints(tmp_path: Path) -> None:
@@ -186,47 +208,45 @@ def test_a_restart_keeps_the_ttl_of_checkpoints(tmp_path: Path) -> None:
     """
     flags = ("--feature-gates=LeaseCheckpoint=true",)
     with running_inside(tmp_path / "m.etcd", flags) as inside, Client(inside.endpoint) as client:
+        began = time.monotonic()
         forgotten, renewed = client.grant(1000).ID, client.grant(1000).ID
         client.put(b"a", b"", lease=forgotten)
         inside.skip(400)
-        assert client.time_to_live(forgotten).TTL in (598, 599, 600)
+        assert is_rest_of(600, client.time_to_live(forgotten).TTL, began)
         with KeepAliveCall(client) as stream:
             assert [answer.TTL for answer in stream.renew(renewed, renewed)] == [1000, 1000]
     with running_inside(tmp_path / "m.etcd") as inside, Client(inside.endpoint) as client:
         left = client.time_to_live(forgotten, keys=True)
-        assert 590 <= left.TTL <= 605, "what was left, and an election"
+        assert is_rest_of(601, left.TTL, began), "what was left, and an election"
         assert (left.grantedTTL, list(left.keys)) == (1000, [b"a"])
-        assert client.time_to_live(renewed).TTL >= 995
+        assert is_rest_of(1001, client.time_to_live(renewed).TTL, began)
         inside.skip(700)
-        assert client.get(b"a") is None
+        wait_until(lambda: client.get(b"a") is None, "the expiry")
         assert client.leases() == [renewed]
 
 
 # --- many -------------------------------------------------------------------------------------------------
 
 
-def test_thousands_of_expiring_leases_do_not_block_puts(start_member: StartMember) -> None:
+def test_thousands_of_expiring_leases_do_not_block_puts(tmp_path: Path) -> None:
     """Leases are revoked at most a thousand per second, so puts continue meanwhile."""
-    count = 4000
-    member = start_member(process.kvorum())
-    with Client(member.endpoint) as client:
+    count = 2000
+    with running_inside(tmp_path / "m.etcd") as inside, Client(inside.endpoint) as client:
         grant = client.channel.unary_unary(
             "/etcdserverpb.Lease/LeaseGrant",
             request_serializer=pb.LeaseGrantRequest.SerializeToString,
             response_deserializer=pb.LeaseGrantResponse.FromString,
         )
-        granted = [grant.future(pb.LeaseGrantRequest(TTL=6, ID=n + 1), timeout=60) for n in range(count)]
-        assert all(call.result().TTL == 6 for call in granted)
-        asked, left = time.monotonic(), len(client.leases())
+        for _ in range(count // 100):
+            granted = [grant.future(pb.LeaseGrantRequest(TTL=1000), timeout=60) for _ in range(100)]
+            assert all(call.result().TTL == 1000 for call in granted)
+        began, left = time.monotonic(), count
+        inside.skip(1000)
         while left:
-            for _ in range(20):
-                client.put(b"beside", b"")
-            before, asked = asked, time.monotonic()
-            now = len(client.leases())
-            # If all were revoked at once, this would be one large number.
-            assert left - now <= 1000 * (time.monotonic() - before) + 1000
-            left = now
-        assert metric(member.url, "etcd_debugging_server_lease_expired_total") == count
+            client.put(b"beside", b"")
+            left = len(client.leases())
+            assert count - left <= 1000 * (time.monotonic() - began) + 600, "after a first burst"
+        assert metric(f"http://{inside.endpoint}", "etcd_debugging_server_lease_expired_total") == count
 
 
 # --- etcdctl ----------------------------------------------------------------------------------------------

@@ -11,10 +11,11 @@ import pytest
 
 from kvorum.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from kvorum.proto.rpc_pb2 import LeaseTimeToLiveRequest
-from tests.state.auth.users import AuthClient
 from tests.support import process
 from tests.support.client import Client, op_put
+from tests.support.clients.streams import KeepAliveCall
 from tests.support.process import Member
+from tests.support.waiting import NEVER_SECONDS
 
 pytestmark = pytest.mark.long
 
@@ -23,13 +24,14 @@ KEYS: Final = 30_000
 
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Member]:
-    with Member(process.kvorum(), tmp_path / "m.etcd") as member:
+    """The election timeout extends the request timeout, which a long write may reach on a busy machine."""
+    with Member(process.kvorum(), tmp_path / "m.etcd", flags=["--election-timeout=50000"]) as member:
         yield member
 
 
 @pytest.fixture
 def client(member: Member) -> Iterator[Client]:
-    with Client(member.endpoint) as client:
+    with Client(member.endpoint, NEVER_SECONDS) as client:
         client.grant(600, 7)
         yield client
 
@@ -43,10 +45,10 @@ def fill(client: Client, every: int) -> None:
 
 def test_a_lease_is_not_renewed_at_the_revision_of_its_revocation(client: Client) -> None:
     fill(client, 1)
-    with ThreadPoolExecutor() as pool:
+    with ThreadPoolExecutor() as pool, KeepAliveCall(client, timeout_seconds=NEVER_SECONDS) as stream:
         revoking = pool.submit(client.revoke, 7)
         renewed_at = [0]
-        while (answer := AuthClient(client).keep_alive(7)).TTL:
+        while (answer := stream.renew(7)[0]).TTL:
             renewed_at.append(answer.header.revision)
         assert max(renewed_at) < revoking.result().header.revision
 

@@ -1,5 +1,6 @@
 """Slow requests are logged with etcd's lines and fields, and counted."""
 
+import time
 from pathlib import Path
 
 import grpc
@@ -13,6 +14,7 @@ from tests.support import process
 from tests.support.client import Client, refusal_of_malformed_put
 from tests.support.ports import free_port
 from tests.support.process import Member
+from tests.support.waiting import wait_until
 
 APPLY = "apply request took too long"
 STATS = "request stats"
@@ -30,29 +32,32 @@ def test_a_write_that_blocks_the_member_is_logged_twice(tmp_path: Path) -> None:
     try:
         member.start()
         with Client(member.endpoint) as client:
+            began = time.monotonic()
             client.put(b"fast", b"secret")
+            was_delayed = time.monotonic() - began >= 0.1  # by a busy machine
             assert ask_gofail(port, "PUT", "beforeWritebackBuf", "sleep(400)")[0] == 204
             client.put(b"slow", b"secret")
             assert ask_gofail(port, "DELETE", "beforeWritebackBuf")[0] == 204
-        member.wait_log(STATS)
-        (apply,) = lines(member, APPLY)
+        wait_until(lambda: '"slow"' in str(lines(member, STATS)), "the second line")
+        assert was_delayed or '"fast"' not in str(lines(member, APPLY) + lines(member, STATS))
+        (apply,) = (line for line in lines(member, APPLY) if '"slow"' in str(line))
         assert apply["expected-duration"] == "100ms"
         assert apply["prefix"] == ""
         assert str(apply["request"]).endswith('put:<key:"slow" value_size:6 >')
         assert str(apply["response"]).startswith("size:")
-        (stats,) = lines(member, STATS)
+        (stats,) = (line for line in lines(member, STATS) if '"slow"' in str(line))
         assert stats["response type"] == "/etcdserverpb.KV/Put"
         assert stats["request content"] == 'key:"slow" value_size:6 '
         assert (stats["request count"], stats["request size"]) == (1, 14)
         page = families(ask(member.client_port, "/metrics")[2].decode())
-        assert page["etcd_server_slow_apply_total"].samples[0].value == 1
+        assert page["etcd_server_slow_apply_total"].samples[0].value == len(lines(member, APPLY))
         durations = {
             (s.name.rpartition("_")[2], s.labels["type"]): s.value
             for s in page["etcd_server_request_duration_seconds"].samples
             if "le" not in s.labels and s.labels["success"] == "true"
         }
         assert durations["count", "Put"] == 2
-        assert 0.4 < durations["sum", "Put"] < 10
+        assert 0.4 < durations["sum", "Put"] < time.monotonic() - began
     finally:
         member.close()
 

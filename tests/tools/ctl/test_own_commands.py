@@ -22,7 +22,6 @@ from tests.support import peers, process
 from tests.support.cluster import forming
 from tests.support.ports import free_port
 from tests.support.process import Member
-from tests.support.waiting import wait_until
 from tests.tools.ctl.conftest import Run
 
 pytestmark = pytest.mark.long
@@ -255,18 +254,15 @@ def test_each_command_that_etcdctl_lacks_has_a_case():
     assert {command.name for command in COMMANDS if not command.is_legacy} - of_etcdctl == set(CASES)
 
 
-def test_history_through_a_proxy_ends_with_the_cause(kvorum, kvorumctl, tmp_path):
+def test_history_through_a_proxy_ends_with_the_cause(kvorum, kvorumctl, tmp_path, monkeypatch):
+    monkeypatch.setattr("kvorum.diagnosis.replay._IDLE_TIMEOUTS", 0.02)
     with Client(kvorum.endpoint) as client:
         client.put("k", "v")
         client.put("other", "v")
     with grpc_proxy(process.kvorum(), tmp_path, kvorum.endpoint) as endpoint:
-
-        def names_the_proxy():  # on a busy machine, the short timeout may end the command earlier
-            done = kvorumctl("--endpoints", endpoint, "--command-timeout=200ms", "history", "k")
-            assert done.status == 1
-            return "a gRPC proxy cannot" in done.error[-1]
-
-        wait_until(names_the_proxy)
+        done = kvorumctl("--endpoints", endpoint, "--command-timeout=60s", "history", "k")
+    assert done.status == 1
+    assert "a gRPC proxy cannot" in done.error[-1]
 
 
 def test_a_learner_says_that_it_does_not_know_the_other_members(kvorumctl, tmp_path):
