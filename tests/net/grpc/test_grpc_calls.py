@@ -1,5 +1,6 @@
 """grpcio as the client, over real sockets: the four kinds of calls and how they end."""
 
+import asyncio
 import json
 import threading
 from collections.abc import Iterator
@@ -261,6 +262,19 @@ def test_shutdown_waits_for_calls() -> None:
         closing.join(SECONDS)
         assert not closing.is_alive()
         assert not server.server.connections
+
+
+def test_two_shutdowns_at_once_both_end() -> None:
+    """A removed member closes its client ports, and may begin to stop at the same moment."""
+
+    async def both() -> None:
+        await asyncio.gather(server.server.shutdown(0), server.server.shutdown(0))
+
+    with running() as server, channel(server) as client:
+        pending = unary(client, "Never").future(b"")
+        assert server.service.started.wait(SECONDS)
+        server.do(both())
+        assert pending.exception(SECONDS).code() == grpc.StatusCode.UNAVAILABLE
 
 
 def test_shutdown_cancels_calls_after_the_grace_period() -> None:

@@ -73,7 +73,7 @@ class GrpcServer:
         self.lost_calls = 0
         """The calls of lost connections that are not cancelled yet."""
         self._stopping = False
-        self._all_closed: asyncio.Event | None = None
+        self._all_closed: Final = asyncio.Event()
 
     def unary(self, path: str, handler: UnaryHandler) -> None:
         """Register a synchronous handler for "/service/method"."""
@@ -109,7 +109,7 @@ class GrpcServer:
         """Accept no more calls, give the open ones ``grace_seconds`` to end, then close all connections."""
         self.drain()
         if self.connections:
-            self._all_closed = asyncio.Event()
+            self._all_closed.clear()
             await wait_or_abort(self.connections, self._all_closed, grace_seconds)
         while self.lost_calls:  # noqa: ASYNC110 - each turn cancels some
             await asyncio.sleep(0)
@@ -125,7 +125,7 @@ class GrpcServer:
     def closed(self, connection: "GrpcProtocol") -> None:
         """Remove a closed connection."""
         self.connections.pop(connection, None)
-        if not self.connections and self._all_closed is not None:
+        if not self.connections:
             self._all_closed.set()
 
     def _active_streams(self) -> int:

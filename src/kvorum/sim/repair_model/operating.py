@@ -1,6 +1,6 @@
 """What the operator does at no cost: finish what an event has begun, and follow the members' advice."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 
 from kvorum.cluster import conf_changes
@@ -99,7 +99,7 @@ def advice_in(world: ModelWorld) -> list[tuple[ModelHost, Wait]]:
 
 def remedies(world: ModelWorld) -> Iterator[Move]:
     """Yield the first remedy that applies of each member's advice, in a state without ``to_do``."""
-    moves = {}
+    moves: dict[str, Callable[[], ModelWorld]] = {}
     for host in filter(partial(_is_ousted, world), world.hosts):
         for remedy in _last_words(world, host)[0].why.remedies:  # the operator may take either way out
             moves.update(_ways_to_follow(world, host, remedy))
