@@ -440,12 +440,11 @@ def test_a_followers_request_for_a_lease_with_many_keys_does_not_block(
         inside.call(attach)
         with watched_turns(inside) as turns:
             asked = urllib.request.Request(f"{url}/leases/internal", request.SerializeToString())
-            answer = urllib.request.urlopen(asked, timeout=WAIT_SECONDS)
-        with answer:  # the member writes for as long as a client keeps up, so this part has no fixed count
-            body = answer.read()
+            with urllib.request.urlopen(asked, timeout=WAIT_SECONDS) as answer:
+                body = answer.read()
         inside.call(detach)
         client.revoke(8)
-    turns.check(size=16 * MB)  # the socket's buffers take some of the keys at once
+    turns.check(size=16 * MB)
     lease = LeaseInternalResponse.FromString(body).LeaseTimeToLiveResponse
     assert (lease.ID, lease.grantedTTL, list(lease.keys)) == (8, 600, sorted(keys))
 

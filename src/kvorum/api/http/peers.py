@@ -6,6 +6,7 @@ Source: etcd ``etcdhttp/peer.go``, ``server/lease/leasehttp/http.go``, ``corrupt
 ``server.go`` (downgradeEnabledHandler).
 """
 
+import asyncio
 import json
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -79,6 +80,7 @@ _FEW_PIECES: Final = 8
 async def _each(pieces: list[Piece]) -> AsyncIterator[bytes]:
     for piece in pieces:
         yield joined([piece])
+        await asyncio.sleep(0)  # a peer that reads quickly would otherwise get all pieces in one turn
 
 
 def _lease_ids(request: HttpRequest) -> list[int] | HttpResponse:
