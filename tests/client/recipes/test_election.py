@@ -80,9 +80,9 @@ async def test_a_deposed_leader_cannot_write(one: AsyncClient, other: AsyncClien
 
 @with_clients(1)
 async def test_a_deposed_leader_can_campaign_again(client: AsyncClient) -> None:
-    async with client.election("again", ttl=2) as election:
+    async with client.election("reelected", ttl=2) as election:
         await election.campaign("first")
-        await expire(client, "again/")
+        await expire(client, "reelected/")
         await election.wait_lost()
         assert await election.campaign("second", wait_seconds=0)
         assert not election.lost

@@ -43,22 +43,22 @@ async def test_a_conflict_calls_the_function_again_with_another_transaction(clie
 
     async def copy(txn: AsyncTransaction) -> str:
         seen.append(txn)
-        found = await txn.get("again/from")
+        found = await txn.get("rerun/from")
         if found is None:
-            txn.put("again/first attempt", "")
-            await client.put("again/from", "new")
+            txn.put("rerun/first attempt", "")
+            await client.put("rerun/from", "new")
             return "stale"
         with pytest.raises(RuntimeError, match="not running"):
-            seen[0].put("again/late", "")
-        txn.put("again/to", found.value)
+            seen[0].put("rerun/late", "")
+        txn.put("rerun/to", found.value)
         return found.text
 
     assert await client.transact(copy) == "new"
-    stored = await client.range(prefix("again/"))
-    assert [kv.name for kv in stored] == ["again/from", "again/to"]
+    stored = await client.range(prefix("rerun/"))
+    assert [kv.name for kv in stored] == ["rerun/from", "rerun/to"]
     assert seen[1].revision == stored[1].mod_revision
     with pytest.raises(RuntimeError, match="not running"):
-        seen[1].delete("again/to")
+        seen[1].delete("rerun/to")
 
 
 def test_the_attempts_are_limited(client: Client) -> None:
