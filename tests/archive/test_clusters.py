@@ -36,6 +36,7 @@ def kill_the_leader(cluster, load):
     leader.start()
 
 
+@pytest.mark.slow
 def test_each_revision_survives_killed_leaders_a_stopped_store_and_the_loss_of_all_disks(
     minio, tmp_path, kvorumutl
 ):
@@ -88,6 +89,7 @@ def test_each_revision_survives_killed_leaders_a_stopped_store_and_the_loss_of_a
         assert len(client.member_list().members) == 3
 
 
+@pytest.mark.slow
 def test_a_listing_has_all_pages_and_wrong_settings_are_named(minio, monkeypatch):
     store = open_store(f"s3://{BUCKET}/pages/")
     names = [f"changes/{number:04}" for number in range(1010)]

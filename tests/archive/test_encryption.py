@@ -193,6 +193,7 @@ def test_a_wrong_recipient_is_refused(text):
         Recipients([text])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["flag", "variable", "file"])
 def test_a_secret_key_as_recipient_is_refused_and_never_logged(tmp_path, way):
     settings = {"data-dir": str(tmp_path / "data"), "archive-url": str(tmp_path / "archive")}

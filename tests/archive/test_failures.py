@@ -82,6 +82,7 @@ def wait_recorded(endpoint):
     wait_until(lambda: times() == times())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error_seconds", [-8 * HOUR, 400 * 24 * HOUR])
 def test_a_short_error_of_the_clock_changes_no_later_restore_and_expires_nothing(
     error_seconds, tmp_path, kvorumutl
@@ -110,6 +111,7 @@ def test_a_short_error_of_the_clock_changes_no_later_restore_and_expires_nothing
     assert restored_hash(kvorumutl, folder, tmp_path / "new", "--to-time", moment)[0] == 4
 
 
+@pytest.mark.slow
 def test_revert_names_the_candidates_when_the_clocks_of_members_disagree(tmp_path):
     (tmp_path / "sitecustomize.py").write_text(
         "import sys, time\n"
@@ -158,6 +160,7 @@ def test_the_times_of_an_earlier_release_are_searched_in_the_batches(tmp_path):
         moments.find(timeline, Target(time_ms=1000 * (9 * HOUR + 125)))
 
 
+@pytest.mark.slow
 def test_a_clock_that_is_wrong_at_the_start_and_corrected_while_idle_leaves_candidates(
     tmp_path, connect, kvorumutl, request
 ):
@@ -208,6 +211,7 @@ def test_a_step_of_a_follower_that_has_uploaded_nothing_refuses_no_time(tmp_path
     assert restored_hash(kvorumutl, folder, tmp_path / "new", "--to-time", moment)[0] == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refused", ["", "PUT", "PUT .*/blocks/"], ids=["all", "uploads", "snapshots"])
 def test_the_lag_outlasts_restarts_until_the_archive_has_the_changes(refused, s3, start_member, connect):
     def refuse(request):
@@ -269,6 +273,7 @@ def test_retention_keeps_the_snapshot_before_a_damaged_one(s3, start_member, con
     assert restored_hash(kvorumutl, URL, tmp_path / "new") == (2, client.hash_kv().hash)
 
 
+@pytest.mark.slow
 def test_failing_snapshots_show_with_their_current_cause_also_after_a_restart(s3, start_member, connect):
     member = start_member(process.kvorum(), flags=archiving(URL, "--archive-snapshot-interval=1ms"))
     client = connect(member)
@@ -286,6 +291,7 @@ def test_failing_snapshots_show_with_their_current_cause_also_after_a_restart(s3
     member.wait_log("the archive works again")
 
 
+@pytest.mark.slow
 def test_a_full_store_recovers_through_retention_after_the_member_has_dropped_changes(
     s3, start_member, connect
 ):
@@ -307,6 +313,7 @@ def test_a_full_store_recovers_through_retention_after_the_member_has_dropped_ch
     assert "revision 2" in finding(member, "archive-gap")["evidence"]
 
 
+@pytest.mark.slow
 def test_an_empty_start_beside_earlier_data_is_a_problem_until_the_operator_decides(
     s3, start_member, connect
 ):

@@ -42,7 +42,7 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, str
 @pytest.mark.parametrize(
     "kind",
     [
-        pytest.param("uvloop", marks=pytest.mark.long),
+        pytest.param("uvloop", marks=pytest.mark.slow),
         pytest.param("asyncio", marks=pytest.mark.long),
         pytest.param("gevent", marks=pytest.mark.slow),
     ],

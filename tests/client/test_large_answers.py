@@ -18,10 +18,11 @@ from tests.support.process import Member
 KEYS: Final = 150_000
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_the_deletion_of_very_many_keys_arrives_soon_and_in_steps(start_member: StartMember) -> None:
     """The time that etcd needs for a fragment grows with the square of its events: here, over a minute."""
-    member = start_member(process.etcd(), flags=["--max-txn-ops=5000"])
+    # The election timeout extends the request timeout, which the deletion may reach on a busy machine.
+    member = start_member(process.etcd(), flags=["--max-txn-ops=5000", "--election-timeout=20000"])
 
     async def scenario() -> None:
         async with AsyncClient(member.endpoint, timeout=60) as client:

@@ -42,6 +42,7 @@ def imports_of(path):
             yield node.module.partition(".")[0]
 
 
+@pytest.mark.slow
 def test_a_plain_install_has_all_that_the_source_and_the_examples_import():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     required = {re.split("[><=]", requirement)[0].lower() for requirement in project["dependencies"]}

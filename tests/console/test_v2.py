@@ -151,6 +151,7 @@ def test_a_write_is_neither_redirected_nor_repeated() -> None:
             listener.accept()
 
 
+@pytest.mark.slow
 def test_http_requests_use_and_check_certificates(server: Member, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     pair = authority.issue("both")

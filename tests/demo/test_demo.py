@@ -37,6 +37,7 @@ def next_leader(events, after_term=0):
     return next(state for state in states if state["role"] == "leader" and state["term"] > after_term)
 
 
+@pytest.mark.slow
 def test_faults_lose_no_write_until_the_quorum_is_destroyed(tmp_path):
     with Demo(tmp_path) as demo:
         demo.wait(ALL_WELL)
@@ -76,6 +77,7 @@ def test_lost_writes_are_counted_and_the_table_follows_a_resize(tmp_path):
         assert max(map(len, table)) < 32
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["Ctrl-C", "hang-up", "SIGTERM", "SIGKILL"])
 def test_nothing_is_left_behind_even_of_a_paused_member(tmp_path, ending):
     with Demo(tmp_path, "--members=1") as demo:
@@ -147,6 +149,7 @@ def test_the_command_line(arguments, status, text):
     assert text in done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_ctrl_s_does_not_stop_the_table_which_names_authentication_as_a_cause(tmp_path):
     with Demo(tmp_path) as demo:
         demo.wait(ALL_WELL)

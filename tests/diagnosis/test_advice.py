@@ -163,6 +163,7 @@ def test_an_alarm_alone_is_no_reason_to_remove_a_member(kvorum, doctor):
     wait_healthy(partial(doctor, at(kvorum)), 0)
 
 
+@pytest.mark.slow
 def test_leases_that_fill_the_quota_are_named_and_pruned(start_member, kvorumctl, doctor):
     member = start_member(process.kvorum(), flags=["--quota-backend-bytes=100000", FAST])
     with Client(member.endpoint) as client:
@@ -268,6 +269,7 @@ def test_open_ports(tmp_path, doctor):
         wait_healthy(ask, 0)
 
 
+@pytest.mark.slow
 def test_the_commands_of_both_consoles_reach_their_cluster_with_tls(tmp_path):
     authority = Authority(tmp_path / "a b", ends=90 * DAY)
     server = authority.issue("server", begins=-364 * DAY, ends=DAY)

@@ -53,7 +53,7 @@ def script(folder: Path, text: str) -> Path:
     return program
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_frozen_program_runs_the_child_processes_in_place_of_itself(tmp_path: Path) -> None:
     done = run(script(tmp_path, FREEZE + SUPPORT + APPLICATION))
     assert done.stdout == "Member value\nLoopMember value\n", done.stderr

@@ -452,6 +452,7 @@ def test_a_child_process_ends_without_the_member(program: str) -> None:
     subprocess.run([sys.executable, "-c", program], timeout=30, check=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "after"),
     [

@@ -130,7 +130,7 @@ def stored(member: Member) -> dict[str, str]:
         return {one.name: one.peer_urls[0].partition("://")[2] for one in eventually(client.members.list)}
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_the_life_of_a_cluster(node, caplog: pytest.LogCaptureFixture) -> None:
     peers = addresses("abc")
     a, b, c = (node(name, peers, peer_auto_tls=True) for name in peers)

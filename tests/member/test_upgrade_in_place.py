@@ -42,7 +42,7 @@ def install_other_release(folder):
         path.write_text("raise SystemExit('a file of another release')")
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_member_outlives_its_installed_files(tmp_path, start_member):
     folder = tmp_path / "installed"
     member: Member = start_member(install(folder))

@@ -73,7 +73,8 @@ def conversation(endpoint: str, prefix: str) -> list[tuple[str, int, list[str]]]
     return seen
 
 
-@pytest.mark.parametrize("behind", ["kvorums", pytest.param("etcds", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("behind", ["kvorums", "etcds"])
 def test_both_proxies_print_alike(behind: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
     cluster: Cluster = request.getfixturevalue(behind)
     seen = []
@@ -556,6 +557,7 @@ def test_very_large_requests_do_not_block_the_proxy(kvorums: Cluster, tmp_path: 
         assert client.get(b"a") == b"1"
 
 
+@pytest.mark.slow
 def test_long_requests_do_not_fill_the_proxy(start_member: StartMember, tmp_path: Path) -> None:
     unknown = delimited(b"\xfa\x7f", bytes(1_000_000))
     renewed = pb.LeaseKeepAliveRequest.FromString(unknown)

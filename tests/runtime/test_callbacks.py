@@ -149,7 +149,7 @@ def test_a_client_disconnects_while_its_hash_is_computed(inside: Inside) -> None
     serves(inside)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "redirection",
     ["2>&-", "<&- >&- 2>&-", "2>/dev/full", ""],

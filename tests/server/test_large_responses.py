@@ -403,6 +403,7 @@ def anonymous_bytes(pid: int) -> int:
     return int(found[1]) << 10
 
 
+@pytest.mark.slow
 def test_the_budget_holds_for_responses_that_are_larger(start_member, connect) -> None:
     member = start_member(process.kvorum(), flags=[SMALL])
     client = connect(member)

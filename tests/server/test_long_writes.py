@@ -381,6 +381,7 @@ def test_long_entries_in_a_row_leave_time_for_jobs_and_leases(tmp_path: Path) ->
             wait_until(lambda: client.get(b"leased") is None)
 
 
+@pytest.mark.slow
 def test_a_defragmentation_ends_beside_many_writes(tmp_path: Path) -> None:
     puts = pb.TxnRequest(success=[op_put(b"%d" % number, b"") for number in range(128)])
     with running_inside(tmp_path / "member") as inside, proposing(inside, request_numbers.TXN, lambda: puts):

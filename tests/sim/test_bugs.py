@@ -59,17 +59,12 @@ FIRST_SEEDS = {
 }
 """Seeds that found a bug when this table was written. They are tried first, to save time."""
 
-COSTLY = {
-    "commit-index-stays-behind", "hang-up-ends-member", "hash-stops-compaction", "hasty-handshake",
-    "keep-ignored-snapshots", "keep-unsynced-commits", "late-lock-call-elsewhere", "members-by-old-users",
-    "no-quota", "promote-again", "queued-member-changes", "read-from-before-auth", "snapshot-not-reported",
-    "stop-commits-snapshot", "yield-to-another-history",
-}  # fmt: skip
-"""Bugs that take seconds to find. They test the simulator and not the product, so `make slow` runs them."""
+IN_THE_GATE = {"skip-fsync", "vote-twice", "watch-gap", "serve-after-removal"}
+"""Planted bugs test the simulator and not the product, so the others run only before a release."""
 
 
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.slow] if name in COSTLY else []) for name in BUGS]
+    "name", [pytest.param(name, marks=[] if name in IN_THE_GATE else [pytest.mark.slow]) for name in BUGS]
 )
 @pytest.mark.interpreted
 def test_a_bug_is_found(name: str) -> None:

@@ -32,13 +32,13 @@ def test_a_task_ends_with_full_strength(task: str) -> None:
     assert _trace(1, task).count("the cluster has its full strength") == 2
 
 
-@pytest.mark.parametrize(
-    "seed", [pytest.param(seed, marks=[pytest.mark.slow] if seed > 3 else []) for seed in range(1, 101)]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(1, 101))
 def test_tasks_with_accidents(seed: int, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["--operator", "--seed", str(seed)]) == 0, capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace() -> None:
     tasks = "restore", "mount_late", "clone"
     assert _trace(2, *tasks) == _trace(2, *tasks)
@@ -56,6 +56,7 @@ def test_the_old_majority_exits_beside_a_forced_member_and_its_advice_helps() ->
     assert ": EMPTY" in meeting
 
 
+@pytest.mark.slow
 def test_a_drill_on_a_forced_survivor_follows_the_advice_of_the_refusal() -> None:
     drill = _trace(2, "force", "drill").split("deletes the file identity")[1]
     assert drill.count("was removed, and stops") == 2

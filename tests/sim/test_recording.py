@@ -22,6 +22,7 @@ def recorded(seed: int, profile: Profile) -> tuple[Verdict, list[Answer]]:
     return verdict, events
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("streams", [False, True])
 def test_a_recording_does_not_change_the_run(streams: bool) -> None:
     """The fault no_memory counts the calls of functions, and the recorder calls some of them."""

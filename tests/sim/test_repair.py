@@ -147,6 +147,7 @@ def test_a_damaged_identity_does_not_hide_a_copy() -> None:
     assert not cluster.repair_checker.removed
 
 
+@pytest.mark.slow
 def test_a_new_leader_takes_out_no_member_while_another_one_is_between_its_ids() -> None:
     async def story(cluster: SimulatedCluster) -> None:
         first, second = _followers(cluster)[:2]

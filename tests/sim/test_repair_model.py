@@ -73,13 +73,13 @@ def test_one_event_breaks_nothing_and_the_skipped_state_makes_no_difference() ->
     assert compared == set(members.AFTER_READING)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_two_events_on_single_hosts_break_nothing() -> None:
     run("--events 2 --no-groups --no-idle --reduced")
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_stale_statuses_break_nothing() -> None:
     searched(SearchBound(1, with_stale=True, with_split_joins=True))
 
@@ -94,14 +94,14 @@ def test_a_replacement_joins_although_a_learner_has_died_before_its_promotion() 
     searched(SearchBound(2, is_anytime=True, kinds=("wipe", "replace")))
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_replacement_is_heard_by_a_majority_that_has_forgotten_it() -> None:
     searched(
         SearchBound(2, with_groups=True, kinds=("replace", "rollback: host 1 and", "old copy: host 1 and"))
     )
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "kinds",
     [

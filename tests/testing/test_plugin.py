@@ -16,7 +16,7 @@ pytest_plugins = ["pytester"]
 
 INI = """
 [pytest]
-addopts = -p no:cacheprovider -W error
+addopts = -p no:cacheprovider -p no:hypothesispytest -W error
 asyncio_default_fixture_loop_scope = function
 """
 
@@ -343,6 +343,7 @@ def test_an_old_pytest_asyncio(project: pytest.Pytester) -> None:
     result.stdout.fnmatch_lines("*async_etcd_client needs pytest-asyncio 1.1 or newer*")
 
 
+@pytest.mark.slow
 def test_a_shared_cluster_with_xdist(project: pytest.Pytester) -> None:
     """Each worker has a member or cluster of its own."""
     project.makeconftest(FLAGS)
@@ -356,6 +357,7 @@ def test_tests_with_other_flags_get_another_member(project: pytest.Pytester) -> 
     project.runpytest_subprocess().assert_outcomes(passed=3)
 
 
+@pytest.mark.slow
 def test_the_next_run_loads_the_server_sooner(project: pytest.Pytester) -> None:
     project.makeini("[pytest]\naddopts = -p no:asyncio -W error")
     project.makepyfile(test_used="def test_one(etcd): pass", test_other=UNUSED)

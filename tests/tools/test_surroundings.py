@@ -89,6 +89,7 @@ def test_the_tools_use_https_proxy(proxy, tmp_path):
     assert f"the proxy {proxy} of https_proxy: it responds with 407 proxy authentication required" in refused
 
 
+@pytest.mark.slow
 def test_the_tools_need_no_writable_root(kvorum, tmp_path):
     unshare = (peers.program("unshare"), "--map-root-user", "--mount")
     if subprocess.run([*unshare, "sh", "-c", READ_ONLY + "true", tmp_path], capture_output=True).returncode:

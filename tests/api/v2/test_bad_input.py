@@ -206,6 +206,7 @@ def test_invalid_json(client: Connection, body: bytes) -> None:
         assert set(json.loads(answer.body)) == {"message"}
 
 
+@pytest.mark.slow
 def test_ten_thousand_idle_long_polls(client: Connection, member: Member) -> None:
     """Each costs only a connection. All get the same event. Closed ones are removed."""
     polls: list[socket.socket] = []

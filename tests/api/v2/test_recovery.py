@@ -115,6 +115,7 @@ def test_a_member_gets_the_v2_writes_that_it_missed(tmp_path: Path) -> None:
         assert read_when_complete(late, "/missed") == 200
 
 
+@pytest.mark.slow
 def test_without_a_complete_tree_all_members_take_the_newest(tmp_path: Path) -> None:
     """The stopped members have the key only in their logs, not in their databases."""
     with forming(tmp_path, [kvorum()] * 3, (*FLAGS, "--backend-batch-interval=1m")) as cluster:
@@ -243,6 +244,7 @@ def test_a_member_takes_the_tree_of_another_one_if_the_source_hangs(tmp_path: Pa
         late.stop()  # a kill may lose the commit of the new tree
 
 
+@pytest.mark.slow
 def test_a_tree_that_etcd_3_5_got_from_3_7_is_replaced(tmp_path: Path) -> None:
     """It has the cluster's members, but no keys."""
     flags, env = (*LOOSE, "--snapshot-count=100"), {"ETCD_SNAPSHOT_CATCHUP_ENTRIES": "20"}

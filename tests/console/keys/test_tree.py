@@ -60,6 +60,7 @@ def model(keys: Iterable[bytes], prefix: bytes, separator: bytes) -> list[Row]:
     return sorted(rows, key=lambda row: row[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_the_tree_equals_a_model(seed: int, console: Console, client: Client) -> None:
     chance = random.Random(seed)

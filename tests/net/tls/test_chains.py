@@ -55,6 +55,7 @@ def serving(program, directory, own, ca, *flags):
     return process.serving([Member(program, directory / "data", flags=flags, client_scheme="https")])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", [process.kvorum, process.etcd37])
 def test_the_chains_of_clients(program, files, tmp_path):
     expected = (
@@ -150,6 +151,7 @@ def accepts(client, directory, case, endpoint="", version=ssl.TLSVersion.TLSv1_3
     return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("client", "version"),
     [(etcdctl, VERSIONS[1]), (library, VERSIONS[1]), (peer, VERSIONS[0]), (blocking, VERSIONS[1])],

@@ -169,6 +169,7 @@ def test_at_the_start_of_a_member_that_stopped_during_a_compaction() -> None:
         member.start()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failpoints", ["", "backend_before_compact_slice=enospc"])
 def test_at_the_start_a_compaction_makes_no_pauses_and_may_fail(
     start_member: StartMember, failpoints: str
@@ -198,6 +199,7 @@ def test_leases_do_not_expire_during_the_start(start_member: StartMember) -> Non
     assert any("became leader" in message for message in after)
 
 
+@pytest.mark.slow
 def test_at_the_start(start_member: StartMember) -> None:
     member = start_member(process.kvorum(), flags=["--bootstrap-defrag-threshold-megabytes=2"])
     with Client(member.endpoint) as client:
@@ -294,7 +296,8 @@ def test_a_member_in_a_program_leaves_no_defragmentation_behind(tmp_path: Path) 
     asyncio.run(run())
 
 
-@pytest.mark.parametrize("batches", [0, pytest.param(2000, marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("batches", [0, 2000])
 def test_a_series_of_calls_lets_backups_and_hashes_finish(batches: int, start_member: StartMember) -> None:
     """Each defragmentation replaces the database, so that a hash or a starting export begins again."""
     member = start_member(process.kvorum())

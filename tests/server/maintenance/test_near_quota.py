@@ -56,7 +56,7 @@ def test_only_as_much_history_is_discarded_as_helps(used, history, needed, has_a
     assert bytes_to_free(100, used, history, needed, has_alarm=has_alarm) == pytest.approx(freed)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_three_members_take_twenty_quotas_and_the_archive_keeps_them(tmp_path, kvorumutl):
     archive, sizes = tmp_path / "archive", [100, 6_000, 200_000] * 33
     with forming(tmp_path, [process.kvorum()] * 3, (*FLAGS, *archiving(archive))) as cluster:

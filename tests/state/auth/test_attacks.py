@@ -306,6 +306,7 @@ def test_calls_with_invented_tokens_keep_no_others_out(v3: Inside, monkeypatch: 
     client.close()
 
 
+@pytest.mark.slow
 def test_waiting_logins_keep_no_long_passwords(tmp_path: Path) -> None:
     slow = ["--bcrypt-cost=13"]  # so that passwords arrive faster than the member checks them
     with running_inside(tmp_path, slow) as inside, Client(inside.endpoint, 4 * WAIT_SECONDS) as client:

@@ -172,7 +172,7 @@ def test_compaction_waits_for_a_hash(tmp_path: Path) -> None:
     store.close()
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_hash_is_the_same_at_any_time_of_a_compaction(tmp_path: Path) -> None:
     store = write_history(tmp_path / "db", 4, 500)
     store.compact(300)

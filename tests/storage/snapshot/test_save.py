@@ -123,7 +123,7 @@ def test_a_client_that_does_not_read_prevents_no_backup(
                 list(unread)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_cancelled_backup_is_released(kvorum: Member, connect: Callable[[Member], Client]) -> None:
     client = connect(kvorum)
     for number in range(40):

@@ -147,6 +147,7 @@ def join_by_snapshot(cluster: Cluster, program: Program, flags: Sequence[str] = 
     return member
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("host", "guests"),
     [(kvorum_as("3.5.1"), [etcd()]), (etcd(), [kvorum()])],
@@ -171,6 +172,7 @@ def test_a_member_that_joins_by_snapshot_has_the_tree_and_its_history(
                 same_everywhere([first, keys])
 
 
+@pytest.mark.slow
 def test_a_member_of_etcd_3_7_makes_the_store_read_only(tmp_path: Path) -> None:
     """It ignores the requests in the log, and its snapshots have no v2 store. The others keep theirs."""
     with forming(tmp_path, [kvorum()] * 2, (*LOOSE, "--snapshot-count=100")) as cluster:

@@ -91,6 +91,7 @@ def same(body: bytes, event: V2Event) -> bool:
     return without_what_is_not_kept(body) == without_what_is_not_kept(ours + b"\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", [etcd34(), etcd()], ids=lambda program: program.name)
 def test_etcds_json_is_read_and_written_byte_for_byte_and_etcd_reads_ours(
     program: Program, tmp_path: Path

@@ -6,7 +6,7 @@ from bench.python_clients import BEFORE, IMPORT, LOADS, measure, ours, row
 from tests.support.process import Member
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_every_load_runs_with_both_interfaces(kvorum: Member) -> None:
     libraries = {"kvorum.client": ours("kvorum.client"), BEFORE: ours("kvorum.etcd3")}
     loads = [load for load in LOADS if load != IMPORT]

@@ -37,6 +37,7 @@ def test_turns_alternate() -> None:
     assert list(turns(["a", "b"], 3)) == ["a", "b", "b", "a", "a", "b"]
 
 
+@pytest.mark.slow
 def test_a_large_store_is_saved_restored_and_started_again(tmp_path: Path) -> None:
     peers.program(peers.ETCDCTL_3_7)
     wanted = ["load", "heap", "backup", "restore", "hash", "restart"]
@@ -63,6 +64,7 @@ def test_deferred_writes_are_counted() -> None:
                 footprint.written(put, bench)
 
 
+@pytest.mark.slow
 def test_a_member_is_killed_under_writes(tmp_path: Path) -> None:
     peers.program("h2load")
     samples = measured(["crash"], KVORUM, replace(QUICK, puts_before_crash=10), tmp_path)

@@ -80,6 +80,7 @@ def test_a_new_member_gets_a_snapshot(form: Form) -> None:
     assert left_over(member) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("killed", ["receiver", "sender"])
 def test_an_interrupted_snapshot_leaves_no_files(form: Form, killed: str) -> None:
     cluster = form(3, small_flags())

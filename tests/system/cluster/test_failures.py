@@ -73,7 +73,7 @@ def _lost_streams(lines: list[str]) -> int:
     return sum("lost TCP streaming connection" in line for line in lines)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_no_request_waits_for_a_leader_that_has_handed_over(trio: Cluster) -> None:
     """Followers forward requests to the old leader for a moment, also while it stops."""
     failures = []

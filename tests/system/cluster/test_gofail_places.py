@@ -42,6 +42,7 @@ def read_long_history(client: Client, url: str) -> None:
     assert list(stream(pb.RangeRequest(key=b"long/", range_end=b"long0").SerializeToString()))
 
 
+@pytest.mark.slow
 def test_every_place_is_reached(tmp_path: Path) -> None:
     terms = ";".join(f'{name}=sleep("1ns")' for name in NAMES)
     ports = [free_port() for _ in range(3)]
@@ -56,7 +57,8 @@ def test_every_place_is_reached(tmp_path: Path) -> None:
         everything(cluster, 1)
         leader, (follower, late) = cluster.wait_leader(), cluster.followers()
         late.kill()
-        many(leader, 400)
+        for first in range(0, 400, 10):  # few at once, because each sleep gives up the CPU
+            many(leader, 10, first)
         late.start().wait_log("applied snapshot")
         for member in (leader, follower):
             client = cluster.client(member)
@@ -73,6 +75,7 @@ def test_every_place_is_reached(tmp_path: Path) -> None:
         assert {status for answers in counts.values() for status, _ in answers} == {200}
 
 
+@pytest.mark.slow
 def test_a_snapshot_is_sent_again_unless_its_directory_was_synced(tmp_path: Path) -> None:
     """The steps of etcd's TestSnapDBReceiveCrashWindow, then those of TestSnapDBDirSyncErrorRecovery."""
     port = free_port()

@@ -72,6 +72,7 @@ def test_a_guest_catches_up_by_the_log_and_leads(form: Form, host: str) -> None:
     leads_well(cluster, member, seed=33)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("host", ["etcd", "kvorum"])
 def test_a_guest_catches_up_by_a_snapshot_and_leads(form: Form, host: str) -> None:
     hosts, guest = hosts_and_guest(host)
@@ -184,6 +185,7 @@ def test_kvorum_proposes_nothing_that_ends_etcd(form: Form, release: Callable[[]
     assert etcd.get(b"k") == b"v"
 
 
+@pytest.mark.slow
 def test_a_reversed_range_among_many_permissions_is_checked_as_in_etcd(form: Form) -> None:
     """The range has no keys, but its check decides about the other operations of the transaction."""
     cluster = form([process.etcd37(), process.kvorum()], ["--bcrypt-cost=4"])

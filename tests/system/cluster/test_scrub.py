@@ -276,6 +276,7 @@ def test_a_scrub_that_cannot_compare_is_a_problem(form, scrub, doctor):
     assert metric(other.url, "kvorum_scrub_last_success_timestamp_seconds") == 0
 
 
+@pytest.mark.slow
 def test_no_finding_beside_load_compactions_and_defragmentations(tmp_path):
     authority = Authority(tmp_path)
     own, stop = authority.issue("member"), threading.Event()

@@ -71,6 +71,7 @@ def test_members_are_equal_after_load_from_many_clients(trio: Cluster) -> None:
     load.check()
 
 
+@pytest.mark.slow
 def test_five_members_serve_without_two(form: Form) -> None:
     cluster = form(5)
     load = Load(cluster, seed=6, workers=3)

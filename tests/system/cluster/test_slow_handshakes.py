@@ -51,6 +51,7 @@ class SlowRelay(socketserver.ThreadingTCPServer):
         self.server_close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", [process.kvorum, process.etcd37])
 def test_a_member_with_slow_handshakes_gets_its_snapshot_under_load(tmp_path, program):
     authority = Authority(tmp_path)

@@ -145,6 +145,7 @@ def test_kills_at_durability_steps(tmp_path: Path, steps: list[str]) -> None:
         member.close()
 
 
+@pytest.mark.slow
 def test_kills_while_a_deletion_is_committed_in_parts(tmp_path: Path) -> None:
     """``Member.close`` checks that the log gives the same data."""
     keys = [b"%01000d" % number for number in range(20_000)]

@@ -23,6 +23,7 @@ pytestmark = pytest.mark.long
 HERE = Path(__file__).parent
 
 
+@pytest.mark.slow
 def test_a_few_trials():
     paths = filter(None, (str(HERE / "short_log"), os.environ.get("PYTHONPATH")))
     command = [sys.executable, "-m", "tests.system.damage", "--trials=12"]

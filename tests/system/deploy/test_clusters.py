@@ -73,6 +73,7 @@ def test_the_image_starts_a_healthy_member(network, variables):
     assert (machine.root / "var/lib/kvorum/data/member").is_dir()
 
 
+@pytest.mark.slow
 def test_the_image_takes_the_commands_for_etcds_image(network):
     commands = {
         "kubeadm": ["etcd", "--data-dir=/var/lib/etcd"],
@@ -98,6 +99,7 @@ def start_unit(machine, name, from_file):
     machine.start([Template(word).substitute(environment) for word in command.split()], environment)
 
 
+@pytest.mark.slow
 def test_the_units_form_a_cluster_with_a_proxy(network):
     *machines, proxy = (network.add(name) for name in ("a", "b", "c", "proxy"))
     for machine in machines:
@@ -144,11 +146,13 @@ def run_stateful_set(network, stateful, secrets, *client_flags):
     return machines
 
 
+@pytest.mark.slow
 def test_the_stateful_set_forms_a_cluster(network):
     machines = run_stateful_set(network, documents()["StatefulSet", "kvorum"], {})
     assert all((one.root / "var/lib/kvorum/data/member").is_dir() for one in machines)
 
 
+@pytest.mark.slow
 def test_with_tls_it_forms_a_cluster_that_admits_no_client_as_a_peer(network, tmp_path):
     clients, members = Authority(tmp_path / "clients", "clients"), Authority(tmp_path / "members", "members")
     peer = members.issue("kvorum-peer", hosts=["*.kvorum-peers"])

@@ -165,6 +165,7 @@ def test_a_member_waits_to_join_until_it_is_stopped(supervise, cluster):
     assert server.send().status() == 0
 
 
+@pytest.mark.slow
 def test_a_member_joins_anew_within_its_process(supervise, cluster, capfd):
     first, *others = members(cluster, 3, (*REPAIR, "--scrub-interval=1s"))
     server = supervise(first)

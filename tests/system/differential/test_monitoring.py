@@ -146,6 +146,7 @@ def story(directory: Path, program: Program) -> tuple[Seen, set[str]]:
         return seen, names
 
 
+@pytest.mark.slow
 def test_monitors_and_runbooks_see_the_same_as_with_etcd(tmp_path: Path) -> None:
     peers.program(peers.ETCD_3_7)
     programs = (process.etcd37(), process.kvorum())

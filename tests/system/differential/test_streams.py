@@ -314,6 +314,7 @@ def outlive_a_token(member: Member) -> dict:
         return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tokens", ["simple", "jwt"])
 def test_streams_outlive_their_token_alike(tmp_path, tokens: str) -> None:
     (tmp_path / "key").write_text("the key that both servers sign their tokens with")

@@ -17,7 +17,7 @@ from tests.system.docs.test_client import promised
 PAGE = page("docs/using/etcd3.md")
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_programs_print_what_their_comments_say(kvorum: Member) -> None:
     programs = [block for block in blocks(PAGE) if block.language == "python"]
     assert programs

@@ -37,6 +37,7 @@ def test_an_unsuitable_python_gets_one_line_with_the_remedy(tmp_path, target, de
     assert not (tmp_path / ".venv").exists()
 
 
+@pytest.mark.slow
 def test_a_later_attempt_repairs_what_an_interrupted_one_has_left(tmp_path):
     environment, wheel = tmp_path / "my environment", tmp_path / "sample-1-py3-none-any.whl"
     with zipfile.ZipFile(wheel, "w") as archive:

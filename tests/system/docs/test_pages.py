@@ -112,6 +112,7 @@ def test_the_tour(program: str, tmp_path: Path) -> None:
     shell.check([*started, *tour], tmp_path / "tour", port, environment)
 
 
+@pytest.mark.slow
 def test_the_simulator_as_a_teacher(tmp_path: Path) -> None:
     (tmp_path / "home").mkdir()
     found = page_commands(page("docs/using/raft.md"))

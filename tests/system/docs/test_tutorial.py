@@ -44,6 +44,7 @@ def follow_the_demo(text: str, directory: Path) -> str:
     return first
 
 
+@pytest.mark.slow
 def test_the_tutorial(kvorum: Member, tmp_path: Path) -> None:
     """The fixture stands for ``make run``. Like a reader, the test copies the ID of its own lease."""
     text = page("docs/tutorial.md").replace(":2379", f":{kvorum.client_port}")

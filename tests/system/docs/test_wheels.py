@@ -1,7 +1,6 @@
 """Both kinds of wheel and the installation of ``make install`` work in new environments.
 
-Compiling takes minutes, so ``make test`` leaves these tests out. ``make test-compiled`` runs those that
-compile or measure time, and ``make test-guides`` the others.
+Compiling takes minutes, so these tests run only in ``make test-guides``.
 """
 
 import os
@@ -121,7 +120,6 @@ def test_an_installation_does_not_break_the_client_etcd3(tmp_path: Path) -> None
 
 
 def test_the_reference_has_the_docstrings() -> None:
-    """This is also where CI builds the site, which fails on a broken link or a page outside the index."""
     run("make", "reference")
     pages = "".join(path.read_text() for path in (ROOT / "dist" / "reference").rglob("*.html"))
     assert "A lock that one client at a time can hold" in pages

@@ -165,6 +165,7 @@ def told(output: Output) -> tuple[str, list[str], int]:
     return stdout, lines, output.status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flow", FLOWS)
 def test_a_session_of_commands(both: list[Member], flow: str) -> None:
     with ThreadPoolExecutor(len(both)) as threads:

@@ -231,6 +231,7 @@ def converse(etcd: Member, kvorum: Member, session: Sequence[tuple[Words, bytes]
     return answers
 
 
+@pytest.mark.slow
 def test_a_session_of_etcdctl(both: Both) -> None:
     answers = converse(both.etcd, both.kvorum, SESSION)
     # Both servers might have been unreachable, so check that the session had the expected results.

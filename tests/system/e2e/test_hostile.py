@@ -181,6 +181,7 @@ def deaf(member: Member, method: str, streams: int, window: int) -> Iterator[soc
         yield connection
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "streams", "window"),
     [("Range", 50, 2**31 - 1), ("Range", 100, 65_535), ("Range", 100, 0), ("RangeStream", 100, 65_535)],

@@ -80,6 +80,7 @@ def test_each_write_to_a_synchronous_file_counts(tmp_path):
     assert trace.count() == 2
 
 
+@pytest.mark.slow
 def test_a_running_member_does_not_sync_each_value(load, tmp_path):
     flags = *LOOSE, "--snapshot-count=5", "--snapshot-catchup-entries=1"
     with forming(tmp_path, [process.kvorum()], flags) as cluster:
@@ -105,6 +106,7 @@ def test_a_running_member_does_not_sync_each_value(load, tmp_path):
     load.check("kvorumutl snapshot restore saved.db --data-dir=new --bump-revision=9 --mark-compacted")
 
 
+@pytest.mark.slow
 def test_the_offline_tools_do_not_sync_each_value(load, start_member, connect):
     member = start_member(process.kvorum())
     load.fill(connect(member))
@@ -131,6 +133,7 @@ def test_a_migration_from_etcd_does_not_sync_each_value(load, start_member, conn
         member.start()
 
 
+@pytest.mark.slow
 def test_the_archive_does_not_sync_each_value(load, start_member, connect):
     member, archive = start_member(process.kvorum()), load.folder / "archive"
     client = connect(member)

@@ -6,7 +6,6 @@ from tests.support import process
 from tests.support.clients.load import Load
 from tests.support.cluster import forming
 from tests.system.operating.old_releases import FIRST_WITH_HASHES, FORMAT_5, LAST_RELEASE, release
-from tests.system.operating.support import slow
 from tests.system.repair.support import REPAIR, flip, read, wait_replaced, wait_voters, wipe
 
 pytestmark = pytest.mark.long
@@ -17,7 +16,8 @@ def damage(member):
     flip(member)
 
 
-@pytest.mark.parametrize("commit", [slow(FORMAT_5), slow(FIRST_WITH_HASHES), LAST_RELEASE])
+@pytest.mark.slow
+@pytest.mark.parametrize("commit", [FORMAT_5, FIRST_WITH_HASHES, LAST_RELEASE])
 def test_each_release_repairs_the_other_and_a_change_of_release_keeps_all_ids(commit, tmp_path):
     """The first member to change is the only one of its release, so the other release leads its repairs."""
     old = release(commit)

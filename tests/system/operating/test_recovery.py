@@ -144,6 +144,7 @@ def test_a_v2_backup_of_a_killed_member_has_its_last_write(
     assert [node["value"] for node in found] == ["0", "1", "2"]
 
 
+@pytest.mark.slow
 def test_a_v2_backup_of_a_killed_cluster_has_its_last_write(tmp_path: Path) -> None:
     """No later entry carries the commit index to the disks, so the members write it alone."""
     with forming(tmp_path, [process.kvorum_as("3.5.1")] * 3, FLAGS) as cluster:

@@ -35,6 +35,7 @@ def assert_refuses(cluster, member):
     assert refusal.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
+@pytest.mark.slow
 def test_a_restore_host_by_host_with_the_old_token_works_also_twice(form, kvorumctl, tmp_path):
     cluster, before = started(form, flags=(*FAST, "--initial-cluster-token=old"))
     first, second, third = cluster.members
@@ -65,6 +66,7 @@ def test_a_restore_host_by_host_with_the_old_token_works_also_twice(form, kvorum
     assert not has_set_aside(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("absence", ["paused", "stopped", "damaged"])
 def test_a_member_with_the_writes_that_a_rolled_back_majority_lacks_waits(form, doctor, absence):
     cluster, before = started(form)
@@ -99,6 +101,7 @@ def test_a_member_with_the_writes_that_a_rolled_back_majority_lacks_waits(form, 
     assert read(cluster, third, b"branch") == b"written since"
 
 
+@pytest.mark.slow
 def test_tied_survivors_and_doctor_give_the_same_advice(form, doctor):
     cluster, _ = started(form, 4)
     cluster.kill_all()

@@ -82,6 +82,7 @@ def test_a_cluster_grows_and_its_first_member_founds_no_second_one(unformed):
     wait_replaced(unformed, first, before)
 
 
+@pytest.mark.slow
 def test_a_twin_does_not_replace_a_living_member_but_a_dead_one(form):
     cluster, before = started(form, flags=JOIN)
     first, second, original = cluster.members

@@ -133,6 +133,7 @@ def test_without_self_repair_the_member_exits_before_it_writes_a_snapshot(form):
     assert read(cluster, member.start(), key) == b"newer"
 
 
+@pytest.mark.slow
 def test_the_snapshot_of_the_leader_is_refused_until_the_directory_is_back(form):
     cluster, _ = started(form, 3, (*FAST, *SNAPSHOTS))
     *others, member = cluster.members

@@ -17,6 +17,7 @@ from tests.system.repair.support import (
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.slow
 def test_moved_members_keep_their_ids(form):
     cluster, before = started(form, flags=JOIN)
     for count in (1, 2, 3):
@@ -28,6 +29,7 @@ def test_moved_members_keep_their_ids(form):
     assert read(cluster, cluster.members[2], b"account") == b"amount=1000"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("remedy", ["start the third", "confirm the copies"])
 def test_two_moved_members_keep_the_writes_that_the_third_lacks(form, remedy):
     cluster, before = started(form)

@@ -91,6 +91,7 @@ def test_a_member_that_waits_answers_probes_and_tells_systemd(tmp_path, doctor):
         manager.close()
 
 
+@pytest.mark.slow
 def test_the_best_survivor_has_the_longest_log_also_after_a_restart(form, doctor):
     cluster, before = started(form, 5, JOIN)
     behind, best, *others = cluster.followers()

@@ -28,6 +28,7 @@ def copies(member):
     return sorted(path.parent.name for path in member.data_dir.glob("set-aside/*/member"))
 
 
+@pytest.mark.slow
 def test_a_disk_that_fails_again_and_again_ends_in_an_alert(form):
     cluster, ids = started(form)
     member = cluster.members[2]
@@ -46,6 +47,7 @@ def test_a_disk_that_fails_again_and_again_ends_in_an_alert(form):
     wait_replaced(cluster, member, ids)
 
 
+@pytest.mark.slow
 def test_two_running_members_repair_one_after_the_other(form):
     cluster, before = started(form)
     damaged = [cluster.wait_leader(), cluster.followers()[0]]
@@ -90,6 +92,7 @@ def test_a_damaged_member_keeps_voting_while_the_cluster_needs_it(form):
     wait_replaced(cluster, damaged, before)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["after_admission", "before_set_aside", "after_set_aside"])
 def test_a_repair_continues_after_a_kill(form, tmp_path, step):
     cluster, before = started(form)
@@ -184,6 +187,7 @@ def test_a_wrong_wal_dir_causes_no_repair(form, tmp_path):
     assert wait_voters(cluster, first, 3) == before
 
 
+@pytest.mark.slow
 def test_a_member_whose_directory_is_deleted_while_it_runs_returns(form):
     cluster, before = started(form)
     member = cluster.followers()[0]

@@ -18,6 +18,7 @@ pytestmark = pytest.mark.long
 SEED = int(os.environ.get("KVORUM_TEST_SEED", "20161121"))
 
 
+@pytest.mark.slow
 def test_a_short_run(tmp_path: Path) -> None:
     said: list[str] = []
     soak(Plan(programs(3), SEED, episodes=2, episode_seconds=3.0), tmp_path, said.append)
@@ -32,6 +33,7 @@ def test_a_lost_write_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         soak(Plan(programs(1), SEED, episodes=1, episode_seconds=1.0), tmp_path, lambda _: None)
 
 
+@pytest.mark.slow
 def test_a_wiped_member_returns_to_a_secured_cluster(tmp_path):
     assert soak_repairs(["wipe"], random.Random(SEED), tmp_path, print, flags=FAST)["replaced"] == 1
 

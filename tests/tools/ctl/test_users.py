@@ -89,6 +89,7 @@ SESSION: Final[Sequence[tuple[str, ...]]] = (
 )
 
 
+@pytest.mark.slow
 def test_a_session(start_member: StartMember, kvorumctl: Run) -> None:
     theirs, ours = (start_member(process.etcd(), name=name) for name in ("one", "two"))
     for words in SESSION:

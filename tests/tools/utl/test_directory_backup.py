@@ -69,6 +69,7 @@ def test_a_backup_of_a_running_member_has_its_last_writes(
         write(new, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["killed", "running"])
 def test_a_backup_of_each_member_of_a_cluster(state: str, tmp_path: Path, kvorumutl: Run) -> None:
     """The commit index on a member's disk is older than its last answer."""
@@ -87,6 +88,7 @@ def test_a_backup_of_each_member_of_a_cluster(state: str, tmp_path: Path, kvorum
             cluster.wait_leader()
 
 
+@pytest.mark.slow
 def test_backups_beside_writes_and_defragmentations(
     start_member: StartMember, tmp_path: Path, kvorumutl: Run
 ) -> None:

@@ -26,6 +26,7 @@ RELEASES: Final = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("release", "etcd"), RELEASES.items(), ids=list(RELEASES))
 def test_etcd_replaces_the_killed_members_of_a_cluster(
     release: str, etcd: Callable[[], Program], tmp_path: Path, kvorumutl: Run

@@ -47,6 +47,7 @@ class Rendered:
         del self.resources["Pod", pod["metadata"]["name"]]
 
 
+@pytest.mark.slow
 def test_a_secure_cluster_grows_and_replaces_a_lost_volume(network, tmp_path):
     api, one, three = Rendered(), render(SECURE | {"replicas": 1}), render(SECURE)
     api.apply(one | {("Secret", each["metadata"]["name"]): each for each in secrets_for(one, tmp_path)})

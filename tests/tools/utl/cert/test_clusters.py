@@ -76,6 +76,7 @@ def check_clients(member):
         assert expected in subprocess.check_output([peers.program(name), *line.split()], timeout=90)
 
 
+@pytest.mark.slow
 def test_a_renewal_under_load_beside_etcd(cert, created, tmp_path):
     with running(tmp_path, [process.kvorum(), process.kvorum(), process.etcd37()]) as cluster:
         for member in cluster.members:
@@ -95,6 +96,7 @@ def test_a_renewal_under_load_beside_etcd(cert, created, tmp_path):
         clients.check()
 
 
+@pytest.mark.slow
 def test_a_cluster_recovers_without_a_restart_after_everything_has_expired(cert, created, tmp_path):
     with running(tmp_path, [process.kvorum()] * 3) as cluster:
         cluster.client(cluster.wait_leader()).put(b"colour", b"green")

@@ -57,6 +57,7 @@ def check_report(report, before, after):
     assert after.digests["v2_node"] == before.digests["v2_node"] or {"v2", "log entries", "metadata"} & kinds
 
 
+@pytest.mark.slow
 def test_a_preview_writes_nothing_and_the_confirmed_list_is_escaped(purged, kvorumutl, out, sample):
     overwrite(database_of(purged), b"<odd>")
     preview = kvorumutl("repair", purged, "--out", out)
