@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 import grpc  # noqa: F401 - once for all forks
 import psutil
 import pytest
-from hypothesis import Phase, settings
+from hypothesis import Phase, settings, strategies
 from hypothesis.internal.conjecture import providers
 
 _TEST_CPU_SECONDS = 8
@@ -108,6 +108,7 @@ def run(tests: list[str], coverage_settings: Path | None = None) -> dict[str, fl
 
     Without ``coverage_settings``, the costs are zero, and the first failure ends the run.
     """
+    strategies.text().validate()  # its table of characters would use up the CPU time of a test
     _RESULTS.write_text("")
     with TemporaryDirectory(ignore_cleanup_errors=True) as temporary:
         if not (pid := os.fork()):

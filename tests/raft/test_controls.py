@@ -79,3 +79,7 @@ def test_the_addresses_of_a_message_are_read_without_its_entries():
     assert codec.decode_addresses(data) == (7, 9)
     with pytest.raises(codec.CodecError):
         codec.decode_addresses(data[:-1])
+
+
+def test_a_slice_ends_with_the_log():
+    assert [entry.index for entry in led()[1].raft.core.log.slice_up_to_size(3, 9, 1000)] == [3, 4]

@@ -13,6 +13,7 @@ from kvorum.server.checks.replay import Replica
 from kvorum.state import request_numbers as numbers
 from kvorum.state.apply.decode import txn_of
 from kvorum.state.apply.older_members import for_lenient_members
+from kvorum.state.apply.operations import MANY_KEYS
 from kvorum.state.auth.identity import Identity
 from kvorum.storage.mvcc.scan import STEP_KEYS
 from kvorum.storage.mvcc.store import Store
@@ -175,3 +176,37 @@ def test_older_members_get_old_ranges_nested_and_one_write_that_is_not():
     assert logged(txn(now, delete)) == txn(now, delete)
     for request, added in ((txn(delete, txn(now, put)), put), (txn(txn(failure=[delete])), delete)):
         assert logged(request) == txn(request, failure=[added])
+
+
+def test_authentication_needs_a_root_with_the_role_root(member):
+    member.auth("disable")
+    member.auth("user revoke role", name="root", role="root")
+    assert member.auth("user revoke role", name="root", role="root") is errors.ERR_ROLE_NOT_GRANTED
+    assert member.auth("enable") is errors.ERR_ROOT_ROLE_NOT_EXIST
+
+
+def test_a_transaction_counts_its_writes_and_results_in_all_branches():
+    for one, writes, returned in (
+        (pb.RangeRequest(key=b"a"), 0, 1),
+        (pb.RangeRequest(key=b"a", range_end=b"b", limit=1), 0, 1),
+        (pb.RangeRequest(key=b"a", range_end=b"b"), 0, MANY_KEYS),
+        (pb.PutRequest(key=b"a"), 1, 0),
+        (pb.PutRequest(key=b"a", prev_kv=True), 1, 1),
+        (pb.DeleteRangeRequest(key=b"a"), 1, 0),
+        (pb.DeleteRangeRequest(key=b"a", prev_kv=True), 1, 1),
+        (pb.DeleteRangeRequest(key=b"a", range_end=b"b", prev_kv=True), 1, MANY_KEYS),
+    ):
+        alone, four = txn_of(txn(one)), txn_of(txn(one, one, txn(one), failure=[one]))
+        assert (four.writes, four.returned, four.cost_bytes) == (
+            4 * writes,
+            4 * returned,
+            3 * alone.cost_bytes,
+        )
+        assert (alone.is_read_only, alone.cost_bytes > 0) == (not writes, isinstance(one, pb.PutRequest))
+
+
+def test_a_transaction_is_serializable_only_if_all_its_operations_are():
+    local, linear = pb.RangeRequest(serializable=True), pb.RangeRequest()
+    assert txn_of(txn(failure=[local])).serializable
+    for request in (txn(), txn(linear, local), txn(local, pb.PutRequest())):
+        assert not txn_of(request).serializable

@@ -1,6 +1,7 @@
 """The checks of the gate for calls that race with the log, or with a change of the users."""
 
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -127,3 +128,14 @@ def test_the_field_token_counts_before_the_first_authorization():
 def test_which_methods_a_member_with_wrong_data_refuses(path, with_wrong_keys, with_wrong_users):
     assert needs_right_data(path, False) is with_wrong_keys
     assert needs_right_data(path, True) is with_wrong_users
+
+
+def test_a_certificate_names_the_user_only_with_its_flag_and_without_a_gateway(member, gate):
+    node, loop = member[0].node, member[0].loop
+    trusting = Gate(
+        node.auth, node.position, node.cluster, node.lessor, loop, Logger([]), by_certificate=True
+    )
+    named, nameless = (SimpleNamespace(extra_info=info.get) for info in ({"common_name": "ann"}, {}))
+    assert trusting.identify([("other", "")], named, "") == Identity("ann", gate.users.revision)
+    assert trusting.identify([("grpcgateway-accept", "")], named, "") is ANONYMOUS
+    assert trusting.identify([], nameless, "") is gate.identify([], named, "") is ANONYMOUS

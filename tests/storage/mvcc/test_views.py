@@ -110,3 +110,22 @@ def test_a_failed_member_commits_nothing(tmp_path):
         with pytest.raises(BackendError, match="the member has failed"):
             action()
     store.backend.abandon()
+
+
+def test_the_statistics_count_each_operation(store):
+    def read(view):
+        view.read_key(b"a", 0)
+        view.small_range(b"a", b"z", 0)
+        view.scan(b"a", b"z").close()
+        view.range(b"a")
+
+    read(store.read())
+    with store.write() as txn:
+        read(txn)
+        txn.delete_range(b"c")
+        txn.delete_range(b"a")
+    store.commit()
+    found = store.statistics()
+    assert (found.puts, found.deletes, found.ranges, found.txns) == (4, 3, 8, 2)
+    assert (found.keys, found.revision, found.compact_revision, found.compacted_revisions) == (0, 5, -1, 0)
+    assert 0 < found.size_in_use <= found.size <= found.map_bytes

@@ -110,3 +110,11 @@ def test_the_fast_path_reads_only_intact_entries(size):
     assert SegmentDecoder(frame, 0, chained=False, is_last=True).next_entry() is None
     for bad in (frame[:-1], *(flipped(frame, bit) for bit in range(8 * 20))):
         assert SegmentDecoder(bad, 0, chained=True, is_last=True).next_entry() is None
+
+
+@pytest.mark.parametrize("missing", [0, 1])
+def test_a_wrong_record_at_the_end_of_the_file_is_torn_only_if_it_is_incomplete(missing):
+    frame = encode_frame(ENTRY_TYPE, 1, b"x")
+    with pytest.raises(DamagedRecordError) as raised:
+        SegmentDecoder(frame[: len(frame) - missing], 0, chained=True, is_last=True).advance()
+    assert raised.value.torn is bool(missing)

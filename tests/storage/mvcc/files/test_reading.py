@@ -15,8 +15,11 @@ from kvorum.storage.mvcc.keyvalue import encode, encode_key
 from kvorum.storage.mvcc.lmdb.crash import proven_damage
 from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity, check_format
 from kvorum.storage.mvcc.lmdb.library import open_file
+from kvorum.storage.mvcc.lmdb.pages import PageFile
+from kvorum.storage.mvcc.lmdb.walk import Walk
 from kvorum.storage.mvcc.revision import revision
 from kvorum.storage.mvcc.store import Store
+from kvorum.storage.snapshot.pending_install import awaits_install
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.wal import Wal
 from tests.storage.wal.logs import fill
@@ -143,3 +146,10 @@ def delete(main):
 )
 def test_a_history_must_agree_with_its_compactions(records, finished, scheduled, is_valid):
     assert are_consistent(records, finished, scheduled) is is_valid
+
+
+def test_damaged_keys_do_not_hide_that_a_snapshot_awaits_its_installation(path):
+    with closing(PageFile(str(path))) as pages, path.open("r+b") as file:
+        file.seek(Walk(pages, pages.newest_meta()).tables()[b"key"].root * pages.page_bytes)
+        file.write(bytes(pages.page_bytes))
+    assert awaits_install(str(path), 5)
