@@ -42,7 +42,7 @@ def own_collector(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     yield
     gc.callbacks[:] = callbacks
     gc.set_threshold(*thresholds)
-    gc.unfreeze()
+    gc.freeze()  # as after the collection of the tests, or each later collection would scan all modules
 
 
 def count_visible_keys() -> int:
