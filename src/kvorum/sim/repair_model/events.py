@@ -175,6 +175,9 @@ def _old_disk(moment: int, files: FileState, world: ModelWorld, host: ModelHost)
     moments = past(len(world.founders))
     old = moments[moment].hosts[host.place].disk
     had = host.disk.log.writes.union(host.disk.forgot or (), moments[-1].acknowledged)
+    if host.disk.member_id != old.member_id and host.disk.log.returning.get(old.member_id):
+        # It was emptied to join a forced survivor, so its log no longer shows what the old ID has had.
+        had |= {tag for tag in world.acknowledged if tag[0] == old.log.lineage}
     return old._replace(files=files, forgot=had - old.log.writes)
 
 
