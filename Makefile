@@ -131,7 +131,7 @@ test-long: $(VENV)/.run $(VENV)/.dev ## the other tests that CI runs; about twen
 	$(PYTEST) $(call marked,long and not slow)
 
 test-release: $(VENV)/.run $(VENV)/.dev ## all that CI leaves out, for many hours; continues after an interruption
-	$(BIN)/python -m tests.release $(ARGS)
+	$(BIN)/python -m tests.release $(SEED:%=--seed %) $(ARGS)
 
 # The compiled modules run instead of the source, because PYTHONPATH comes first.
 test-compiled: dist/unpacked $(VENV)/.dev ## test and test-long with compiled modules; TESTS=tests/raft runs a part
@@ -147,7 +147,7 @@ dist/examples: requirements/examples.lock | $(VENV)/.run
 	$(PIP) install --no-warn-conflicts --require-hashes --target $@.new -r requirements/examples.lock
 	mv $@.new $@
 
-test-guides: dist/examples $(VENV)/.run $(VENV)/.dev ## the guides, examples and packages that CI leaves out
+test-guides: dist/compiled dist/examples $(VENV)/.run $(VENV)/.dev ## the guides, examples and packages that CI leaves out
 	$(PYTEST) -n 4 $(call marked,slow and guide)
 
 # tests/system/portable hides what other systems lack, so that the fallbacks run.
@@ -170,7 +170,7 @@ $(PIP) --python $(@D) install --no-compile --require-hashes -r requirements/dev.
 $(PIP) --python $(@D) install --no-deps --no-build-isolation -e .
 endef
 
-dist/debian/.dev: requirements/dev.lock pyproject.toml | $(VENV)/.run
+dist/debian/.dev: requirements/dev.lock $(VENV)/.run
 	$(call environment,/usr/bin/python3)
 	$(PIP) --python $(@D) install --no-compile --no-warn-conflicts $$($(BIN)/python scripts/lowest_versions.py)
 	touch $@
@@ -180,7 +180,7 @@ test-debian: dist/debian/.dev ## the system's Python (3.11.2 on Debian 12), with
 
 # The last version among the classifiers. python-gil excludes the free-threaded build.
 dist/newest/.dev: RELEASE = $(lastword $(VERSIONS))
-dist/newest/.dev: requirements/dev.lock pyproject.toml | $(VENV)/.run
+dist/newest/.dev: requirements/dev.lock $(VENV)/.run
 	rm -rf dist/python
 	micromamba create -q -y -p $(CURDIR)/dist/python --override-channels -c conda-forge python=$(RELEASE) python-gil
 	$(call environment,dist/python/bin/python)

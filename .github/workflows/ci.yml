@@ -15,8 +15,8 @@ jobs:
     # Debian 12 has etcd 3.4.23, which the tests of the v2 API compare Kvorum with, and Python 3.11.2.
     container:
       image: python:3.11-bookworm
-      # The tests of deploy/ create private networks and mounts.
-      options: --privileged
+      # The tests of deploy/ create private networks and mounts, and others need a process 1 that reaps orphans.
+      options: --privileged --init
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4

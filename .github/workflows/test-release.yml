@@ -26,7 +26,7 @@ jobs:
     # ci.yml explains the container and the first steps.
     container:
       image: python:3.11-bookworm
-      options: --privileged
+      options: --privileged --init --volume /dev:/dev # for new loop devices
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4

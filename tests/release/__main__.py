@@ -2,18 +2,22 @@
 
 import argparse
 import signal
+import subprocess
 import sys
 from pathlib import Path
 
-from tests.release.runner import run
+from tests.release.runner import ReleaseError, run
 from tests.release.stages import STAGES
 
 
 def main():
     targets = [stage.target for stage in STAGES]
     parser = argparse.ArgumentParser("make test-release ARGS=", epilog=f"Stages: {', '.join(targets)}.")
-    parser.add_argument("--only", nargs="+", choices=targets, metavar="STAGE", help="run only these stages")
-    parser.add_argument("--fresh", action="store_true", help="forget all results, and draw new seeds")
+    parser.add_argument(
+        "--only", nargs="+", action="extend", choices=targets, metavar="STAGE", help="run only these stages"
+    )
+    parser.add_argument("--fresh", action="store_true", help="repeat passed stages too, with new seeds")
+    parser.add_argument("--seed", type=int, help="the first seed (a random one)")
     options = parser.parse_args()
     root = Path(__file__).parents[2]
     if not (root / ".git").exists():
@@ -23,7 +27,13 @@ def main():
     if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:  # nohup ignores it
         signal.signal(signal.SIGHUP, signal.default_int_handler)
     chosen = [stage for stage in STAGES if stage.target in (options.only or targets)]
-    return run(chosen, root, is_fresh=options.fresh)
+    try:
+        status = run(chosen, root, is_fresh=options.fresh, seed=options.seed)
+    except (OSError, ReleaseError, subprocess.CalledProcessError) as error:
+        return f"test-release: {error}"
+    if len(chosen) < len(STAGES):
+        sys.stdout.write(f"These are {len(chosen)} of the {len(STAGES)} stages that a release needs.\n")
+    return status
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.release.runner import run
+from tests.release.runner import ReleaseError, run
 from tests.release.stages import Stage
 from tests.support.peers import program
 from tests.support.waiting import wait_until
@@ -20,6 +20,8 @@ bad:
 \ttest -e dist/fixed
 endless:
 \ttest -e dist/fixed || while touch dist/began; do sleep 1; done
+whole:
+\ttest -z "$$PYTEST_ADDOPTS$(TESTS)"
 editing:
 \ttouch new.py
 """
@@ -39,7 +41,9 @@ def seeds(root):
 
 def test_the_table_has_each_result_and_a_failure_ends_no_other_stage(root, capsys):
     assert run([Stage("bad"), Stage("odd", needs=("no-such-program",)), Stage("good")], root) == 1
-    table = r"bad +failed .* dist/.*/bad.log\nodd +could not run .* needs no-such-program\ngood +passed"
+    table = (
+        r"bad +failed .* dist/.*/bad.failed-1.log\nodd +could not run .* needs no-such-program\ngood +passed"
+    )
     assert re.search(table, capsys.readouterr().out)
 
 
@@ -47,11 +51,13 @@ def test_a_stage_that_cannot_run_qualifies_no_release(root):
     assert run([Stage("good", needs=("no-such-program",))], root) == 1
 
 
-def test_a_second_run_repeats_only_what_has_not_passed(root):
+def test_a_second_run_repeats_only_what_has_not_passed(root, capsys):
     stages = Stage("good"), Stage("bad")
     assert run(stages, root) == 1
     (root / "dist/fixed").touch()
     assert run(stages, root) == 0
+    assert re.search(r"bad +passed .* earlier failures: 1", capsys.readouterr().out)
+    assert run(stages[1:], root, is_fresh=True) == run(stages, root) == 0
     assert len(seeds(root)) == 1
 
 
@@ -61,6 +67,12 @@ def test_other_files_or_a_fresh_run_need_new_results_with_new_seeds(root):
     (root / "new.py").touch()
     run([Stage("good")], root)
     assert len(set(seeds(root))) == 3
+
+
+def test_the_environment_narrows_no_stage(root, monkeypatch):
+    monkeypatch.setenv("PYTEST_ADDOPTS", "--collect-only")
+    monkeypatch.setenv("TESTS", "tests/raft")
+    assert run([Stage("whole")], root) == 0
 
 
 def test_a_stage_does_not_pass_if_the_files_change_meanwhile(root):
@@ -77,6 +89,8 @@ def test_an_interrupted_run_prints_its_table_and_continues(root):
     command = [sys.executable, "-c", script, root]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as first:
         wait_until((root / "dist/began").exists, what="the second stage")
+        with pytest.raises(ReleaseError, match="another run"):
+            run([Stage("good")], root)
         first.send_signal(signal.SIGINT)
         assert re.search(r"good +passed.*\nendless +interrupted.*\nbad +not started", first.stdout.read())
     assert first.returncode == 1
