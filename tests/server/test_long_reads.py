@@ -54,14 +54,18 @@ BIG: Final[dict[str, dict[str, Any]]] = {
 }
 
 
-@pytest.fixture(scope="module")
-def inside(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inside]:
+def _filled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inside]:
     """A member with many keys; the value of key N is N."""
     with running_inside(tmp_path_factory.mktemp("long-reads")) as inside, Client(inside.endpoint) as client:
         for first in range(0, KEYS, 128):
             numbers = range(first, min(first + 128, KEYS))
             client.txn(success=[op_put(b"k/%06d" % number, b"%06d" % number) for number in numbers])
         yield inside
+
+
+inside = pytest.fixture(_filled, name="inside", scope="module")
+untouched = pytest.fixture(_filled, name="untouched")
+"""Without the keys that other tests have deleted, which a read at an old revision must skip."""
 
 
 def slow_down_reads(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -337,18 +341,18 @@ def test_gets_wait_until_their_client_reads(inside: Inside) -> None:
         client.delete(b"big")
 
 
-def test_a_page_needs_one_step(inside: Inside) -> None:
+def test_a_page_needs_one_step(untouched: Inside) -> None:
     """Clients that page through all keys use the revision of the first page."""
-    with Client(inside.endpoint) as client:
+    with Client(untouched.endpoint) as client:
         revision = client.put(b"later", b"").header.revision - 1
 
     def steps(**fields: Any) -> int:
         request = pb.RangeRequest(key=b"k", range_end=b"l", limit=500, **fields)
-        return sum(1 for _ in ranges.execute_in_steps(inside.node.reader.view(), range_of(request)))
+        return sum(1 for _ in ranges.execute_in_steps(untouched.node.reader.view(), range_of(request)))
 
     newest = {"sort_target": TARGET.KEY, "sort_order": ORDER.DESCEND}
     for fields in ({}, {"revision": revision}, {"keys_only": True}, newest):
-        assert inside.call(partial(steps, **fields)) == 0
+        assert untouched.call(partial(steps, **fields)) == 0
 
 
 @pytest.mark.interpreted

@@ -54,7 +54,7 @@ def container() -> tuple[str, ...]:
     """Return a command that runs a program as process 1. Leaves out the running test if that is forbidden."""
     command = ("unshare", "--pid", "--fork", "--kill-child")
     if subprocess.run([program("unshare"), *command[1:], "true"], capture_output=True).returncode:
-        pytest.skip("only root may create a namespace of processes")
+        leave_out("no permission to create a namespace of processes")
     return command
 
 

@@ -100,7 +100,8 @@ def kvorum_as(release: str) -> Program:
 RELEASES: Final = (
     kvorum,
     etcd,
-    *(pytest.param(one, marks=pytest.mark.slow) for one in (etcd34, etcd36, etcd37)),
+    *(pytest.param(one, marks=pytest.mark.slow) for one in (etcd34, etcd36)),
+    pytest.param(etcd37, marks=pytest.mark.long),
 )
 """Parameters for a fixture that tests a client with each server."""
 

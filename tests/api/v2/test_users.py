@@ -39,6 +39,7 @@ def test_patterns(pattern: str, key: str, one: bool, below: bool) -> None:
     assert not permissions.allow(key, write=True, recursive=False)
 
 
+@pytest.mark.interpreted
 def test_many_patterns_are_not_checked_one_by_one() -> None:
     patterns = tuple(f"/{number}/*" for number in range(100_000))
     permissions = Permissions(patterns, None)

@@ -35,6 +35,7 @@ from kvorum.net.http2 import frames
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
 from tests.client.scripted import Served, serving
+from tests.support.counting.idle_clock import run_with_idle_clock
 
 pytestmark = pytest.mark.long
 
@@ -116,26 +117,29 @@ def test_a_call_after_the_end_of_an_unused_client_connects_nowhere() -> None:
     asyncio.run(run())
 
 
-def test_a_short_lease_survives_a_member_that_hangs() -> None:
+def test_a_short_lease_survives_a_member_that_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     """The client must ask another member before the lease expires."""
-    renewals = 0
+    now, asked_again = 100.0, asyncio.Event()
+    monkeypatch.setattr("kvorum.client.renewals.clock", lambda: now)
 
     def renew(served: Served, stream: int, path: str) -> None:
-        nonlocal renewals
+        nonlocal now
         if path.endswith("LeaseGrant"):
             served.reply(stream, pb.LeaseGrantResponse(ID=7, TTL=2))
         elif path.endswith("LeaseRevoke"):
             served.reply(stream, pb.LeaseRevokeResponse())
+        elif now < 101:
+            now = 101.9  # the first renewal gets no response, and the clock stops just before the expiry
         else:
-            renewals += 1
-            if renewals > 1:  # of each later stream, the first one
-                served.reply(stream, pb.LeaseKeepAliveResponse(ID=7, TTL=2), status=None)
+            served.reply(stream, pb.LeaseKeepAliveResponse(ID=7, TTL=2), status=None)
+            asked_again.set()
 
     async def run() -> None:
+        nonlocal now
         async with serving(renew) as (endpoint, _), AsyncClient(endpoint) as client, client.lease(2) as lease:
-            with pytest.raises(TimeoutError):
-                async with asyncio.timeout(2.3):
-                    await lease.wait_lost()
+            now = 100.7
+            await asyncio.wait_for(asked_again.wait(), 60)
+            assert not lease.lost
 
     asyncio.run(run())
 
@@ -220,7 +224,7 @@ def test_a_connection_that_has_died_in_silence_is_replaced() -> None:
                     answered = True
             await pool.close()
 
-    asyncio.run(run())
+    run_with_idle_clock(run())
 
 
 def test_the_silence_of_a_member_counts_from_its_last_answer() -> None:
@@ -239,7 +243,7 @@ def test_the_silence_of_a_member_counts_from_its_last_answer() -> None:
                     await call.read()
             await pool.close()
 
-    asyncio.run(run())
+    run_with_idle_clock(run())
 
 
 def test_a_login_and_its_call_share_the_timeout() -> None:
@@ -277,7 +281,7 @@ def test_calls_that_wait_for_a_login_keep_their_timeouts() -> None:
                 ends = await asyncio.gather(*(client.get("a") for _ in range(10)), return_exceptions=True)
             assert {type(end) for end in ends} <= {DeadlineExceededError, UnavailableError}
 
-    asyncio.run(run())
+    run_with_idle_clock(run())
 
 
 def test_long_timeouts_leave_no_timers() -> None:

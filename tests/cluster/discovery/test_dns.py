@@ -16,7 +16,7 @@ from tests.support.dns_server import DnsServer, Zone, unused_address
 from tests.support.ports import free_port
 from tests.support.process import Member, clean_environment
 
-pytestmark = [pytest.mark.slow, pytest.mark.libraries]
+pytestmark = [pytest.mark.long, pytest.mark.libraries]
 
 HOSTS: Zone = {"localhost.": {"A": [["127.0.0.1"]]}}
 
@@ -73,6 +73,7 @@ def test_members_and_endpoints(members: Members) -> None:
         assert done.returncode == 1
 
 
+@pytest.mark.slow
 def test_members_with_tls(members: Members, tmp_path: Path) -> None:
     authority = Authority(tmp_path / "tls")
     pair = authority.issue("peer", hosts=("localhost",))
@@ -92,6 +93,7 @@ def test_members_with_tls(members: Members, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["example.test", "localhost"])
+@pytest.mark.slow
 def test_without_an_authority_file_certificates_must_be_for_the_domain(
     members: Members, tmp_path: Path, name: str
 ) -> None:
@@ -117,6 +119,7 @@ def failure(member: Member) -> str:
     return str(record["error"]).removeprefix("error setting up initial cluster: ")
 
 
+@pytest.mark.slow
 def test_no_cluster(members: Members) -> None:
     member = members.make(process.kvorum(), "k1", "--discovery-srv=example.test")
     other = members.make(process.kvorum(), "k2")
@@ -141,6 +144,7 @@ def test_no_cluster(members: Members) -> None:
 
 
 @pytest.mark.parametrize("count", [1, 40])
+@pytest.mark.slow
 def test_long_answers_come_by_tcp(count: int) -> None:
     rows = [
         [0, 0, 1000 + number, f"a-host-with-quite-a-name-{number}.example.test."] for number in range(count)
@@ -150,6 +154,7 @@ def test_long_answers_come_by_tcp(count: int) -> None:
     assert {target.port for target in targets} == {1000 + number for number in range(count)}
 
 
+@pytest.mark.slow
 def test_a_dead_name_server_is_reported() -> None:
     address = unused_address()
     resolver = Resolver({"KVORUM_DNS_SERVER": address}, seconds=0.2)

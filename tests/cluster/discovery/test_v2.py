@@ -10,7 +10,7 @@ from tests.cluster.discovery.conftest import Members, check_cluster
 from tests.support import process
 from tests.support.process import Member
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 
 def put(url: str, **fields: object) -> None:
@@ -62,6 +62,7 @@ def test_through_etcd(members: Members) -> None:
     )
 
 
+@pytest.mark.slow
 def test_through_kvorum_which_restarts(members: Members) -> None:
     service = members.serve(process.kvorum(), "--enable-discovery-service")
     with urllib.request.urlopen(f"{service.url}/new?size=3") as answer:
@@ -77,6 +78,7 @@ def test_through_kvorum_which_restarts(members: Members) -> None:
     check_cluster(cluster)
 
 
+@pytest.mark.slow
 def test_a_member_that_lost_its_data(members: Members) -> None:
     service = members.serve(process.kvorum(), "--enable-v2")
     token = f"{service.url}/v2/keys/clusters/x"
@@ -91,6 +93,7 @@ def test_a_member_that_lost_its_data(members: Members) -> None:
     assert "or use a new discovery token if previous bootstrap failed" in said
 
 
+@pytest.mark.slow
 def test_two_members_with_one_name(members: Members) -> None:
     service = members.serve(process.kvorum())
     token = f"{service.url}/v2/keys/clusters/x"
@@ -104,6 +107,7 @@ def test_two_members_with_one_name(members: Members) -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_first_start_that_was_interrupted(members: Members) -> None:
     service = members.serve(process.kvorum())
     token = f"{service.url}/v2/keys/clusters/x"

@@ -15,7 +15,7 @@ from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 SIZE_KEY = "/_etcd/registry/{}/_config/size"
 
@@ -58,6 +58,7 @@ def test_three_members_and_a_service_that_restarts(members: Members) -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_user_and_a_dead_endpoint(members: Members) -> None:
     service = members.serve(process.etcd())
     keys = Etcdctl(service.endpoint)
@@ -71,6 +72,7 @@ def test_a_user_and_a_dead_endpoint(members: Members) -> None:
 
 
 @pytest.mark.parametrize("verified", [True, False])
+@pytest.mark.slow
 def test_tls(members: Members, tmp_path: Path, verified: bool) -> None:
     authority = Authority(tmp_path / "tls")
     server, client = authority.issue("server"), authority.issue("client")

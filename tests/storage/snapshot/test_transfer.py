@@ -186,6 +186,7 @@ def test_very_many_leases_are_installed_in_a_moment(members: Callable[[], Snapsh
     lessor.check_invariants()
 
 
+@pytest.mark.interpreted
 def test_the_v2_tree_is_loaded_before_it_is_installed(members: Callable[[], SnapshotMember]) -> None:
     theirs, own = members(), members()
     V2Store(theirs.store, Clock()).set("/1" + "/d" * 300, value="sent", expires=Clock().now + 5 * 10**9)

@@ -395,7 +395,6 @@ def test_a_revoked_role_ends_nested_deletes_on_all_members(form: Form) -> None:
     cluster.check_equal()
 
 
-@pytest.mark.slow
 def test_a_former_root_adds_no_user_while_an_alarm_is_active(form: Form) -> None:
     """The user loses the role while the password is hashed. Members of etcd 3.5 would not notice."""
     cluster = form([process.etcd(), process.kvorum()], ["--bcrypt-cost=13"])

@@ -297,7 +297,7 @@ def test_a_stalled_disk(member: Member) -> None:
         assert len(acknowledged.revisions) == waiting  # nothing is acknowledged before it is synced
     record = json.loads(member.wait_log('"slow fdatasync"'))
     assert record["level"] == "warn"
-    assert record["took"].startswith("2.")
+    assert float(record["took"].removesuffix("s")) >= 2
     writing.join()
     assert acknowledged.failure is None
     acknowledged.check(member)

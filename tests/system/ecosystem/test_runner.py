@@ -24,7 +24,7 @@ def _greet(installed: Path) -> None:
     )
     wait_until(lambda: (installed / "pid").exists() and (installed / "pid").read_text())
     orphan = subprocess.run(["sh", "-c", "sleep 0.1 >&2 & echo $!"], stdout=subprocess.PIPE, check=True)
-    wait_until(lambda: not psutil.pid_exists(int(orphan.stdout)), "the end of an orphan", 5)
+    wait_until(lambda: not psutil.pid_exists(int(orphan.stdout)), "the end of an orphan")
 
 
 def _use_the_store(installed: Path, store: Store, data: Path) -> Outcome:

@@ -108,7 +108,6 @@ def test_a_wiped_and_a_damaged_member_return_and_doctor_needs_no_login(secured, 
     assert str(first.data_dir) not in str(status)
 
 
-@pytest.mark.slow
 def test_a_blank_member_without_a_valid_peer_certificate_is_not_admitted(secured, tmp_path):
     cluster, authority, own, _ = secured
     first, _, member = cluster.members
