@@ -1,12 +1,19 @@
 """Starts coverage.py in each Python process that has this directory in PYTHONPATH."""
 
 import os
+from contextlib import suppress
 
 import coverage
 
 _TEST = b"PYTEST_CURRENT_TEST"
 _measurement = coverage.process_startup()
 _kill, _putenv = os.kill, os.putenv
+
+
+def _save_if_possible() -> None:
+    """Save without an error, because some tests limit the files of a process and compare its output."""
+    with suppress(coverage.CoverageException, OSError):
+        coverage.Coverage.save(_measurement)
 
 
 def _save_and_kill(pid: int, number: int) -> None:
@@ -24,6 +31,7 @@ def _follow_test(name: bytes, value: bytes) -> None:
 
 
 if _measurement:
+    _measurement.save = _save_if_possible
     os.kill = _save_and_kill
     if os.environ.get("COVERAGE_BY_TEST"):
         os.putenv = _follow_test

@@ -15,8 +15,10 @@ from kvorum.state.apply.decode import txn_of
 from kvorum.state.apply.older_members import for_lenient_members
 from kvorum.state.apply.operations import MANY_KEYS
 from kvorum.state.auth.identity import Identity
+from kvorum.storage.mvcc.errors import DamagedDatabaseError
 from kvorum.storage.mvcc.scan import STEP_KEYS
 from kvorum.storage.mvcc.store import Store
+from tests.support.database import flipped
 from tests.support.logs import silent_log
 
 KINDS = {
@@ -210,3 +212,11 @@ def test_a_transaction_is_serializable_only_if_all_its_operations_are():
     assert txn_of(txn(failure=[local])).serializable
     for request in (txn(), txn(linear, local), txn(local, pb.PutRequest())):
         assert not txn_of(request).serializable
+
+
+def test_damage_in_a_range_beside_writes_is_reported_as_damage(member, tmp_path):
+    member.apply(pb.PutRequest(key=b"k", value=b"precious"))
+    member.state.store.commit()
+    with flipped(tmp_path / "db", b"precious", 0), pytest.raises(DamagedDatabaseError):
+        member.apply(txn(pb.RangeRequest(key=b"k"), pb.PutRequest(key=b"w")))
+    member.state.store.abandon_write()

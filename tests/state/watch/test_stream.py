@@ -3,6 +3,7 @@
 from kvorum.proto.rpc_pb2 import WatchResponse
 from kvorum.state.watch import response
 from tests.state.watch.reader import header
+from tests.state.watch.simulation import HubSimulation
 from tests.state.watch.test_hub import HubWithStore, responses_of, watch
 
 
@@ -37,3 +38,19 @@ def test_no_event_is_built_for_a_past_change_without_a_watch():
     watch(setup.hub.open_stream(0.0), b"b", start_revision=2)
     setup.catch_up()
     assert setup.hub.events_built == 1
+
+
+def test_no_event_of_a_large_revision_is_built_for_a_full_stream():
+    setup = HubSimulation(queue_bytes=1, steps=4, matches=4)
+    watch(setup.reader(0).stream, b"k", range_end=b"l")  # its response fills the queue
+    setup.transact([(b"k%d" % number, b"v") for number in range(50)])
+    while setup.hub.catch_up():
+        pass
+    assert (setup.hub.slow_watchers, setup.hub.events_built) == (1, 0)
+
+
+def test_the_watches_of_a_stream_end_in_steps():
+    stream = HubWithStore().hub.open_stream(0.0)
+    for key in (b"a", b"b", b"c"):
+        watch(stream, key)
+    assert [(stream.end_some(2), len(stream.watchers)) for _ in range(2)] == [(True, 1), (False, 0)]

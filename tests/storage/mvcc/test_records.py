@@ -209,3 +209,20 @@ def test_a_page_that_lmdb_refuses_is_damage_from_then_on(path, store):
     for work in (lambda: store.get(b"key100"), lambda: store.get(b"key000"), store.commit):
         with pytest.raises(DamagedDatabaseError, match="LMDB has found an invalid page"):
             work()
+
+
+def test_a_table_that_is_read_in_chunks_is_compared_with_its_digest(path, store):
+    old, stale = (seal(b"authUsers", USERS[0], value) for value in (b"old password", b"its ancestor"))
+    with path.open("r+b") as file:
+        file.seek(file.read().index(old))
+        file.write(stale)
+    with closing(store.backend.snapshot()) as snapshot:
+        assert len(snapshot.chunk(b"authUsers", b"", 5)) == 5
+        with pytest.raises(DamagedDatabaseError):
+            snapshot.chunk(b"authUsers", USERS[4], 100)
+
+
+def test_a_range_of_few_keys_reports_a_damaged_value(path, store):
+    overwrite(path, b"amount=001", b"amount=901")
+    with pytest.raises(DamagedDatabaseError):
+        store.read().small_range(b"key000", b"key003", 0)

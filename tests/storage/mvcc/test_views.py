@@ -4,9 +4,10 @@ from contextlib import closing
 
 import pytest
 
+from kvorum.proto.wire import SHORT
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.index import create_revision_in, key_value_in
-from kvorum.storage.mvcc.keyvalue import key_of
+from kvorum.storage.mvcc.keyvalue import key_of, version_of
 from kvorum.storage.mvcc.revision import is_tombstone
 from kvorum.storage.mvcc.scan import FETCHED_AT_ONCE, STEP_BYTES
 from kvorum.storage.mvcc.sizes import SizeWalk
@@ -129,3 +130,13 @@ def test_the_statistics_count_each_operation(store):
     assert (found.puts, found.deletes, found.ranges, found.txns) == (4, 3, 8, 2)
     assert (found.keys, found.revision, found.compact_revision, found.compacted_revisions) == (0, 5, -1, 0)
     assert 0 < found.size_in_use <= found.size <= found.map_bytes
+
+
+def test_a_version_may_exceed_the_table_of_short_numbers(store):
+    put(store, *[b"c"] * SHORT)
+    assert version_of(store.get(b"c")) == SHORT + 1
+
+
+def test_a_count_at_an_old_revision_reports_the_current_one(store):
+    found = store.range(b"a", b"z", revision=2, count_only=True)
+    assert (found.kvs, found.count, found.revision) == ([], 3, 4)

@@ -115,3 +115,9 @@ def test_a_file_that_is_being_written_equals_the_disk(tmp_path):
         overwrite(path, len(pieces) * size - 5, os.urandom(10))
 
     assert find_bad_block(str(path), write) == ""
+
+
+def test_files_that_only_resemble_snap_files_are_not_read(log):
+    for name in ("copy.snap", f"{1:016x}-{7:016x}.part"):
+        (log.directory / name).write_bytes(b"other")
+    assert log.faults() == []

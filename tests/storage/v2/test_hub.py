@@ -229,3 +229,10 @@ def test_a_snapshot_during_a_deletion_does_not_repeat_its_event() -> None:
     assert not last.events
     follower.reload(ahead, LoadedTree(ahead))
     assert heard(first) == heard(last) == [("delete", "/1/dir", 2001)]
+
+
+def test_a_watcher_can_be_removed_while_all_are_closed(store: V2Store) -> None:
+    first, second = store.watch("/1/k"), store.watch("/1/k")
+    first.wake = second.remove
+    store.hub.close_watchers()
+    assert store.hub.count == 0

@@ -114,7 +114,7 @@ def test_the_fast_path_reads_only_intact_entries(size):
 
 @pytest.mark.parametrize("missing", [0, 1])
 def test_a_wrong_record_at_the_end_of_the_file_is_torn_only_if_it_is_incomplete(missing):
-    frame = encode_frame(ENTRY_TYPE, 1, b"x")
+    frame = encode_frame(ENTRY_TYPE, 1, b"xy")  # it needs no padding
     with pytest.raises(DamagedRecordError) as raised:
         SegmentDecoder(frame[: len(frame) - missing], 0, chained=True, is_last=True).advance()
     assert raised.value.torn is bool(missing)
