@@ -1,7 +1,7 @@
 """Starts coverage.py in each Python process that has this directory in PYTHONPATH."""
 
 import os
-from contextlib import suppress
+import resource
 
 import coverage
 
@@ -11,8 +11,8 @@ _kill, _putenv = os.kill, os.putenv
 
 
 def _save_if_possible() -> None:
-    """Save without an error, because some tests limit the files of a process and compare its output."""
-    with suppress(coverage.CoverageException, OSError):
+    """Save, unless a test has limited the size of files. The error would change the output."""
+    if resource.getrlimit(resource.RLIMIT_FSIZE)[0] == resource.RLIM_INFINITY:
         coverage.Coverage.save(_measurement)
 
 
