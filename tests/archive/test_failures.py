@@ -234,6 +234,7 @@ def test_the_lag_outlasts_restarts_until_the_archive_has_the_changes(refused, s3
     wait_until(lambda: not metric(member, "lag_seconds") and not note.exists())
 
 
+@pytest.mark.slow
 def test_a_member_that_was_down_counts_the_changes_that_it_missed_from_then(s3, tmp_path):
     with forming(tmp_path, [process.kvorum()] * 3, archiving(URL)) as cluster:
         wait_until(lambda: not any(metric(member, "lag_seconds") for member in cluster.members))
@@ -256,6 +257,7 @@ def test_a_time_at_which_an_idle_cluster_may_have_run_needs_the_name_of_a_timeli
         choose([idle, rehearsal], Target(time_ms=350_000))
 
 
+@pytest.mark.slow
 def test_retention_keeps_the_snapshot_before_a_damaged_one(s3, start_member, connect, kvorumutl, tmp_path):
     flags = archiving(URL, "--archive-snapshot-interval=1ms")
     member = start_member(process.kvorum(), flags=flags)
@@ -338,6 +340,7 @@ def test_an_empty_start_beside_earlier_data_is_a_problem_until_the_operator_deci
     wait_until(lambda: not problems(member))
 
 
+@pytest.mark.slow
 def test_an_archive_on_the_data_disk_is_a_problem_and_one_on_another_disk_is_not(tmp_path, start_member):
     member = start_member(process.kvorum(), flags=archiving(tmp_path / "archive"))
     assert "same file system" in finding(member, "archive-disk")["evidence"]
@@ -350,6 +353,7 @@ def test_an_archive_on_the_data_disk_is_a_problem_and_one_on_another_disk_is_not
         member.stop()
 
 
+@pytest.mark.slow
 def test_doctor_finds_the_member_that_does_not_encrypt(tmp_path):
     recipient = f"--archive-recipient={Identity.generate().to_public()}"
     with forming(tmp_path, [process.kvorum()] * 2, archiving(tmp_path / "archive")) as cluster:

@@ -29,6 +29,7 @@ def folder(tmp_path):
     return tmp_path / "mount" / "archive"
 
 
+@pytest.mark.slow
 def test_a_stop_and_a_crash_leave_no_gap_and_an_idle_member_uploads_nothing(
     folder, start_member, connect, kvorumutl, tmp_path
 ):
@@ -57,6 +58,7 @@ def test_a_stop_and_a_crash_leave_no_gap_and_an_idle_member_uploads_nothing(
     assert contents(folder) == idle
 
 
+@pytest.mark.slow
 def test_a_long_outage_costs_a_gap_and_nothing_else(folder, start_member, connect, kvorumutl, tmp_path):
     member = start_member(process.kvorum(), flags=archiving(folder, f"--memory-budget-bytes={32 << 20}"))
     client = connect(member)
@@ -165,6 +167,7 @@ def test_a_cluster_with_another_past_begins_its_own_timeline(
     assert restored_hash(kvorumutl, new.files.url, tmp_path / "b") == (8, client.hash_kv().hash)
 
 
+@pytest.mark.slow
 def test_two_running_copies_of_a_disk_part_ways(folder, start_member, connect, kvorumutl, tmp_path):
     first = start_member(process.kvorum(), flags=archiving(folder))
     wait_archived(folder, 1)

@@ -87,6 +87,7 @@ def flip_a_bit(path):
     path.write_bytes(data)
 
 
+@pytest.mark.slow
 def test_each_revision_and_each_time_is_restored(archive):
     for revision in range(2, LAST + 1):
         time_ms = archive.first_with(revision).end.time_ms

@@ -149,6 +149,7 @@ def test_members_with_different_bumps_are_different_clusters(troubled, restored)
     assert len({restored("archive", "restore", troubled.folder, *flags).member for flags in bumps}) == 2
 
 
+@pytest.mark.slow
 def test_members_that_are_restored_from_their_own_folders_form_one_cluster(
     kvorumutl, tmp_path, tmp_path_factory
 ):

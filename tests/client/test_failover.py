@@ -48,6 +48,7 @@ def endpoints(cluster: Cluster) -> list[str]:
     return [member.endpoint for member in cluster.members]
 
 
+@pytest.mark.slow
 def test_reads_and_watches_survive_each_member(cluster: Cluster) -> None:
     """A watch sees each write once, in order, while each member is killed in turn."""
 
@@ -307,6 +308,7 @@ def test_a_closed_client_with_certificates_leaves_no_thread(tmp_path: Path) -> N
     wait_until(lambda: threading.active_count() <= before or None, "the client's threads have ended")
 
 
+@pytest.mark.slow
 def test_closing_during_a_handshake_leaves_no_socket(tmp_path: Path) -> None:
     """The client's thread closes its event loop, which warns of open connections."""
     authority = Authority(tmp_path / "ca")

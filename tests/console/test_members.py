@@ -31,6 +31,7 @@ def test_a_member_reports_its_status(console: Console, member: Member, client: C
     assert (found["status"]["version"], found["status"]["revision"]) == (status.version, status.revision)
 
 
+@pytest.mark.slow
 def test_one_endpoint_shows_all_members_even_without_a_quorum(tmp_path: Path) -> None:
     with forming(tmp_path, [process.kvorum(), process.etcd(), process.kvorum()]) as cluster:
         first, dead, hung = cluster.members
@@ -98,6 +99,7 @@ def test_a_member_is_asked_at_its_second_url(kvorum: Member, tmp_path: Path) -> 
             wait_until(lambda: "status" in by_name(console).get(second.name, ()), "the second status")
 
 
+@pytest.mark.slow
 def test_without_a_quorum_there_is_no_leader_and_no_removal(tmp_path: Path) -> None:
     """A learner never starts an election, so it reports its last leader for ever."""
     with forming(tmp_path, [process.kvorum()] * 2, LOOSE) as cluster:
@@ -112,6 +114,7 @@ def test_without_a_quorum_there_is_no_leader_and_no_removal(tmp_path: Path) -> N
                 console.call("remove_member", id=found["members"][1]["id"], voters=found["voters"])
 
 
+@pytest.mark.slow
 def test_a_member_that_demands_a_certificate_is_not_called_silent(tmp_path: Path) -> None:
     authority = Authority(tmp_path / "certificates")
     own = authority.issue("member")

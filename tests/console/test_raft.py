@@ -89,6 +89,7 @@ def test_streams_are_bounded_and_end_with_the_member(kvorum: Member) -> None:
             last.wait("problem", "etcdserver: server stopped".__eq__)
 
 
+@pytest.mark.slow
 def test_both_calls_need_a_login_but_no_permission(kvorum: Member) -> None:
     with Client(kvorum.endpoint) as client, Console("--endpoints", kvorum.endpoint) as console:
         client.users.add("ada", "lovelace")
@@ -104,6 +105,7 @@ def test_both_calls_need_a_login_but_no_permission(kvorum: Member) -> None:
         assert console.call("simulate", login=login, seed=7, bug="x --help")["error"] == "invalid"
 
 
+@pytest.mark.slow
 def test_one_simulator_runs_and_ends_with_its_call_or_its_console(kvorum: Member) -> None:
     """The recording is longer than the buffers, so the run cannot end while the test does not read."""
     with Console("--endpoints", kvorum.endpoint) as console, ExitStack() as stack:

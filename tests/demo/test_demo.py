@@ -65,6 +65,7 @@ def test_faults_lose_no_write_until_the_quorum_is_destroyed(tmp_path):
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 def test_lost_writes_are_counted_and_the_table_follows_a_resize(tmp_path):
     with Demo(tmp_path, "--members=1") as demo:
         demo.wait(NOTHING_LOST)

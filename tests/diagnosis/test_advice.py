@@ -49,6 +49,7 @@ def replace_as_advised(finding, member):
         assert "promoted" in finish(shell)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("server", SERVERS)
 def test_through_a_tunnel_the_members_say_who_is_down(server, tmp_path, doctor):
     nowhere = f"--advertise-client-urls=http://127.0.0.1:{free_port()}"

@@ -160,6 +160,7 @@ def test_clocks_that_differ(doctor):
         wait_healthy(ask, 1)
 
 
+@pytest.mark.slow
 def test_a_member_at_its_connection_limit(tmp_path, doctor):
     with forming(tmp_path, [limited("--files=300:300"), process.etcd()]) as cluster:
         cluster.wait_leader()

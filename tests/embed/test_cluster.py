@@ -31,6 +31,7 @@ def cluster(shared: Cluster) -> Cluster:
     return shared
 
 
+@pytest.mark.slow
 def test_another_member_leads_after_a_kill(cluster: Cluster) -> None:
     first = cluster.leader()
     cluster.kill(first)
@@ -243,6 +244,7 @@ atexit.register(Cluster(2).start().close)
 """
 
 
+@pytest.mark.slow
 def test_a_program_can_close_a_cluster_when_it_ends() -> None:
     ended = subprocess.run([sys.executable, "-c", AT_EXIT], timeout=30, check=True, capture_output=True)
     assert not ended.stderr

@@ -446,6 +446,7 @@ with Cluster(1) as etcd, etcd.client() as client:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", [FORK, FORK_OF_CLUSTER], ids=["member", "cluster"])
 def test_a_child_process_ends_without_the_member(program: str) -> None:
     """It leaves the block, and runs the functions of ``atexit``. The member and its data stay."""

@@ -17,6 +17,7 @@ def test_temporary_data_cannot_have_a_kept_log() -> None:
         Member(wal_dir="log")
 
 
+@pytest.mark.slow
 def test_a_member_starts_after_the_first_temporary_directory_was_removed(tmp_path: Path) -> None:
     program = """
 import tempfile

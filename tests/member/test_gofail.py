@@ -93,6 +93,7 @@ def test_only_reads_that_must_see_a_write_wait_while_its_entry_is_delayed(tmp_pa
         writes[0].result()
 
 
+@pytest.mark.slow
 def test_failpoints_are_set_over_http(tmp_path: Path) -> None:
     port = free_port()
     env = {"GOFAIL_HTTP": f"127.0.0.1:{port}", "GOFAIL_FAILPOINTS": 'beforePublishing=sleep("1ms")'}

@@ -41,6 +41,7 @@ def skip_until_scrubbed(inside, directory, seconds):
     return (record(directory)["due"] - time.time()) / HOUR
 
 
+@pytest.mark.slow
 def test_restarts_and_clock_steps_neither_postpone_nor_repeat_a_scrub(tmp_path):
     with running_inside(tmp_path) as inside:
         inside.skip(61)

@@ -522,6 +522,7 @@ def _has_leader(address: str) -> bool:
         return False
 
 
+@pytest.mark.slow
 def test_wrong_flags_are_reported(tmp_path: Path) -> None:
     for flags in (
         ("--resolver-ttl=3",),

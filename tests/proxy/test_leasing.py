@@ -95,6 +95,7 @@ def test_every_write_elsewhere_is_seen(member: Member, tmp_path: Path, other: Pr
                 assert writer.get(key) == expected
 
 
+@pytest.mark.slow
 def test_no_read_is_older_than_a_finished_write(member: Member, tmp_path: Path) -> None:
     """A counter is in a proxy's memory. A client writes it through either proxy, while others read it."""
     done = {}

@@ -66,6 +66,7 @@ def refused_watch(address: str, authority: Authority) -> str:
     return str(response.cancel_reason)
 
 
+@pytest.mark.slow
 def test_the_v3_proxy(authority: Authority, tmp_path: Path) -> None:
     """TLS to the members and to the clients, with users."""
     files = authority.directory

@@ -96,6 +96,7 @@ def test_no_collection_visits_all_keys_of_a_deletion(tmp_path: Path, is_undone: 
     assert 0 < most < keys * 0.6
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("own_collector")
 def test_a_large_revision_for_a_watcher_causes_no_scan_of_all_objects() -> None:
     """Its events double the memory in use, which otherwise indicates cycles among the excluded objects."""
@@ -143,6 +144,7 @@ def test_excluded_objects_take_no_time(monkeypatch: pytest.MonkeyPatch) -> None:
     assert calls.keys() & vars(gc) <= {"collect", "freeze"}
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("own_collector")
 def test_cycles_that_were_excluded_are_freed_in_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvorum.runtime.garbage.MIN_BLOCKS_TO_SCAN_AGAIN", 200_000)

@@ -88,7 +88,7 @@ def test_a_tiny_budget_is_refused(start_member):
         start_member(process.kvorum(), flags=["--memory-budget-bytes=256"])
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_lone_request_or_response_may_be_larger_than_the_budget(start_member, connect):
     client = connect(start_member(process.kvorum(), flags=[SMALL, f"--max-request-bytes={40 * MIB}"]))
     value = bytes(34 * MIB)

@@ -37,7 +37,7 @@ async def send(inside: Inside, message: Message) -> None:
     outgoing.close()
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_outdated_snapshots_do_not_block_the_next(tmp_path: Path) -> None:
     """Raft ignores snapshots from a deposed leader. Any number of them must leave space for a valid one."""
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:

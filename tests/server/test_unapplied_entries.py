@@ -87,7 +87,7 @@ async def _remaining_after_a_change_of_leader(cluster: SimulatedCluster, lease_i
     return expiry - node.leases.clock.time()
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_the_checkpoint_of_a_lease_does_not_shorten_a_new_one_with_its_id(tmp_path: Path) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         leader = await leader_of(cluster)
@@ -103,7 +103,7 @@ def test_the_checkpoint_of_a_lease_does_not_shorten_a_new_one_with_its_id(tmp_pa
     simulate(scenario, tmp_path)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_no_checkpoint_follows_a_reset_that_is_not_applied(tmp_path: Path) -> None:
     """The reset is that of a cancelled renewal. After it, the next renewal would not reset the checkpoint."""
 

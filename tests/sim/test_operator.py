@@ -49,6 +49,7 @@ def test_an_unknown_task_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
     assert "no task rest" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_the_old_majority_exits_beside_a_forced_member_and_its_advice_helps() -> None:
     meeting = _trace(1, "force").split("operator: connects", 1)[1]
     assert meeting.count("was removed, and stops") == 2

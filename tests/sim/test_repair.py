@@ -75,6 +75,7 @@ def test_a_storm(seed: int, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["--repair", "--seed", str(seed)]) == 0, capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace() -> None:
     profile = replace(draw_repair(2), seconds=8.0, repair_faults=("flip_database", "flip_log", "old_copy"))
     first = _trace(2, profile)
@@ -82,6 +83,7 @@ def test_the_same_seed_gives_the_same_trace() -> None:
     assert _trace(2, profile) == first
 
 
+@pytest.mark.slow
 def test_crashes_of_all_members_cost_no_member_its_id() -> None:
     faults = ("blackout", "power_cut", "kill", "cut_between_calls", "stall")
     trace = _trace(1, replace(CALM, faults=faults, fault_seconds=0.7, fault_lasts=0.5))

@@ -84,12 +84,12 @@ def test_stale_statuses_break_nothing() -> None:
     searched(SearchBound(1, with_stale=True, with_split_joins=True))
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_five_members_repair_one_and_survive_a_drill() -> None:
     searched(SearchBound(1, members=5, kinds=("wipe: host 1", "drill: host 2")))
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_replacement_joins_although_a_learner_has_died_before_its_promotion() -> None:
     searched(SearchBound(2, is_anytime=True, kinds=("wipe", "replace")))
 
@@ -122,7 +122,7 @@ def test_a_member_whose_mistyped_name_was_corrected_keeps_its_id() -> None:
     searched(usual_bound(3)._replace(kinds=kinds))
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_forced_member_does_not_displace_a_restored_quorum_with_a_shorter_log() -> None:
     searched(
         SearchBound(

@@ -14,6 +14,7 @@ from kvorum.sim.run import run
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.slow
 def test_a_storm_of_long_requests() -> None:
     """Every request takes many steps, between which members crash, elect leaders and install snapshots."""
     verdict = run(3, adjusted(draw(3), {"small_steps": True}))
@@ -29,6 +30,7 @@ def test_a_storm(seed: int) -> None:
     assert verdict.entries
 
 
+@pytest.mark.slow
 def test_a_storm_with_automatic_maintenance() -> None:
     """No fault ends a term here, so the second one comes from the member with the highest priority."""
     profile = Profile(care=True, streams=True, seconds=10.0, think_seconds=0.2, faults=("add",))
@@ -37,6 +39,7 @@ def test_a_storm_with_automatic_maintenance() -> None:
     assert verdict.terms > 1
 
 
+@pytest.mark.slow
 def test_a_storm_with_an_archive() -> None:
     """The store fails and the clocks step, while members restart."""
     profile = Profile(archive=True, think_seconds=0.4, watchers=0, faults=("kill", "stop"), fault_seconds=3.0)
@@ -47,6 +50,7 @@ def test_a_storm_with_an_archive() -> None:
     assert re.search(r"the clock of m. steps.*archive: [1-9]\d* of 20 times were found", " ".join(lines))
 
 
+@pytest.mark.slow
 def test_a_storm_with_many_faults() -> None:
     """This storm takes longest, so it must have had several terms and restarts."""
     profile = adjusted(Profile(), {"members": 5, "faults": draw(3).faults, "snapshot_count": 15})

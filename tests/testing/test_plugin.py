@@ -273,11 +273,13 @@ def project(pytester: pytest.Pytester) -> pytest.Pytester:
     return pytester
 
 
+@pytest.mark.slow
 def test_a_shared_member(project: pytest.Pytester) -> None:
     project.makepyfile(SHARED)
     project.runpytest_subprocess().assert_outcomes(passed=12)
 
 
+@pytest.mark.slow
 def test_a_further_test_does_not_wait_for_its_store(project: pytest.Pytester) -> None:
     """The goal is 5 ms (``bench/first_minute.py``). Other tests run beside this one, so it allows more."""
     project.makeconftest(first_minute.FILES["conftest.py"])
@@ -286,21 +288,25 @@ def test_a_further_test_does_not_wait_for_its_store(project: pytest.Pytester) ->
     assert min(map(float, (project.path / "setups").read_text().split())) < 0.02
 
 
+@pytest.mark.slow
 def test_nothing_is_left_of_the_previous_test(project: pytest.Pytester) -> None:
     project.makepyfile(LEFT)
     project.runpytest_subprocess().assert_outcomes(passed=6)
 
 
+@pytest.mark.slow
 def test_late_writes_and_v2_keys_do_not_reach_the_next_test(project: pytest.Pytester) -> None:
     project.makepyfile(LATE_WRITES)
     project.runpytest_subprocess().assert_outcomes(passed=15)
 
 
+@pytest.mark.slow
 def test_nothing_is_left_in_clients_of_one_member_of_a_cluster(project: pytest.Pytester) -> None:
     project.makepyfile(LEFT_IN_CLUSTER)
     project.runpytest_subprocess().assert_outcomes(passed=2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("default", ["function", "module"])
 def test_each_event_loop_of_pytest_asyncio(project: pytest.Pytester, default: str) -> None:
     """The client must be closed in the loop of its test, whatever that of other fixtures is."""
@@ -309,11 +315,13 @@ def test_each_event_loop_of_pytest_asyncio(project: pytest.Pytester, default: st
     project.runpytest_subprocess().assert_outcomes(passed=5)
 
 
+@pytest.mark.slow
 def test_a_test_may_run_a_loop_of_its_own(project: pytest.Pytester) -> None:
     project.makepyfile(OWN_LOOP)
     project.runpytest_subprocess("-W", "ignore").assert_outcomes(passed=1)
 
 
+@pytest.mark.slow
 def test_the_async_client_says_that_it_cannot_run_with_trio(project: pytest.Pytester) -> None:
     project.makepyfile(
         """
@@ -335,6 +343,7 @@ def test_a_module_may_override_the_member(project: pytest.Pytester) -> None:
     project.runpytest_subprocess().assert_outcomes(passed=1)
 
 
+@pytest.mark.slow
 def test_an_old_pytest_asyncio(project: pytest.Pytester) -> None:
     project.makeconftest("import pytest_asyncio; pytest_asyncio.__version__ = '1.0.0'")
     project.makepyfile(LOOPS)
@@ -351,6 +360,7 @@ def test_a_shared_cluster_with_xdist(project: pytest.Pytester) -> None:
     project.runpytest_subprocess("-n", "2", "--dist", "loadfile").assert_outcomes(passed=4)
 
 
+@pytest.mark.slow
 def test_tests_with_other_flags_get_another_member(project: pytest.Pytester) -> None:
     usual = "def test_usual(etcd_client): etcd_client.put('a', bytes(2000))"
     project.makepyfile(test_a=usual, test_b=OTHER_FLAGS, test_c=usual)

@@ -158,7 +158,7 @@ def check_every_method(users, trail):
             assert "user name is empty" in trail.next(subjects.call_name(path))["error"], path
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_every_api(tmp_path):
     trail = Trail(tmp_path / "audit.log")
     flags = [f"--audit-log={trail.path}", "--bcrypt-cost=4", "--enable-v2", "--enable-discovery-service"]

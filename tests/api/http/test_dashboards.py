@@ -40,6 +40,7 @@ def missing(member: Member) -> set[str]:
     return {name for name in (ALERTS + DASHBOARDS).split() if name not in page or not page[name].samples}
 
 
+@pytest.mark.slow
 def test_every_panel_and_alert_finds_its_metrics(tmp_path: Path) -> None:
     with forming(tmp_path, [process.kvorum()] * 2, ["--metrics=extensive"]) as cluster:
         for member in cluster.members:

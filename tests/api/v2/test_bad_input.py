@@ -268,6 +268,7 @@ def write_some(member: Member, value: bytes) -> None:
     writer.close()
 
 
+@pytest.mark.slow
 def test_an_unread_stream_ends(client: Connection, member: Member) -> None:
     """Its events fill the socket and then the watcher, which has a limit. Memory doesn't grow."""
     value = b"value=" + b"x" * 20_000

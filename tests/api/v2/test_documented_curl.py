@@ -208,6 +208,7 @@ def test_the_size_of_a_discovered_cluster(curl: Shell) -> None:
     assert node(curl(line))["key"] == f"/discovery/{token}/_config/size"
 
 
+@pytest.mark.slow
 def test_the_ports_of_etcd_2(tmp_path: Path) -> None:
     """etcd 2 also used 4001 and 7001. ``--listen-client-urls`` and ``--listen-peer-urls`` allow them."""
     with Member(process.kvorum(), tmp_path / "kvorum.etcd") as first:

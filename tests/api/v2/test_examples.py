@@ -191,6 +191,7 @@ def test_configuration(examples: Examples) -> None:
         assert values == ["red", "green", "blue", "black"]
 
 
+@pytest.mark.slow
 def test_balancing(examples: Examples) -> None:
     servers = [examples.start("balancing", "serve", name) for name in ("one", "two")]
     for server in servers:

@@ -88,6 +88,7 @@ def test_watch(client: Any, member: Member) -> None:
         client.watch("/watched/a", timeout=0.1)
 
 
+@pytest.mark.slow
 def test_the_history_is_limited(client: Any) -> None:
     index = client.write("/history/a", "first").etcd_index
     for number in range(1_001):

@@ -90,6 +90,7 @@ def read_when_complete(member: Member, key: str) -> int:
     return wait_until(status, "the v2 tree is complete")
 
 
+@pytest.mark.slow
 def test_a_member_gets_the_v2_writes_that_it_missed(tmp_path: Path) -> None:
     """While no member can send them, it helps to form a majority, and refuses to answer from its old tree."""
     with forming(tmp_path, [kvorum()] * 3, FLAGS) as cluster:
@@ -148,6 +149,7 @@ def test_without_a_complete_tree_all_members_take_the_newest(tmp_path: Path) -> 
                 same_everywhere([*clients, keys])
 
 
+@pytest.mark.slow
 def test_a_member_of_etcd_that_cannot_send_its_tree_may_have_a_newer_one(tmp_path: Path) -> None:
     flags, env = (*LOOSE, "--snapshot-count=100"), {"ETCD_SNAPSHOT_CATCHUP_ENTRIES": "20"}
     with forming(tmp_path, [kvorum(), kvorum(), etcd()], flags, env=env) as cluster:
@@ -227,6 +229,7 @@ def hanging_source(port: int) -> Iterator[threading.Event]:
             server.shutdown()
 
 
+@pytest.mark.slow
 def test_a_member_takes_the_tree_of_another_one_if_the_source_hangs(tmp_path: Path) -> None:
     with forming(tmp_path, [kvorum()] * 3, FLAGS) as cluster:
         hung, other, late = sorted(cluster.members, key=cluster.id_of)  # the order in which they are asked

@@ -86,6 +86,7 @@ class Load:
             self.items[job.item.text] += 1
 
 
+@pytest.mark.slow
 def test_recipes_keep_their_promises_while_leaders_die_and_hang(cluster: Cluster) -> None:
     endpoints = [member.endpoint for member in cluster.members]
     load = Load()

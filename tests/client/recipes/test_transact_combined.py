@@ -117,6 +117,7 @@ async def replace_history(member: Member, client: AsyncClient) -> None:
     await client.txn(then=[Put("a", "new"), Put("r/1", ""), Put("r/2", "new"), Put("large", "new")])
 
 
+@pytest.mark.slow
 def test_transactions_and_jobs_notice_a_restore(tmp_path: Path) -> None:
     async def run(member: Member) -> None:
         reads, restored = asyncio.Semaphore(0), asyncio.Event()

@@ -157,6 +157,7 @@ def requests(scene: Scene) -> list[tuple[str, str, dict[str, str], bytes | None]
     return listed
 
 
+@pytest.mark.slow
 def test_requests_get_the_same_answers_as_from_etcd(scene: Scene) -> None:
     good = good_headers(scene)
 

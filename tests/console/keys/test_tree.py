@@ -86,6 +86,7 @@ def test_a_wide_branch_comes_in_parts(console: Console, client: Client) -> None:
     assert [len(part) for part in parts] == [limits.ROWS, limits.ROWS, 1]
 
 
+@pytest.mark.slow
 def test_very_long_keys_come_in_small_parts(kvorum: Member) -> None:
     """Together, they are larger than the largest answer that the console accepts."""
     keys = [b"%02d" % number + b"k" * 1_400_000 for number in range(50)]

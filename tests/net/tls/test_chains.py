@@ -202,6 +202,7 @@ def test_the_name_of_a_unix_socket(client, name, tmp_path, monkeypatch):
     assert accepts(client, tmp_path, case, "unixs:./etcd.sock") == expected
 
 
+@pytest.mark.slow
 def test_no_refusal_depends_on_the_private_callback_of_python(files):
     context = server_context(TlsInfo(*[str(files / "usual")] * 2, trusted_ca_file=str(files / "ca")))
     context._msg_callback = None

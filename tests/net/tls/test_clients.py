@@ -91,6 +91,7 @@ def test_kvorumctl(member: Member, authority: Authority, client: Pair) -> None:
         assert (done.stdout, done.returncode) == (printed, 0), done.stderr
 
 
+@pytest.mark.slow
 def test_kvorumctl_checks_certificates_as_etcdctl_does(authority: Authority, tmp_path: Path) -> None:
     """An intermediate may be trusted alone. A common name is no host name. A mirror has flags of its own."""
     intermediate = Authority(tmp_path, "intermediate", authority)

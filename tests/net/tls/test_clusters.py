@@ -86,6 +86,7 @@ def works(cluster: Cluster) -> None:
     cluster.check_equal()
 
 
+@pytest.mark.slow
 def test_three_members(trio: Cluster) -> None:
     works(trio)
     etcdctl = trio.etcdctl()
@@ -137,6 +138,7 @@ def test_a_member_with_a_wrong_certificate_is_refused(
     works(trio)
 
 
+@pytest.mark.slow
 def test_a_cluster_of_etcd_and_kvorum(
     authority: Authority, member_pair: Pair, client_pair: Pair, tmp_path: Path
 ) -> None:

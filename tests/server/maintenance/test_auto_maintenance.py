@@ -72,6 +72,7 @@ async def add_learner(cluster: SimulatedCluster, **flags: object) -> SimulatedMe
     return learner
 
 
+@pytest.mark.slow
 def test_members_defragment_in_turn_and_once_and_wait_for_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

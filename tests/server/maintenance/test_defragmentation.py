@@ -58,6 +58,7 @@ def fill_and_compact(member: Member, client: Client) -> None:
     client.compact(client.put(b"kept", b"1").header.revision, physical=True)
 
 
+@pytest.mark.slow
 def test_the_file_shrinks_while_clients_write(kvorum: Member) -> None:
     with Client(kvorum.endpoint) as client, Client(kvorum.endpoint) as other:
         fill_and_compact(kvorum, client)
@@ -153,6 +154,7 @@ def test_two_copies_at_once_need_room_for_both(tmp_path: Path, monkeypatch: pyte
         assert save(client) > 1_000_000
 
 
+@pytest.mark.slow
 def test_at_the_start_of_a_member_that_stopped_during_a_compaction() -> None:
     """It has no peers yet, so no log entry can make the compaction continue."""
     flags = {"bootstrap-defrag-threshold-megabytes": 1, "compaction-batch-limit": 1}
@@ -189,6 +191,7 @@ def test_at_the_start_a_compaction_makes_no_pauses_and_may_fail(
         assert member.wait_exit() == 1
 
 
+@pytest.mark.slow
 def test_leases_do_not_expire_during_the_start(start_member: StartMember) -> None:
     member = start_member(process.kvorum(), flags=["--bootstrap-defrag-threshold-megabytes=2"])
     with Client(member.endpoint) as client:

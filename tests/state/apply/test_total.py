@@ -297,7 +297,7 @@ def test_a_put_that_keeps_a_lease_which_is_not_there() -> None:
         assert there.store.revision == 3
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_lack_of_memory_in_the_parser_is_not_an_invalid_entry() -> None:
     """The other members have enough memory, and apply the entry."""
     script = """

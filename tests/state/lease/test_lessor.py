@@ -336,7 +336,7 @@ def test_chosen_ttls_do_not_slow_an_election_down() -> None:
     assert count_predictable_hashes(spread) == 0
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_no_removal_rebuilds_all_deadlines() -> None:
     deadlines, count = Deadlines[int](), 200_000
     for name in range(count):

@@ -541,6 +541,7 @@ def test_a_database_ahead_of_its_message_is_rejected(members: Callable[[], Snaps
     run(test())
 
 
+@pytest.mark.slow
 def test_concurrent_and_pending_transfers_are_limited(members: Callable[[], SnapshotMember]) -> None:
     leader, follower = members(), members()
     leader.fill(20)
@@ -600,6 +601,7 @@ def test_a_received_snapshot_older_than_the_log_is_removed(
     run(test())
 
 
+@pytest.mark.slow
 def test_outgoing_snapshots_are_limited(members: Callable[[], SnapshotMember]) -> None:
     member = members()
     member.fill(3)

@@ -226,6 +226,7 @@ def test_snapshots_for_etcd_3_6_have_no_v2_keys(tmp_path: Path) -> None:
         cluster.check_equal()
 
 
+@pytest.mark.slow
 def test_a_deep_key_of_etcd_takes_little_memory(tmp_path: Path) -> None:
     """The paths of its directories have 100 MB, which only etcd keeps."""
     deep = "/a" * 10_000

@@ -83,6 +83,7 @@ def etcd_log(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, 
     return data_dir, written
 
 
+@pytest.mark.slow
 def test_etcds_log_is_read_and_encoded_to_the_same_bytes(
     etcd_log: tuple[Path, dict[str, str]],
 ) -> None:

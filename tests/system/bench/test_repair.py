@@ -24,6 +24,7 @@ def test_a_store_that_is_written_directly_has_the_keys_of_the_transactions(tmp_p
     assert found.header.revision == 1 + len(range(0, 100, large.KEYS_IN_TXN))
 
 
+@pytest.mark.slow
 def test_a_run_does_not_begin_without_its_disk_space(tmp_path: Path) -> None:
     flags = "--build=interpreted", f"--folder={tmp_path}", "--gigabytes", "0.001", "1000000"
     command = [sys.executable, "-m", "bench.scale", *flags]

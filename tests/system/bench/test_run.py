@@ -171,6 +171,7 @@ def test_rows_are_chosen_by_their_name_or_their_part() -> None:
     assert [row.name for part in parts for row in part.rows] == ["hash", "kill-leader"]
 
 
+@pytest.mark.slow
 def test_three_members_are_loaded_and_lose_their_leader(tmp_path: Path) -> None:
     peers.program("h2load")
     wanted = ["leader-put", "follower-get", "proxy-cached", "kill-leader"]

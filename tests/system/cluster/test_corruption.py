@@ -138,6 +138,7 @@ def test_a_compaction_shows_a_changed_member(form: Form) -> None:
         assert set(alarms(cluster)) <= {(member_id, pb.CORRUPT), (0, pb.CORRUPT)}
 
 
+@pytest.mark.slow
 def test_equal_members_of_all_releases_raise_no_alarm(form: Form) -> None:
     """All members check, under all leaders, while keys are written, deleted and compacted."""
     ours = process.kvorum()

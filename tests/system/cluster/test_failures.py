@@ -51,7 +51,7 @@ def test_writes_resume_after_a_leader_crash(trio: Cluster) -> None:
     trio.check_equal()
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_follower_keeps_requests_for_the_next_leader(form: Form) -> None:
     """Without pre-votes, it knows no other leader than the dead one until the election timeout."""
     trio = form(3, flags=["--pre-vote=false"])
@@ -231,7 +231,7 @@ def test_a_member_that_was_paused_takes_a_lock_from_no_client(trio: Cluster, ser
     party.revoke(0x912)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_leader_with_a_stalled_disk_steps_down(form: Form) -> None:
     """In etcd such a leader keeps its term and blocks the cluster (etcd issue 13527)."""
     port, kvorum = free_port(), process.kvorum()

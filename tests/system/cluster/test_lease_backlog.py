@@ -100,6 +100,7 @@ def test_a_revocation_without_permission_does_not_enter_the_log(
     assert status().raftIndex == before
 
 
+@pytest.mark.slow
 def test_a_follower_does_not_join_an_old_ttl_with_newer_keys() -> None:
     """It asks the leader for the TTL, and then waits for its own keys."""
     with embed.Cluster(3) as cluster, ExitStack() as stack:

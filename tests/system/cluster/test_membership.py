@@ -48,6 +48,7 @@ def add_by_etcdctl(cluster: Cluster, *options: str) -> Member:
     return member
 
 
+@pytest.mark.slow
 def test_a_member_is_added_and_another_removed_while_serving(form: Form) -> None:
     cluster = form(3)
     load = Load(cluster, seed=21)
@@ -106,6 +107,7 @@ def test_a_removed_member_lets_no_call_wait(form: Form) -> None:
     removed.wait_exit()
 
 
+@pytest.mark.slow
 def test_a_removed_member_ends_while_a_name_server_does_not_answer(form: Form, tmp_path: Path) -> None:
     cluster = form()
     aliases = tmp_path / "aliases"  # the C library reads this file before it asks a name server
@@ -206,6 +208,7 @@ def test_no_member_is_added_while_others_are_not_connected(form: Form) -> None:
 # --- learners ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_learner_is_added_and_promoted(form: Form) -> None:
     cluster = form(3)
     leader = cluster.wait_leader()
@@ -234,6 +237,7 @@ def test_a_learner_is_added_and_promoted(form: Form) -> None:
     cluster.check_equal()
 
 
+@pytest.mark.slow
 def test_a_new_member_has_the_voters_that_a_higher_limit_of_learners_allowed(form: Form) -> None:
     """From the log, it would refuse the second learner, and never count its vote."""
     cluster = form([process.kvorum()], ["--max-learners=2"])
@@ -250,6 +254,7 @@ def test_a_new_member_has_the_voters_that_a_higher_limit_of_learners_allowed(for
     assert not list(new.data_dir.glob("member/expected-members"))
 
 
+@pytest.mark.slow
 def test_a_learner_that_was_refused_can_join_after_the_limit_was_raised(form: Form) -> None:
     """From the log, it would accept its first addition, which has another ID, and refuse the second one."""
     cluster = form([process.kvorum()])

@@ -212,6 +212,7 @@ def damage_verdict(member):
     (member.data_dir / "member" / "scrub").write_text('{"member": "')
 
 
+@pytest.mark.slow
 def test_a_damaged_verdict_does_not_let_wrong_data_be_served(form):
     cluster = form(3, [*FAST, "--scrub-interval=0"])
     member, other = cluster.followers()
@@ -235,6 +236,7 @@ def test_a_damaged_verdict_does_not_let_wrong_data_be_served(form):
             client.get(b"account", serializable=True)
 
 
+@pytest.mark.slow
 def test_members_with_damaged_verdicts_clear_each_other_and_are_not_repaired(form):
     cluster, ids = started(form, 3, [*REPAIR, "--scrub-interval=0"])
     cluster.kill_all()
@@ -256,6 +258,7 @@ def test_a_lone_member_with_an_unreadable_verdict_serves_at_once(kvorum, connect
     connect(kvorum.start()).put(b"key", b"value")
 
 
+@pytest.mark.slow
 def test_without_a_majority_no_member_is_blamed(form, scrub, doctor):
     cluster = form(2)
     member, other = cluster.members

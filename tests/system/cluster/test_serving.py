@@ -64,6 +64,7 @@ def test_a_follower_names_the_keys_of_a_large_lease(trio: Cluster) -> None:
     trio.client(first).revoke(lease)
 
 
+@pytest.mark.slow
 def test_members_are_equal_after_load_from_many_clients(trio: Cluster) -> None:
     load = Load(trio, seed=5, workers=6)
     with load.running(pause_seconds=0.0):

@@ -72,6 +72,7 @@ def test_leases_outlive_their_leader(trio: Cluster) -> None:
     assert cluster.client(follower).get(b"outlives") == b"v"
 
 
+@pytest.mark.slow
 def test_a_watch_on_a_follower_loses_no_event_when_the_leader_changes(trio: Cluster) -> None:
     cluster = trio
     watching = cluster.followers()[0]

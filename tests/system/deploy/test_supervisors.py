@@ -179,6 +179,7 @@ def test_a_member_joins_anew_within_its_process(supervise, cluster, capfd):
     assert server.wait_serving().send().status() == 0
 
 
+@pytest.mark.slow
 def test_a_learner_is_not_ready_and_a_removed_member_is_never_restarted(supervise, cluster):
     cluster.form([kvorum()])
     client, learner = cluster.client(cluster.members[0]), cluster.announce(kvorum(), learner=True)
@@ -201,6 +202,7 @@ def test_a_failure_is_restarted(supervise, cluster, flags, failpoints, status):
     assert UNIT["Service"]["Restart"] == "on-failure"
 
 
+@pytest.mark.slow
 def test_the_health_check_needs_no_credentials(supervise, tmp_path):
     authority = Authority(tmp_path / "ca")
     pair = authority.issue("root")

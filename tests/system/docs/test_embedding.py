@@ -33,6 +33,7 @@ def run(command: list[str], directory: Path) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 def test_programs_with_a_store(tmp_path: Path) -> None:
     """They run in one process, because each needs the server's modules."""
     programs = [block.text for block in blocks(page("docs/using/embedding.md")) if block.language == "python"]
@@ -42,11 +43,13 @@ def test_programs_with_a_store(tmp_path: Path) -> None:
     assert re.fullmatch(r"open\nhttp://127\.0\.0\.1:[1-9]\d*\ngreen\n", printed)
 
 
+@pytest.mark.slow
 def test_the_program_in_the_readme(tmp_path: Path) -> None:
     (program,) = (block.text for block in blocks(page("README.md")) if block.language == "python")
     assert run([sys.executable, "-c", program], tmp_path) == "hello\n"
 
 
+@pytest.mark.slow
 def test_tests_with_pytest(tmp_path: Path) -> None:
     tests = re.findall(
         r"^<!-- (\w+\.py) -->\n```python\n(.*?)^```$", page("docs/using/testing.md"), re.M | re.S

@@ -76,6 +76,7 @@ def read_until(client: socket.socket, *texts: bytes) -> bytes:
     return received
 
 
+@pytest.mark.slow
 def test_a_full_member_has_about_as_many_watches_as_etcd_and_answers_probes(tmp_path: Path) -> None:
     raise_descriptor_limit()
     metrics_port = free_port()

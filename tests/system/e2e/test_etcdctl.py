@@ -264,6 +264,7 @@ KVORUMCTL_SESSION: list[tuple[Words, bytes]] = [
 ]
 
 
+@pytest.mark.slow
 def test_a_session_of_kvorumctl(both: Both) -> None:
     for words, stdin in KVORUMCTL_SESSION:
         theirs = run(ETCDCTL, both.etcd, words, stdin)

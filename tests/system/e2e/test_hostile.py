@@ -251,6 +251,7 @@ def test_idle_streams_do_not_keep_their_last_request(member: Member, honest: Cli
         assert member.rss_bytes() < before + 50 * MEBIBYTE
 
 
+@pytest.mark.slow
 def test_calls_without_a_leader_do_not_keep_unknown_fields(start_member: StartMember) -> None:
     unknown = delimited(b"\xfa\x7f", bytes(MEBIBYTE))
     member = start_member(process.kvorum(), flags=["--strict-reconfig-check=false"])

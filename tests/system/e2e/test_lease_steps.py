@@ -43,6 +43,7 @@ def fill(client: Client, every: int) -> None:
         client.txn(success=[op_put(b"k%06d" % n, b"", lease=0 if n % every else 7) for n in numbers])
 
 
+@pytest.mark.slow
 def test_a_lease_is_not_renewed_at_the_revision_of_its_revocation(client: Client) -> None:
     fill(client, 1)
     with ThreadPoolExecutor() as pool, KeepAliveCall(client, timeout_seconds=NEVER_SECONDS) as stream:

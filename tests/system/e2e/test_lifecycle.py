@@ -209,6 +209,7 @@ def test_a_restart_keeps_ids_members_and_keys(how: str, start_member: StartMembe
     assert client.put(b"next", b"").header.revision == 53
 
 
+@pytest.mark.slow
 def test_snapshots_and_segments_are_purged(start_member: StartMember, connect: Connect) -> None:
     flags = ("--snapshot-count=50", "--max-wals=1", "--max-snapshots=2")
     member = start_member(process.kvorum(), flags=flags)

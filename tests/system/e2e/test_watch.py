@@ -211,7 +211,7 @@ def test_events_of_many_streams_on_one_connection(client: Client) -> None:
             watch.close()
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_four_thousand_watchers_share_the_cost_of_an_event(tmp_path: Path) -> None:
     """An event is encoded once for all watchers. Watches of other keys cost nothing."""
     streams, each = 4, 1000
@@ -261,7 +261,7 @@ def test_an_event_reaches_many_connections_in_several_turns(
     assert max(later - earlier for earlier, later in pairwise(sent)) < 0.7 * connections
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_slow_client_costs_only_its_queue_and_delays_nobody_else(member: Member, client: Client) -> None:
     """It misses sixteen times its queue while others get all events at once. Then it gets all of them."""
     size, count = 256 * 1024, 256

@@ -68,6 +68,7 @@ def test_founders_wait_for_all_listed_members_and_say_so(unformed):
     wait_voters(unformed, members[2], 3)
 
 
+@pytest.mark.slow
 def test_a_cluster_grows_and_its_first_member_founds_no_second_one(unformed):
     first = add(unformed).start()
     unformed.client(first).put(b"account", b"amount=1000")
@@ -137,6 +138,7 @@ def test_member_add_still_gives_a_second_member_its_id(form):
     assert voters(cluster, second)["m2"] == announced
 
 
+@pytest.mark.slow
 def test_after_the_loss_of_a_majority_one_forced_start_is_enough(form):
     cluster, before = started(form, flags=JOIN)
     survivor, *lost = cluster.members
@@ -206,6 +208,7 @@ def test_a_volume_from_before_a_restore_with_the_same_ids_waits(unformed):
     assert list(wait_voters(unformed, first, 1)) == ["m1"]
 
 
+@pytest.mark.slow
 def test_a_learner_that_an_operator_has_added_stays_one(unformed):
     first = add(unformed, ["--max-learners=2"]).start()
     learner = unformed.join(process.kvorum(), ["--max-learners=2"], learner=True)
@@ -247,6 +250,7 @@ def test_no_empty_cluster_begins_before_the_disk_of_the_archive_is_mounted(unfor
     member.wait_ready()
 
 
+@pytest.mark.slow
 def test_a_member_joins_beside_a_leader_of_etcd(unformed):
     cluster = unformed
     cluster.flags = FAST

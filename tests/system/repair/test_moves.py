@@ -54,6 +54,7 @@ def test_two_moved_members_keep_the_writes_that_the_third_lacks(form, remedy):
     assert wait_voters(cluster, moved[0], 3) == before
 
 
+@pytest.mark.slow
 def test_old_copies_of_a_majority_get_the_writes_of_the_third_member(form):
     cluster, _ = started(form)
     *old, current = cluster.members
@@ -73,6 +74,7 @@ def test_old_copies_of_a_majority_get_the_writes_of_the_third_member(form):
     assert [read(cluster, member, b"later") for member in cluster.members] == [b"write"] * 3
 
 
+@pytest.mark.slow
 def test_waiting_members_notice_their_volumes(form):
     cluster, before = started(form)
     late = cluster.members[:2]
@@ -87,6 +89,7 @@ def test_waiting_members_notice_their_volumes(form):
     assert wait_voters(cluster, late[0], 3) == before
 
 
+@pytest.mark.slow
 def test_real_data_outlasts_an_empty_cluster_that_was_founded_in_its_place(form):
     cluster, before = started(form)
     cluster.kill_all()
@@ -130,6 +133,7 @@ def test_a_copy_at_another_address_waits_for_member_update(form):
     assert wait_voters(cluster, moved, 3) == before
 
 
+@pytest.mark.slow
 def test_the_forced_clone_of_a_drill_does_not_disturb_the_cluster(form):
     cluster, before = started(form)
     original, clone = cluster.members[2], cluster.make(process.kvorum(), ["--name=m3"])

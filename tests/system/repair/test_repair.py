@@ -120,6 +120,7 @@ def old_copy(cluster, member, tmp_path):
     shutil.copytree(tmp_path / member.name, member.data_dir)
 
 
+@pytest.mark.slow
 def test_the_leader_notices_a_rolled_back_volume(form, tmp_path):
     cluster, before = started(form)
     member = cluster.followers()[0]
@@ -129,6 +130,7 @@ def test_the_leader_notices_a_rolled_back_volume(form, tmp_path):
     wait_replaced(cluster, member, before)
 
 
+@pytest.mark.slow
 def test_without_auto_repair_an_old_copy_ends_with_the_remedy(form, tmp_path):
     cluster, before = started(form, flags=JOIN)
     member = cluster.followers()[0]
@@ -138,6 +140,7 @@ def test_without_auto_repair_an_old_copy_ends_with_the_remedy(form, tmp_path):
     assert voters(cluster, cluster.wait_leader()) == before
 
 
+@pytest.mark.slow
 def test_a_damaged_majority_keeps_its_files(form):
     cluster, _ = started(form)
     for member in cluster.members:
@@ -197,6 +200,7 @@ def test_a_member_whose_directory_is_deleted_while_it_runs_returns(form):
     wait_replaced(cluster, member, before)
 
 
+@pytest.mark.slow
 def test_a_member_in_the_loop_of_a_program_repairs_itself(form, tmp_path):
     cluster, _ = started(form, 1)
     first, inner = cluster.members[0], cluster.make(process.kvorum())
@@ -218,6 +222,7 @@ def test_a_member_in_the_loop_of_a_program_repairs_itself(form, tmp_path):
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_both_remedies_for_a_cluster_help_a_member_that_has_only_snap_files(form):
     cluster, ids = started(form, flags=(*REPAIR, "--snapshot-count=3"))
     member, client = cluster.members[2], cluster.client(cluster.members[0])

@@ -63,6 +63,7 @@ def test_a_stream_of_a_closed_client_fails_like_a_call(member: Member) -> None:
         stream.send(pb.LeaseKeepAliveRequest())
 
 
+@pytest.mark.slow
 def test_a_backup_without_standard_streams(member: Member, tmp_path: Path) -> None:
     backup = str(tmp_path / "backup")
     data_dir = str(tmp_path / "x.etcd")

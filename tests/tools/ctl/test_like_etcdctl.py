@@ -266,6 +266,7 @@ WRITES: list[tuple[list[str], bytes]] = [
 ]
 
 
+@pytest.mark.slow
 def test_a_history_of_writes(start_member: StartMember, kvorumctl: Run) -> None:
     """Uses members of its own, because a compaction would delete the history that other tests read."""
     theirs_at, ours_at = (start_member(process.etcd()).endpoint for _ in range(2))

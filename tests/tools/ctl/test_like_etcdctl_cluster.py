@@ -323,6 +323,7 @@ def test_a_watch_of_a_compacted_revision(pair: tuple[Member, Member], kvorumctl:
     assert ours.status == 5
 
 
+@pytest.mark.slow
 def test_locks_and_elections_wait_for_each_other(start_member: StartMember) -> None:
     """On a Kvorum member, each tool in turn holds the lock for which the other one waits."""
     member = start_member(process.kvorum())

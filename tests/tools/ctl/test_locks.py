@@ -73,6 +73,7 @@ def test_commands_that_wait_survive_a_restart(
             assert line(observing, 2) == b"second"
 
 
+@pytest.mark.slow
 def test_a_command_waits_through_an_outage_that_is_longer_than_its_lease(start: Start) -> None:
     with embed.Member() as member, member.client() as client:
         member_client = client.with_timeout(WAIT_SECONDS)
@@ -89,6 +90,7 @@ def test_a_command_waits_through_an_outage_that_is_longer_than_its_lease(start: 
         assert line(waiter) == b"locked"
 
 
+@pytest.mark.slow
 def test_leases_are_renewed_elsewhere_if_their_member_is_cut_off(start: Start) -> None:
     with embed.Cluster(3) as cluster, cluster.leader().client() as client:
         leader = cluster.leader()

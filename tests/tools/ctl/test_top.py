@@ -76,6 +76,7 @@ def test_top_names_the_clients_of_all_members_and_apis(kvorumctl, tmp_path):
     assert (page["rows"][0]["prefix"], page["clients"][0]["address"]) == ("/flood/", "127.0.0.1")
 
 
+@pytest.mark.slow
 def test_limits_follow_their_file_and_spare_renewals_and_probes(kvorumctl, tmp_path):
     link = tmp_path / "limits"
 

@@ -206,6 +206,7 @@ def test_members_restored_by_both_tools_form_one_cluster(
         assert len({client.member_list().header.cluster_id for client in clients}) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("backup", ["kvorum"], indirect=True)
 def test_a_backup_with_later_revisions(backup: tuple[Path, int], tmp_path: Path, kvorumutl: Run) -> None:
     """Members of both kinds skip the same revisions. A backup of them has a mark, and gets a second one."""

@@ -153,6 +153,7 @@ for _ in range(int(sys.argv[2])):
 """
 
 
+@pytest.mark.slow
 def test_dead_readers_do_not_fill_the_table_of_an_idle_member(start_member: StartMember) -> None:
     """LMDB has room for 126 readers. Each cancelled Snapshot call can leave a dead one."""
     member = start_member(process.kvorum())

@@ -80,6 +80,7 @@ def test_a_running_member_is_refused(tmp_path: Path, kvorumutl: Run) -> None:
             assert waiting.result().status == 0
 
 
+@pytest.mark.slow
 def test_a_member_keeps_its_lock_when_a_tool_removes_its_own(tmp_path: Path) -> None:
     (tmp_path / "member").mkdir()
     looked, ended = threading.Event(), threading.Event()
@@ -121,6 +122,7 @@ def test_defrag(stopped: Stopped, kvorumutl: Run) -> None:
     assert kvorumutl("defrag", "--data-dir", stopped.root.parent).status == 1
 
 
+@pytest.mark.slow
 def test_a_member_that_has_not_installed_a_received_snapshot(stopped: Stopped, kvorumutl: Run) -> None:
     newest = int(sorted(stopped.snap.glob("*.snap"))[-1].stem.rpartition("-")[2], 16)
     received = received_path(str(stopped.snap), newest)

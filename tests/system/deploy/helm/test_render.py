@@ -60,6 +60,7 @@ def test_a_member_accepts_the_flags(archive, url):
     assert (config.quota_bytes, config.archive_url.endswith(url)) == (8 << 30, True)
 
 
+@pytest.mark.slow
 def test_each_release_name_gives_valid_names_of_its_own():
     names = set()
     releases = (

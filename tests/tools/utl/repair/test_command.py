@@ -21,6 +21,7 @@ pytestmark = pytest.mark.long
 COMMAND = (sys.executable, "-m", "kvorum.tools.utl.main", "repair")
 
 
+@pytest.mark.slow
 def test_an_undamaged_directory_is_reported_as_such(purged, kvorumutl, out):
     done = kvorumutl("repair", purged, "--out", out)
     assert (done.status, done.stdout) == (0, f"{purged} is not damaged, so nothing was written\n")
@@ -62,6 +63,7 @@ def test_wrong_paths_are_refused(purged, kvorumutl, out, tmp_path):
     assert sorted(os.listdir(tmp_path)) == ["damaged", "repaired"]
 
 
+@pytest.mark.slow
 def test_a_full_disk_and_a_kill_leave_no_member_and_the_command_can_be_repeated(whole, repair, out, sample):
     database_of(whole).unlink()
 
