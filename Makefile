@@ -127,7 +127,7 @@ again = $(call marked,not slow and not tidy$(if $(TESTS),,$(if $(1), and ($(1)))
 test: $(VENV)/.run $(VENV)/.dev ## the quick tests; about two minutes on two cores
 	$(BIN)/python -m pytest -n 3 --dist worksteal -m 'not slow and not long and not tidy'
 
-test-long: $(VENV)/.run $(VENV)/.dev ## the other tests that CI runs; about twenty minutes
+test-long: $(VENV)/.run $(VENV)/.dev ## the other tests that CI runs; twenty minutes or more
 	$(PYTEST) $(call marked,long and not slow)
 
 test-release: $(VENV)/.run $(VENV)/.dev ## all that CI leaves out, for many hours; continues after an interruption

@@ -471,7 +471,9 @@ def test_many_late_calls_end_in_steps(monkeypatch: pytest.MonkeyPatch, fields: l
         server.ask(look)  # before the calls, which could end during a pause of this thread
         bare.send(b"".join(bare.headers(stream, "/test.Svc/Never", fields) for stream in range(1, 40, 2)))
         assert ended.wait(SECONDS)
-    assert max(one - following for one, following in pairwise(open_calls)) == 4
+    # Without steps, all 20 would end at once. After a pause of the process, one turn can have a step that has
+    # waited, and two ticks of the timer.
+    assert max(one - following for one, following in pairwise(open_calls)) <= 3 * 4
 
 
 def test_too_many_pings_over_a_socket(server: Running) -> None:
