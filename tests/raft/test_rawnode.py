@@ -119,6 +119,20 @@ def test_a_slow_disk_does_not_restart_the_election() -> None:
     assert (node.lead, node.term) == (1, 2)
 
 
+def test_the_election_timeout_begins_when_the_own_vote_is_durable() -> None:
+    """Otherwise a candidate with a slow disk would give its voters no time to respond."""
+    for ticks in range(40):
+        cluster = Cluster(3, pre_vote=False)
+        cluster[1].raft.campaign()
+        cluster[1].take()
+        term = cluster[1].raft.term
+        for _ in range(ticks):
+            cluster[1].raft.tick()
+        cluster[1].persist()
+        cluster[1].raft.tick()
+        assert cluster[1].raft.term == term
+
+
 def test_a_single_voter_gets_a_second_one() -> None:
     """Entries written as committed by the single voter stay committed; later ones need the second voter."""
     node = single()

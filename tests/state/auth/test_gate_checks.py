@@ -17,8 +17,9 @@ from kvorum.api.gate import (
     token_of,
 )
 from kvorum.api.json.direct import DirectConnection
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Request
+from kvorum.runtime.scheduler import Lane
 from kvorum.state.auth.identity import ANONYMOUS, Identity
 from kvorum.telemetry.logging import Logger
 from tests.state.auth.users import Users
@@ -52,9 +53,13 @@ def call(member):
     inside, tokens = member
     connection = inside.call(lambda: DirectConnection(inside.member._ports.grpc, lambda _: None))
 
-    def make(name=""):
+    def make(name="", *, is_stream=False):
         fields = [("authorization", "Bearer " + tokens.get(name, name))] if name else []
-        return UnaryCall(1, Request("POST", "http", "/", None, fields, NO_CONTENT_LENGTH), 0, connection)
+        request = Request("POST", "http", "/", None, fields, NO_CONTENT_LENGTH)
+        if is_stream:
+            request.plan = inside.call(lambda: inside.member._ports.grpc.methods.plan(request))
+            return StreamCall(1, request, 0, connection, Lane("requests", float, float))
+        return UnaryCall(1, request, 0, connection)
 
     return make
 
@@ -76,7 +81,7 @@ def test_a_call_waits_once_for_the_entry_of_its_token(member, gate, call):
 def test_a_call_from_before_authentication_was_enabled_is_refused(gate, call):
     for check, *arguments in ([gate.log_identity], [gate.check_renewal, []], [gate.check_lease_keys, []]):
         with pytest.raises(errors.ERR_USER_EMPTY):
-            check(call(), *arguments)
+            check(call(is_stream=check == gate.check_renewal), *arguments)
 
 
 def test_a_user_from_before_a_change_of_the_users_is_refused(gate):
@@ -88,8 +93,8 @@ def test_a_user_from_before_a_change_of_the_users_is_refused(gate):
 
 def test_a_user_reaches_only_permitted_keys_and_their_leases(gate, call):
     ann, root, leases = call("ann"), call("root"), [1, 1, 2, 1]
-    assert gate.check_renewal(root, leases) is None
-    assert isinstance(gate.check_renewal(ann, leases), errors.ERR_PERMISSION_DENIED)
+    assert gate.check_renewal(call("root", is_stream=True), leases) is None
+    assert isinstance(gate.check_renewal(call("ann", is_stream=True), leases), errors.ERR_PERMISSION_DENIED)
     assert leases == [1, 1]
     gate.check_lease_keys(ann, [1, 2])
     gate.check_range(ann, b"b", b"")
