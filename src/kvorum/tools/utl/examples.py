@@ -23,7 +23,11 @@ EXAMPLES: Final = {
         "kvorumutl archive restore /mnt/backup --to-revision 12 --bump-revision 1000000000 --mark-compacted",
     ),
     "cert create": ("kvorumutl cert create host1,10.0.0.1 host2,10.0.0.2 host3,10.0.0.3 --certs-dir ca",),
-    "cert create-client": ("kvorumutl cert create-client root app --certs-dir ca",),
+    "cert create-client": (
+        "kvorumutl cert create-client root app --certs-dir ca",
+        "kvorumutl cert create-client web --no-common-name --certs-dir ca",
+    ),
+    "cert create-proxy": ("kvorumutl cert create-proxy host4,10.0.0.4 --certs-dir ca",),
     "cert list": ("kvorumutl cert list --certs-dir ca", "kvorumutl cert list /etc/kvorum/tls -w json"),
     "cert renew": (
         "kvorumutl cert renew --certs-dir ca",

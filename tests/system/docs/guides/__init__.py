@@ -26,6 +26,8 @@ shows its output. Its standard input is empty.
     <!-- given member NAME=value ... -->  the same on host1 alone
     <!-- given etcd 3.4 NAME=value -->    as "cluster", with etcd 3.4, 3.6 or 3.7 as the unit and user etcd.
                                           Settings are in /etc/default/etcd, data in /var/lib/etcd/data
+    <!-- given guide PATH -->             follows another guide first
+    <!-- given load balancers -->         nginx and HAProxy as units on host4, with Debian's paths
     <!-- given minio -->                  S3 at http://host4:9000 with the bucket backups. The AWS_ variables
                                           are set in each shell, and for services that start later
     <!-- given etcdctl -->                runs etcd's tool wherever later commands say "kvorumctl"

@@ -32,6 +32,11 @@ Environment=MINIO_ROOT_USER=kvorum MINIO_ROOT_PASSWORD=only-for-tests HOME=/srv
 Environment=MINIO_UPDATE=off MINIO_BROWSER=off MINIO_CI_CD=on
 ExecStart={} server --quiet --address :9000 /srv/minio
 """
+_LOAD_BALANCERS = {"nginx": '-g "daemon off;"', "haproxy": "-db -f /etc/haproxy/haproxy.cfg"}
+_LOAD_BALANCER_FILES = {
+    "/etc/nginx/nginx.conf": "user nginx; events {} http { include conf.d/*.conf; }",
+    "/etc/haproxy/haproxy.cfg": "defaults\n mode http\n timeout client 50s\n timeout server 50s\n",
+}
 _S3 = "AWS_ENDPOINT_URL=http://host4:9000 AWS_ACCESS_KEY_ID=kvorum AWS_SECRET_ACCESS_KEY=only-for-tests"
 _FLAGS = {
     "--command-timeout": "ETCDCTL_COMMAND_TIMEOUT",
@@ -130,6 +135,14 @@ class _Reader:
             self._export(_S3)
             for host in self.hosts.values():
                 host.write("/run/default.env", _S3.replace(" ", "\n") + "\n", "a")
+        elif what == "guide":
+            follow_on(self.hosts, settings[0], page(settings[0]))
+        elif (what, *settings) == ("load", "balancers"):
+            for name, flags in _LOAD_BALANCERS.items():
+                self.hosts["host4"].install(name, f"[Service]\nExecStart={peers.program(name)} {flags}\n")
+            for path, text in _LOAD_BALANCER_FILES.items():
+                self.hosts["host4"].write(path, text)
+            self._run("host4", "mkdir /var/lib/nginx /var/log/nginx")
         elif what == "etcdctl":
             self._tool = what
         else:

@@ -35,6 +35,25 @@ def openssl(line):
     assert done.returncode == 0, done.stderr
 
 
+def test_proxies_and_gateway_clients_name_no_user_even_after_a_renewal(cert, created):
+    member = contents("m1/*")
+    cert("create-proxy root,10.0.0.4 m1")
+    cert("create-client web --no-common-name")
+    assert set(os.listdir("root")) == {"ca.crt", "proxy.crt", "proxy.key"}
+    assert member.items() < contents("m1/*").items()
+    cert("create-proxy other m1", refused="m1/proxy.crt already exists")
+    for line in ("list", "renew"):
+        assert "OU=web" in cert(line).stdout
+        assert load("root/proxy.crt").subject.rfc4514_string() == "OU=root"
+        assert load("web.crt").subject.rfc4514_string() == "OU=web"
+        openssl("verify -x509_strict -CAfile ca.crt -purpose sslclient web.crt root/proxy.crt")
+        openssl("verify -x509_strict -CAfile ca.crt -purpose sslserver -verify_ip 10.0.0.4 root/proxy.crt")
+
+
+def test_a_proxy_needs_the_ca_of_the_members(cert):
+    cert("create-proxy host4", refused="ca.crt is missing")
+
+
 def test_keys_are_private_and_members_get_no_key_of_a_ca(created):
     assert {path.stat().st_mode & 0o777 for path in Path().rglob("*.key")} == {0o600}
     assert set(os.listdir("m1")) == {

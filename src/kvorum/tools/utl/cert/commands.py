@@ -17,6 +17,11 @@ def _create_options() -> list[Flag]:
     return [_DIRECTORY, Flag("days", UINT, "365", "the lifetime of the certificates, except the CAs")]
 
 
+def _client_options() -> list[Flag]:
+    usage = "name no user, as the JSON gateway requires; the client then needs a password"
+    return [*_create_options(), Flag("no-common-name", BOOL, "false", usage)]
+
+
 def _renew_options() -> list[Flag]:
     return [
         _DIRECTORY,
@@ -50,7 +55,15 @@ def _create_client(words: Sequence[str], params: Mapping[str, Any]) -> None:
     from kvorum.tools.utl.cert.create import create_clients
 
     _check(words, params)
-    create_clients(Path(params["certs_dir"]), words, _lifetime(params))
+    names_users = not params["no_common_name"]
+    create_clients(Path(params["certs_dir"]), words, _lifetime(params), names_users=names_users)
+
+
+def _create_proxy(words: Sequence[str], params: Mapping[str, Any]) -> None:
+    from kvorum.tools.utl.cert.create import create_proxies
+
+    _check(words, params)
+    create_proxies(Path(params["certs_dir"]), words, _lifetime(params))
 
 
 def _list(words: Sequence[str], params: Mapping[str, Any]) -> None:
@@ -74,7 +87,9 @@ CERT_COMMANDS: Final = (
             "Create a folder of certificates for each member, and both CAs on first use.", _create,
             _create_options),
     Command("cert create-client", "USER...", "Issue a client certificate for each user.", _create_client,
-            _create_options),
+            _client_options),
+    Command("cert create-proxy", "HOST[,ADDRESS...]...",
+            "Issue a certificate for each gRPC proxy or load balancer.", _create_proxy, _create_options),
     Command("cert list", "[PATH...]", "Print when each certificate expires, the earliest first.", _list,
             lambda: [_DIRECTORY]),
     Command("cert renew", "[PATH...]", "Renew certificates with the same names and keys.", _renew,

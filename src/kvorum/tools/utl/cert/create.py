@@ -1,4 +1,4 @@
-"""Creates the CAs and the certificates of members and clients. It never overwrites a file."""
+"""Creates the CAs and the certificates of members, proxies and clients. It never overwrites a file."""
 
 import os
 import re
@@ -26,10 +26,8 @@ _COMMON_NAME_BYTES: Final = 64  # RFC 5280, ub-common-name
 
 def create_members(directory: Path, members: Sequence[str], lifetime: timedelta) -> None:
     """Create a folder for each member, which is given as its names and addresses with commas between them."""
-    names = [member.partition(",")[0] for member in members]
-    _check_names(names, "give each member's names and addresses, such as host1,10.0.0.1")
-    hosts = [[_host(host) for host in member.split(",")] for member in members]
-    _check_absent([directory / name for name in names])
+    hosts = _hosts_by_folder(members, "member")
+    _check_absent([directory / name for name in hosts])
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     files: dict[Path, bytes] = {}
     # A copy in a member's folder also counts, because the existing members would not trust a new CA.
@@ -42,7 +40,7 @@ def create_members(directory: Path, members: Sequence[str], lifetime: timedelta)
             authority = new_authority(f"kvorum-{ca_name}")
             trusted = [authority.certificate]
             files |= _pair(directory / ca_name, authority.certificate, authority.key)
-        for name, addresses in zip(names, hosts, strict=True):
+        for name, addresses in hosts.items():
             certificate, key = authority.issue(name, addresses, lifetime)
             check_ca_expiry(authority.certificate, certificate)
             files |= _pair(directory / name / port, certificate, key)
@@ -50,16 +48,41 @@ def create_members(directory: Path, members: Sequence[str], lifetime: timedelta)
     _write(files)
 
 
-def create_clients(directory: Path, users: Sequence[str], lifetime: timedelta) -> None:
+def create_proxies(directory: Path, proxies: Sequence[str], lifetime: timedelta) -> None:
+    """Give each proxy one certificate, for its clients and for its connections to members.
+
+    It has no common name, because all of the proxy's clients would act as that user. A proxy gets no
+    certificate for the peer port, which gives access to all data.
+    """
+    hosts = _hosts_by_folder(proxies, "proxy")
+    authority = _read_authority(directory, "ca")
+    files: dict[Path, bytes] = {}
+    for name, addresses in hosts.items():
+        certificate, key = authority.issue(name, addresses, lifetime, names_user=False)
+        check_ca_expiry(authority.certificate, certificate)
+        files |= _pair(directory / name / "proxy", certificate, key)
+        if not (directory / name / "ca.crt").exists():  # a proxy may share the host of a member
+            files[directory / name / "ca.crt"] = _pem(*read_chain(directory / "ca.crt"))
+    _write(files)
+
+
+def create_clients(directory: Path, users: Sequence[str], lifetime: timedelta, *, names_users: bool) -> None:
     """Create ``USER.crt`` and ``USER.key`` for each user, signed by the CA for clients."""
     _check_names(users, "give the name of a user, such as root")
     authority = _read_authority(directory, "ca")
     files: dict[Path, bytes] = {}
     for user in users:
-        certificate, key = authority.issue(user, [], lifetime)
+        certificate, key = authority.issue(user, [], lifetime, names_user=names_users)
         check_ca_expiry(authority.certificate, certificate)
         files |= _pair(directory / user, certificate, key)
     _write(files)
+
+
+def _hosts_by_folder(words: Sequence[str], kind: str) -> dict[str, list[x509.GeneralName]]:
+    """Parse words such as ``host1,10.0.0.1``, whose first name is that of the folder."""
+    names = [word.partition(",")[0] for word in words]
+    _check_names(names, f"give each {kind}'s names and addresses, such as host1,10.0.0.1")
+    return {name: [*map(_host, word.split(","))] for name, word in zip(names, words, strict=True)}
 
 
 def _check_names(names: Sequence[str], usage: str) -> None:

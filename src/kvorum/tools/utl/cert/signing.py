@@ -31,17 +31,23 @@ class Authority:
     key: PrivateKey
 
     def issue(
-        self, name: str, hosts: Sequence[x509.GeneralName], lifetime: timedelta
+        self, name: str, hosts: Sequence[x509.GeneralName], lifetime: timedelta, *, names_user: bool = True
     ) -> tuple[ChainLink, PrivateKey]:
-        """Return a new certificate and its key: a member's if it has hosts, and otherwise a client's."""
+        """Return a new certificate and its key: a server's if it has hosts, and otherwise a client's.
+
+        Members take the common name for a user, so without ``names_user`` the name is an organizational unit.
+        """
         key = ec.generate_private_key(ec.SECP256R1())
         extensions: _Extensions = [(x509.BasicConstraints(False, None), True), (_usage(is_ca=False), True)]
-        purposes = [ExtendedKeyUsageOID.CLIENT_AUTH]  # members also connect with their certificates
+        purposes = [
+            ExtendedKeyUsageOID.CLIENT_AUTH
+        ]  # members and proxies also connect with their certificates
         if hosts:
             purposes.append(ExtendedKeyUsageOID.SERVER_AUTH)
             extensions.append((x509.SubjectAlternativeName(hosts), False))
         extensions += [(x509.ExtendedKeyUsage(purposes), False), (self._identifier(), False)]
-        builder = _builder(_subject(name), key.public_key(), lifetime, extensions)
+        subject = _subject(name, NameOID.COMMON_NAME if names_user else NameOID.ORGANIZATIONAL_UNIT_NAME)
+        builder = _builder(subject, key.public_key(), lifetime, extensions)
         return _sign(builder, self.certificate.parsed.subject, self.key), key
 
     def renew(self, old: ChainLink, lifetime: timedelta | None) -> ChainLink:
@@ -79,8 +85,8 @@ def new_authority(name: str) -> Authority:
     return Authority(_sign(builder, _subject(name), key), key)
 
 
-def _subject(name: str) -> x509.Name:
-    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
+def _subject(name: str, kind: x509.ObjectIdentifier = NameOID.COMMON_NAME) -> x509.Name:
+    return x509.Name([x509.NameAttribute(kind, name)])
 
 
 def _extensions(certificate: ChainLink) -> _Extensions:
