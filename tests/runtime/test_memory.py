@@ -49,6 +49,19 @@ def test_the_shares_add_up_to_the_budget():
     assert 1023 * MIB < sum(pool.limit for pool in MemoryBudget(1024 * MIB).pools.values()) <= 1024 * MIB
 
 
+def test_pools_borrow_only_what_is_unused_and_keep_their_shares():
+    memory = MemoryBudget(1000 * MIB)
+    assert (memory.watchers.ceiling(), memory.calls.ceiling()) == (560 * MIB, 288 * MIB)
+    memory.watchers.used = 550 * MIB
+    assert not memory.watchers.is_full
+    assert memory.calls.ceiling() == 90 * MIB
+    for name in ("grpc_requests", "responses", "proposals", "calls"):
+        memory.pools[name].used = memory.pools[name].limit
+    assert memory.watchers.is_full
+    assert memory.reads.has_room(40 * MIB)
+    assert not memory.reads.has_room(40 * MIB + 1)
+
+
 def test_only_one_connection_may_exceed_a_pool():
     class Connection:
         def abort(self):
@@ -98,15 +111,15 @@ def test_a_lone_request_or_response_may_be_larger_than_the_budget(start_member, 
 
 
 def test_a_client_that_hangs_is_closed_before_those_that_read(start_member, connect):
-    member = start_member(process.kvorum(), flags=[SMALL, f"--max-request-bytes={7 * MIB}"])
+    member = start_member(process.kvorum(), flags=[SMALL, f"--max-request-bytes={17 * MIB}"])
     client = connect(member)
-    client.put(b"half", bytes(3_000_000))  # the response for a single key is always in memory
-    client.put(b"whole", bytes(6_000_000))
+    client.put(b"half", bytes(8_000_000))  # the response for a single key is always in memory
+    client.put(b"whole", bytes(16_000_000))
     with RawClient(member.client_port) as hanging:
         half = pb.RangeRequest(key=b"half")
         hanging.request("/etcdserverpb.KV/Range", prefixed(half.SerializeToString()))
         wait_until(lambda: pool_metric(member.url, "used_bytes")["responses"])
-        assert len(client.get(b"whole")) == 6_000_000
+        assert len(client.get(b"whole")) == 16_000_000
         assert '"pool":"responses"' in member.wait_log("--memory-budget-bytes is too small")
 
 
@@ -150,12 +163,15 @@ def test_client_pools_are_empty_after_the_last_connection_has_closed(start_membe
         http = clients.enter_context(socket.create_connection(("127.0.0.1", member.client_port)))
         http.sendall(b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9000\r\n\r\n{")
         held = {"grpc_requests", "http_requests", "calls", "responses", "long_keys", "watchers"}
-        held |= {"watch_queues", "watch_events", "election_values"}
+        held |= {"watch_queues", "watch_events", "election_values", "waiting_calls"}
         wait_until(lambda: client.put(b"k/1", bytes(200_000)) and in_use() >= held)
         for number in range(50):
             client.put(b"r%d" % number, bytes(100_000))
         for _ in range(6):
             begin("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"r", range_end=b"s" * 5000))
+        client.put(b"large", bytes(1_500_000))
+        for _ in range(18):
+            begin("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"large"))
         wait_until(lambda: pool_metric(member.url, "closed_connections_total")["responses"])
     client.close()
     wait_until(lambda: not in_use())

@@ -89,10 +89,10 @@ def test_large_entries_that_wait_are_limited(tmp_path: Path, monkeypatch: pytest
 
 def test_puts_that_keep_values_count_until_they_are_applied(tmp_path: Path) -> None:
     """Their calls may time out long before that."""
-    flags = (f"--max-request-bytes={1 << 27}", f"--quota-backend-bytes={1 << 30}")  # 64 may wait
-    keep = [op_put(b"%d" % number, b"", ignore_value=True) for number in range(20)]
+    flags = (f"--max-request-bytes={1 << 27}", f"--quota-backend-bytes={1 << 30}")  # 64 may be proposed
+    keep = [op_put(b"%d" % number, b"", ignore_value=True) for number in range(40)]
     with running_inside(tmp_path, flags) as inside, Client(inside.endpoint) as client:
-        client.txn(success=[op_put(b"%d" % number, b"") for number in range(20)])
+        client.txn(success=[op_put(b"%d" % number, b"") for number in range(40)])
         with ThreadPoolExecutor() as pool:
             time_out_without_applying(inside, lambda: pool.submit(client.txn, success=keep))
         with refused_with(ERR_REQUEST_TOO_MANY_REQUESTS()):

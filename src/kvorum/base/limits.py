@@ -246,8 +246,6 @@ SETTINGS_FILE_BYTES: Final = 16 << 20
 # --- watch --------------------------------------------------------------------------------------------------
 WATCH_STREAM_QUEUE_BYTES_UNDER_PRESSURE: Final = 64 * 1024
 """Queue of a stream while all streams together hold too much: enough to keep a client busy that reads."""
-MAX_WATCHERS_PER_STREAM: Final = 1_000_000
-"""Watchers of one stream, about half a KiB each (etcd: no bound)."""
 WATCH_CATCH_UP_BYTES: Final = 1024 * 1024
 """Bytes of KeyValues after which such a slice ends, once its current revision is complete (etcd: no
 bound)."""
@@ -272,10 +270,16 @@ MAX_LEASES_PER_REQUEST: Final = 5000
 """Renewals in one request to the leader, some 10 ms of the leader's time (etcd: one)."""
 
 # --- lock and election --------------------------------------------------------------------------------------
-MAX_WAITING_CALLS: Final = 20_000
-"""Waiting Lock calls, campaigns and election observers, some 5 KiB each with their task (etcd: no bound)."""
-MAX_WAITING_CALLS_PER_CONNECTION: Final = 10_000
-"""The same for one connection (etcd: no bound)."""
+WAITING_CALL_BYTES: Final = 4096
+"""The further memory of a call that waits, for example for a lock or a password check."""
+ASSURED_WAITING_CALLS: Final = 8
+"""Such calls that each connection may have while their pool is full, so that no client keeps others out."""
+MAX_WAITING_CALLS_PER_CONNECTION: Final = MAX_CONCURRENT_STREAMS - 1024
+"""Waiting locks, campaigns and observers of a connection. They must leave streams for the calls that release
+the locks (etcd: no bound)."""
+TRACKED_LOCK_KEYS: Final = 65_536
+"""Keys of granted locks that are remembered, and abandoned keys that wait for their deletion: as many as the
+calls in the largest pool ``waiting_calls``."""
 ELECTION_OBSERVER_QUEUE_VALUES: Final = 256
 """Values queued for an observer. Small ones need more memory than their bytes, 20 KB for each observer."""
 
@@ -448,12 +452,6 @@ SIMPLE_TOKEN_TTL_SECONDS: Final = 300
 """How long a simple token is valid if the flag is 0 (etcd ``simpleTokenTTLDefault``)."""
 MAX_SIMPLE_TOKENS: Final = 200_000
 """Simple tokens that a member stores. The least recently used ones are evicted (etcd: no bound)."""
-MAX_PASSWORDS_WAITING: Final = 256
-"""Calls that wait for their password to be verified, 60 ms each (etcd: no bound)."""
-MAX_PASSWORDS_WAITING_PER_CONNECTION: Final = 32
-"""The same for one connection."""
-MAX_AUTH_CALLS: Final = 2000
-"""Calls of the Auth service that wait for a password or for the log (etcd: no bound)."""
 MAX_JWT_BYTES: Final = 16_384
 """Longest token whose signature is verified (etcd: the size of a header)."""
 VERIFIED_JWTS: Final = 4096

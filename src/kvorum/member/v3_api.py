@@ -48,7 +48,7 @@ class V3Api:
             quota=node.quota,
             reads=node.reader.linearizable,
         )
-        self._blocking_calls: Final = BlockingCalls(node.memory.long_keys)
+        self._blocking_calls: Final = BlockingCalls(node.memory)
         self.streams.when_stopped(self._blocking_calls.stop)
 
     def end_calls_for_data(self) -> None:
@@ -68,6 +68,7 @@ class V3Api:
             reader=reader,
             cluster=node.cluster,
             background_jobs=node.background_jobs,
+            waiting_calls=node.memory.waiting_calls,
             max_txn_ops=max_txn_ops,
             max_request_bytes=node.options.max_request_bytes,
         ).register(methods)
@@ -134,7 +135,7 @@ class V3Api:
             blocking_calls=blocking,
             check_change=check_member_change,
         ).register(methods)
-        logins = BlockingCalls(node.memory.long_keys, max_total=limits.MAX_AUTH_CALLS)
+        logins = BlockingCalls(node.memory, max_per_connection=limits.MAX_CONCURRENT_STREAMS)
         self.streams.when_stopped(logins.stop)
         AuthService(
             gate=gate,

@@ -1,13 +1,15 @@
 """The memory budget: one table divides ``--memory-budget-bytes`` among the pools of a member.
 
-A pool counts one kind of buffer. Pools do not borrow from each other, so a flood of one kind leaves room for
-the others, and for Raft. Applying an entry never asks a pool: all members must get the same result. The index
-of keys, the leases and the v2 tree are data, and are outside the budget. etcd has no such bounds.
+A pool counts one kind of buffer. It always gets its share, so a flood of one kind leaves room for the others,
+and for Raft. The pools that ordinary bursts fill may also borrow what the others do not use. Applying an
+entry never asks a pool: all members must get the same result. The index of keys, the leases and the v2 tree
+are data, and are outside the budget. etcd has no such bounds.
 """
 
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Final, NamedTuple, Protocol, final
 
 from kvorum.base import limits
@@ -40,6 +42,7 @@ SHARES: Final = {
     "grpc_requests": PoolShare(12, 256 << 20, CLOSE, True),  # incomplete, or not read by their handlers
     "http_requests": PoolShare(4, 256 << 20, CLOSE, True),  # the same for HTTP routes
     "calls": PoolShare(8, 288 << 20, CLOSE),  # open calls and streams, without their messages
+    "waiting_calls": PoolShare(2, 256 << 20, REFUSE),  # locks, elections, logins and the like
     "responses": PoolShare(18, 2048 << 20, CLOSE),  # not read by their clients
     "partial_responses": PoolShare(6, 1024 << 20, PAUSE),  # of ranges that are read in steps
     "proposals": PoolShare(8, 256 << 20, REFUSE, True),  # writes that wait for their results
@@ -47,7 +50,7 @@ SHARES: Final = {
     "reads": PoolShare(4, 256 << 20, REFUSE, True),  # linearizable reads that wait for the leader
     "long_requests": PoolShare(2, 256 << 20, REFUSE, True),  # of ranges, locks and elections that run
     "long_keys": PoolShare(1, 64 << 20, REFUSE, True),  # of watches, and of locks and elections that wait
-    "watchers": PoolShare(8, 1024 << 20, REFUSE),
+    "watchers": PoolShare(6, 1024 << 20, REFUSE),
     "watch_queues": PoolShare(3, 256 << 20, PAUSE),  # a shared event counts for each stream
     "watch_events": PoolShare(7, 2048 << 20, CLOSE),  # the long events in these queues, each once
     "election_values": PoolShare(1, 256 << 20, CLOSE, True),  # queued for observers
@@ -56,6 +59,7 @@ SHARES: Final = {
     "archive": PoolShare(4, 256 << 20, DROP, True),  # applied entries that the archive lacks
 }
 
+_BORROWERS: Final = ("calls", "waiting_calls", "responses", "proposals", "reads", "watchers", "watch_events")
 _NOTHING: Final = 0, 0
 
 
@@ -66,6 +70,8 @@ class Pool:
     def __init__(self, limit: int = sys.maxsize) -> None:
         self.limit = limit
         self.used = 0
+        self.loan: Callable[[], int] = lambda: 0
+        """Returns how far the pool may exceed its limit at present."""
         self.owners: Final[dict[object, int]] = {}
         """The bytes of each owner that has some, as counted by ``add``."""
         self.closed_total = 0
@@ -77,14 +83,18 @@ class Pool:
         self.closed_total += 1
         self.on_closed()
 
+    def ceiling(self) -> int:
+        """Return the limit plus what the pool may borrow at present."""
+        return self.limit + self.loan()
+
     @property
     def is_full(self) -> bool:
-        """Whether the pool is above its limit."""
-        return self.used > self.limit
+        """Whether the pool is above its ceiling."""
+        return self.used > self.limit and self.used > self.ceiling()
 
     def has_room(self, size: int) -> bool:
         """Return whether ``size`` more bytes fit."""
-        return not size or self.used + size <= self.limit
+        return not size or self.used + size <= self.limit or self.used + size <= self.ceiling()
 
     def add(self, size: int, owner: object = None) -> None:
         """Count bytes, whether they fit or not. A negative size releases them."""
@@ -173,7 +183,7 @@ class ConnectionPool(SharedPool):
         self.used += more
         if own or shared:
             self._held[connection] = own, shared
-            if self.used > self.limit and not self._is_lone():
+            if self.used > self.limit and self.is_full and not self._is_lone():
                 self._relieve()
         elif connection is self._largest:
             self._largest = None
@@ -195,11 +205,12 @@ class ConnectionPool(SharedPool):
         if self._size(victims[0]) <= self._lone_limit:
             small = self.limit // 4 // len(by_size)
             victims = sorted(filter(None, self._held), key=lambda each: self._size(each) <= small)
+        target = self.ceiling() - self.limit // 4
         for connection in victims:
             while by_size and by_size[-1] not in self._held:
                 by_size.pop()
             self._largest = by_size[-1] if by_size else None
-            if self.used <= self.limit * 3 // 4 or self._is_lone():
+            if self.used <= target or self._is_lone():
                 return
             self.count_closed()
             self.forget(connection)
@@ -220,6 +231,7 @@ class MemoryBudget:
         self.grpc_requests: Final = ConnectionPool(limit("grpc_requests"))
         self.http_requests: Final = Pool(limit("http_requests"))
         self.calls: Final = ConnectionPool(limit("calls"))
+        self.waiting_calls: Final = Pool(limit("waiting_calls"))
         self.responses: Final = ConnectionPool(limit("responses"), SHARES["responses"].max_bytes)
         self.partial_responses: Final = Pool(limit("partial_responses"))
         self.proposals: Final = Pool(limit("proposals"))
@@ -235,6 +247,24 @@ class MemoryBudget:
         self.raft_log: Final = Pool(limit("raft_log"))
         self.archive: Final = Pool(limit("archive"))
         self.pools: Final[dict[str, Pool]] = {name: getattr(self, name) for name in SHARES}
+        for name in _BORROWERS:
+            pool = self.pools[name]
+            pool.loan = partial(self._loan, pool, SHARES[name].max_bytes - pool.limit)
+
+    def _loan(self, borrower: Pool, most: int) -> int:
+        """Return the unused part of the budget that a pool may borrow.
+
+        All loans together are at most half of the budget, because the lenders may still fill their shares.
+        """
+        unused, unlent = self.total - borrower.limit, self.total // 2
+        for pool in self.pools.values():
+            if pool is self.raft_log:  # it is measured only for the metrics
+                unused -= pool.limit
+            elif pool is not borrower:
+                unused -= pool.used
+                if pool.used > pool.limit:
+                    unlent -= pool.used - pool.limit
+        return max(0, min(most, unused, unlent))
 
 
 def long_bytes(size: int) -> int:

@@ -26,8 +26,6 @@ from kvorum.telemetry.logging import Logger
 TOKEN_WAIT_SECONDS: Final = 5.0
 """How long a call waits for this member to apply the log entry that created its token (etcd: the call's
 deadline)."""
-MAX_CALLS_WAITING_FOR_TOKEN: Final = 1000
-"""Calls that may wait in this way. A client can write any index into a token (etcd: no bound)."""
 
 _POLL_SECONDS: Final = 0.005
 
@@ -70,7 +68,7 @@ class Auth:
         self._log: Final = log
         self._waiting: Final[list[tuple[int, float, int, Callable[[], None]]]] = []
         self._waiting_bytes = 0
-        """The size of the requests of these calls."""
+        """The memory of these calls."""
 
     def reload(self) -> None:
         """Reload the users after a snapshot has replaced the store.
@@ -96,14 +94,12 @@ class Auth:
     def when_applied(self, index: int, work: Callable[[], None], request_bytes: int = 0) -> None:
         """Call ``work``, which keeps a request, once the entry at ``index`` is applied, or after a timeout.
 
-        If too many calls wait, or too long requests, the one that has waited longest is called at once. Most
+        If the waiting calls take too much memory, the one that has waited longest is called at once. Most
         real tokens are known after some milliseconds, so calls with invented ones cannot keep them out.
         """
+        request_bytes += limits.WAITING_CALL_BYTES
         self._waiting_bytes += request_bytes
-        while self._waiting and (
-            len(self._waiting) >= MAX_CALLS_WAITING_FOR_TOKEN
-            or self._waiting_bytes > limits.MAX_UNFINISHED_BYTES
-        ):
+        while self._waiting and self._waiting_bytes > limits.MAX_UNFINISHED_BYTES:
             _, _, size, oldest = self._waiting.pop(0)
             self._waiting_bytes -= size
             call_back(self._log, oldest)
@@ -115,8 +111,8 @@ class Auth:
         now, applied = self._timers.time(), self._position.applied_index
         ready = [each for each in self._waiting if each[0] <= applied or each[1] <= now]
         self._waiting[:] = [each for each in self._waiting if each[0] > applied and each[1] > now]
-        if self._waiting:
-            self._timers.call_later(_POLL_SECONDS, self._run_due)
+        if self._waiting:  # a long list is searched less often
+            self._timers.call_later(_POLL_SECONDS * (1 + len(self._waiting) // 1000), self._run_due)
         for _, _, size, work in ready:
             self._waiting_bytes -= size
             call_back(self._log, work)

@@ -15,23 +15,19 @@ import secrets
 import sys
 from collections.abc import Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import AbstractAsyncContextManager
 from functools import partial
 from hashlib import blake2b
 from typing import Final, TypeVar, final
 
 import bcrypt
 
-from kvorum.base import limits
 from kvorum.base.steps import Steps
-from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
+from kvorum.errors import ERR_STOPPED
 from kvorum.runtime.system.priority import lower_priority
 from kvorum.server.fair_lock import FairLock
 from kvorum.telemetry.logging import Logger
 
-PASSWORD_THREADS: Final = 1
-"""Threads that verify passwords, at low priority (etcd: one for each call)."""
-PASSWORDS_REMEMBERED: Final = 1000
+PASSWORDS_REMEMBERED: Final = 10_000
 """Verified pairs of password and hash, cached as keyed hashes so that a repeated login needs no bcrypt."""
 
 DEFAULT_COST: Final = 10
@@ -92,18 +88,17 @@ def matches_now(password: bytes, hashed: bytes) -> bool:
 
 @final
 class PasswordHasher:
-    """Hashes and checks passwords in threads.
+    """Hashes and checks passwords in one thread. The callers count the memory of the calls that wait.
 
-    Invariants: at most ``PASSWORD_THREADS`` passwords are processed at once. At most
-    ``PASSWORDS_REMEMBERED`` successful pairs are cached.
+    Invariants: only that thread changes the cache, which has at most ``PASSWORDS_REMEMBERED`` pairs.
     """
 
     def __init__(self, cost: int = DEFAULT_COST) -> None:
         self._cost: Final = cost
         # Only Linux has a priority for each thread.
         begin = partial(lower_priority, _NICENESS) if sys.platform == "linux" else None
-        self._threads: Final = ThreadPoolExecutor(PASSWORD_THREADS, "kvorum-bcrypt", initializer=begin)
-        self._turns: Final = FairLock(PASSWORD_THREADS)
+        self._threads: Final = ThreadPoolExecutor(1, "kvorum-bcrypt", initializer=begin)
+        self._turns: Final = FairLock()
         self._closed = False
         self._secret: Final = secrets.token_bytes(32)
         self._matched: Final[dict[bytes, None]] = {}
@@ -112,43 +107,38 @@ class PasswordHasher:
         """Return the hash to store for a password.
 
         Raises:
-            EtcdError: ERR_REQUEST_TOO_MANY_REQUESTS.
+            EtcdError: ERR_STOPPED.
         """
-        async with self._turn_of(connection):
+        async with self._turns.held_for(connection):
             return await self._in_thread(partial(hash_now, password, self._cost))
 
     async def match(self, password: bytes, hashed: bytes, connection: Hashable) -> bool:
         """Return whether a password matches a hash.
 
         Raises:
-            EtcdError: ERR_REQUEST_TOO_MANY_REQUESTS.
+            EtcdError: ERR_STOPPED.
         """
         raw = password[:MAX_PASSWORD_BYTES]
         pair = blake2b(len(hashed).to_bytes(4, "big") + hashed + raw, key=self._secret).digest()
         if pair in self._matched:
             return True
-        async with self._turn_of(connection):
-            if pair in self._matched:  # a call before this one had the same password
-                return True
-            if not await self._in_thread(partial(matches_now, raw, hashed)):
+        async with self._turns.held_for(connection):
+            # A call before this one may have had the same password.
+            return pair in self._matched or await self._in_thread(partial(self._check, raw, hashed, pair))
+
+    def _check(self, password: bytes, hashed: bytes, pair: bytes) -> bool:
+        """Check a password in the thread. A match is cached even if its client has given up."""
+        if pair not in self._matched:
+            if not matches_now(password, hashed):
                 return False
             if len(self._matched) >= PASSWORDS_REMEMBERED:
                 del self._matched[next(iter(self._matched))]
             self._matched[pair] = None
-            return True
-
-    def _turn_of(self, connection: Hashable) -> AbstractAsyncContextManager[None]:
-        waiting = self._turns.waiting.queues
-        if (
-            len(waiting.get(connection, ())) >= limits.MAX_PASSWORDS_WAITING_PER_CONNECTION
-            or sum(map(len, waiting.values())) >= limits.MAX_PASSWORDS_WAITING
-        ):
-            raise ERR_REQUEST_TOO_MANY_REQUESTS
-        return self._turns.held_for(connection)
+        return True
 
     def _in_thread(self, work: Callable[[], R]) -> asyncio.Future[R]:
         if self._closed:
-            raise ERR_REQUEST_TOO_MANY_REQUESTS
+            raise ERR_STOPPED
         return asyncio.get_running_loop().run_in_executor(self._threads, work)
 
     def close(self) -> None:

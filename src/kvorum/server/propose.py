@@ -146,7 +146,8 @@ class Proposals:
         Raises:
             EtcdError: ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS.
         """
-        if applied_gap > limits.MAX_GAP_BETWEEN_APPLY_AND_COMMIT or self._pool.used > self._pool.limit:
+        pool = self._pool
+        if applied_gap > limits.MAX_GAP_BETWEEN_APPLY_AND_COMMIT or (pool.used > pool.limit and pool.is_full):
             raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
         request_id = self._ids.next_varint()
         data = requests.encode(number, body, request_id, identity)

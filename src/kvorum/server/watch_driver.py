@@ -35,6 +35,9 @@ class WatchDriver:
 
     def tick(self, now: float) -> None:
         """Queue the progress notifications that are due; each may be late by up to one tick."""
+        events = self._hub.memory.watch_events
+        if events.used > events.limit and not events.is_full:
+            self._begin()  # no event announces that other pools have made room
         if not self._is_due(now):
             return
         began = time.perf_counter()

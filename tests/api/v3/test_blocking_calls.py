@@ -10,10 +10,11 @@ import pytest
 
 from kvorum import errors
 from kvorum.api.v3.blocking_calls import BlockingCalls
+from kvorum.base import limits
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import StreamCall, UnaryCall
-from kvorum.runtime.memory import MemoryBudget
 from tests.net.grpc.grpc_kit import SECONDS, Running, channel, running
+from tests.support.memory import budget_with
 
 
 @final
@@ -22,7 +23,8 @@ class Waiters:
 
     def __init__(self, server: Running) -> None:
         self.server: Final = server
-        self.calls: Final = BlockingCalls(MemoryBudget().long_keys, max_total=3, max_per_connection=2)
+        memory = budget_with(waiting_calls=3 * limits.WAITING_CALL_BYTES)
+        self.calls: Final = BlockingCalls(memory, max_per_connection=2)
         self.gates: Final[dict[bytes, asyncio.Event]] = {}
         self.changed: Final = threading.Condition()
         server.server.unary("/test.Waiting/Wait", self.wait)
@@ -67,7 +69,8 @@ class Waiters:
 
 
 @pytest.fixture
-def waiters() -> Iterator[Waiters]:
+def waiters(monkeypatch) -> Iterator[Waiters]:
+    monkeypatch.setattr(limits, "ASSURED_WAITING_CALLS", 1)
     with running() as server:
         yield Waiters(server)
         server.ask(lambda: None)
@@ -154,8 +157,8 @@ def test_a_client_with_many_calls_does_not_keep_others_out(waiters: Waiters, kin
         other = begin(second, b"3")
         waiters.await_waiting(b"1", b"2", b"3")
         call = begin(last, b"4")
-        waiters.await_waiting(b"1", b"3", b"4")
-        assert refusal(newest) == text(errors.ERR_REQUEST_TOO_MANY_REQUESTS())
+        waiters.await_waiting(b"1", b"2", b"3", b"4")
+        assert not newest.done()
         waiters.let(b"4")
         assert call.result(SECONDS) == b"4"
         assert not oldest.done()

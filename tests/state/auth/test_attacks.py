@@ -294,7 +294,7 @@ def test_a_client_without_a_user_writes_no_log_entry(v3: Inside) -> None:
 
 def test_calls_with_invented_tokens_keep_no_others_out(v3: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
     """A call waits if its token comes from a log entry that the member has not applied yet."""
-    monkeypatch.setattr("kvorum.server.auth.MAX_CALLS_WAITING_FOR_TOKEN", 3)
+    monkeypatch.setattr(limits, "MAX_UNFINISHED_BYTES", 4 * limits.WAITING_CALL_BYTES)
     client = Client(v3.endpoint)
     put = client.channel.unary_unary("/etcdserverpb.KV/Put")
     invented = [put.future(b"\x0a\x01k", metadata=(("token", f"{'x' * 16}.{1 << 40}"),)) for _ in range(3)]

@@ -2,15 +2,14 @@
 
 import asyncio
 import threading
-from collections import Counter
-from typing import Any, Final
+from typing import Final
 
+import bcrypt
 import pytest
 
-from kvorum.base import limits
 from kvorum.base.steps import finish
-from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, EtcdError
-from kvorum.server.passwords import PASSWORD_THREADS, PasswordHasher, hash_in_steps, hash_now, matches_now
+from kvorum.errors import EtcdError
+from kvorum.server.passwords import PasswordHasher, hash_in_steps, hash_now, matches_now
 
 pytestmark = pytest.mark.libraries
 
@@ -66,42 +65,29 @@ def test_correct_passwords_are_cached_and_wrong_ones_are_not() -> None:
     asyncio.run(scenario())
 
 
-def test_a_flood_is_limited_and_other_logins_succeed() -> None:
+def test_the_logins_of_one_connection_do_not_delay_others() -> None:
     async def scenario() -> None:
         passwords = PasswordHasher(4)
         hashed = hash_now(b"right", 6)
-
-        async def attempt(connection: Any, password: bytes) -> object:
-            try:
-                return await passwords.match(password, hashed, connection)
-            except EtcdError as refused:
-                return refused
-
-        bound = limits.MAX_PASSWORDS_WAITING_PER_CONNECTION
-        flood = [asyncio.ensure_future(attempt("flood", b"wrong")) for _ in range(3 * bound)]
+        flood = [asyncio.ensure_future(passwords.match(b"wrong", hashed, "flood")) for _ in range(40)]
         await asyncio.sleep(0)  # these start first
-        assert await attempt("other", b"right") is True
+        assert await passwords.match(b"right", hashed, "other")
         assert sum(one.done() and one.result() is False for one in flood) <= 4, "the other one had to wait"
-        answers = Counter(await asyncio.gather(*flood))
-        assert answers[ERR_REQUEST_TOO_MANY_REQUESTS()] == 3 * bound - (bound + PASSWORD_THREADS)
-        assert answers[False] == bound + PASSWORD_THREADS
+        assert await asyncio.gather(*flood) == [False] * 40
         passwords.close()
 
     asyncio.run(scenario())
 
 
 def test_many_clients_with_one_password_wait_for_one_check() -> None:
-    """The pods of a deployment log in at once. Those that find the queue full retry."""
+    """The pods of a deployment log in at once."""
 
     async def scenario() -> None:
         passwords, hashed = PasswordHasher(4), hash_now(b"right", 4)
         logins = [asyncio.ensure_future(passwords.match(b"right", hashed, pod)) for pod in range(1000)]
         await logins[0]
         passwords.close()  # no further check is possible
-        answers = Counter(await asyncio.gather(*logins, return_exceptions=True))
-        assert answers[True] == limits.MAX_PASSWORDS_WAITING + PASSWORD_THREADS
-        assert answers[ERR_REQUEST_TOO_MANY_REQUESTS()] == 1000 - answers[True]
-        assert await passwords.match(b"right", hashed, 999)
+        assert await asyncio.gather(*logins) == [True] * 1000
 
     asyncio.run(scenario())
 
@@ -122,19 +108,26 @@ def test_cancelled_logins_are_not_checked() -> None:
     asyncio.run(scenario())
 
 
-def test_cancelled_logins_free_their_places_at_once() -> None:
-    """Otherwise a client that connects, logs in and disconnects could keep the queue full."""
+def test_a_check_whose_client_has_given_up_serves_the_retry(monkeypatch) -> None:
+    began, may_end, checks, checkpw = threading.Event(), threading.Event(), [], bcrypt.checkpw
+
+    def slow_check(password, hashed):
+        checks.append(password)
+        began.set()
+        assert may_end.wait(60)
+        return checkpw(password, hashed)
 
     async def scenario() -> None:
-        passwords = PasswordHasher(4)
-        slow, fast = hash_now(b"right", 10), hash_now(b"right", 4)
-        connections = range(limits.MAX_PASSWORDS_WAITING + PASSWORD_THREADS)
-        gone = [asyncio.ensure_future(passwords.match(b"wrong", slow, one)) for one in connections]
-        await asyncio.sleep(0)
+        passwords, hashed = PasswordHasher(4), hash_now(b"right", 4)
+        gone = [asyncio.ensure_future(passwords.match(one, hashed, one)) for one in (b"right", b"a", b"b")]
+        assert await asyncio.to_thread(began.wait, 60)
         for one in gone:
             one.cancel()
         await asyncio.wait(gone)
-        assert await passwords.match(b"right", fast, "other")
+        may_end.set()
+        assert await passwords.match(b"right", hashed, "retry")
         passwords.close()
 
+    monkeypatch.setattr(bcrypt, "checkpw", slow_check)
     asyncio.run(scenario())
+    assert checks == [b"right"]

@@ -123,6 +123,15 @@ def test_a_client_that_does_not_read_prevents_no_backup(
                 list(unread)
 
 
+@pytest.mark.long
+def test_further_backups_wait_for_their_turn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvorum.server.snapshots.transfer.MAX_OUTGOING_SNAPSHOTS", 1)
+    with running_inside(tmp_path / "m.etcd") as inside, Client(inside.endpoint, 60) as client:
+        save = client.channel.unary_stream("/" + SNAPSHOT)
+        for backup in [save(b"", timeout=60) for _ in range(2)]:
+            assert len(list(backup)) > 1
+
+
 @pytest.mark.slow
 def test_a_cancelled_backup_is_released(kvorum: Member, connect: Callable[[Member], Client]) -> None:
     client = connect(kvorum)

@@ -80,7 +80,7 @@ ROUTES: Final = {
     },
 }  # fmt: skip
 """The paths of each method, by service."""
-_WAITING: Final = ("Lock", "Campaign")
+_WAITING: Final = ("Lock", "Campaign", "Authenticate")
 """Methods with one answer that may take any time. They end when the client closes its connection."""
 _REGISTERED: Final = (rpc_pb2, v3lock_pb2, v3election_pb2)
 """Imported to add their services to the pool."""

@@ -52,7 +52,7 @@ class V2Passwords:
     """Hashes and checks passwords, in turn with those of v3's users.
 
     Results are cached: clients of the v2 API send their password with every request. All methods may raise
-    EtcdError, ERR_REQUEST_TOO_MANY_REQUESTS. Source: etcd 3.4.23 ``v2auth/auth.go`` (passwordStore).
+    EtcdError, ERR_STOPPED. Source: etcd 3.4.23 ``v2auth/auth.go`` (passwordStore).
     """
 
     def __init__(self, passwords: PasswordHasher) -> None:

@@ -138,7 +138,11 @@ class AuthService:
         if request.options.no_password or not request.name:
             self.writes.propose(call, request_numbers.AUTH_USER_ADD, request)
             return
-        self._start(call, self._hash_and_propose(call, request_numbers.AUTH_USER_ADD, request, password))
+        self._start(
+            call,
+            self._hash_and_propose(call, request_numbers.AUTH_USER_ADD, request, password),
+            request.ByteSize(),
+        )
 
     def user_change_password(self, call: UnaryCall, body: bytes) -> None:
         """Change a user's password."""
@@ -151,7 +155,9 @@ class AuthService:
             self.writes.propose(call, request_numbers.AUTH_USER_CHANGE_PASSWORD, request)
             return
         self._start(
-            call, self._hash_and_propose(call, request_numbers.AUTH_USER_CHANGE_PASSWORD, request, password)
+            call,
+            self._hash_and_propose(call, request_numbers.AUTH_USER_CHANGE_PASSWORD, request, password),
+            request.ByteSize(),
         )
 
     async def _hash_and_propose(
@@ -190,9 +196,9 @@ class AuthService:
         request = parse(pb.AuthenticateRequest, body)
         if len(request.name) > limits.MAX_AUTH_NAME_BYTES:
             self._password_of(request.name)  # fails at once if there is no such user
-        # Hundreds of calls may wait, and the rest of a long password does not count.
+        # Thousands of calls may wait, and the rest of a long password does not count.
         password = request.password[:MAX_PASSWORD_BYTES].encode()
-        self._start(call, self._authenticate(call, request.name, password))
+        self._start(call, self._authenticate(call, request.name, password), len(request.name))
 
     async def _authenticate(self, call: UnaryCall, name: str, password: bytes) -> bytes:
         # An election must not fail a login, because etcd's client then gives up the watch that it reopens.
@@ -229,8 +235,8 @@ class AuthService:
 
     # --- proposals ----------------------------------------------------------------------------------------
 
-    def _start(self, call: UnaryCall, answer: Coroutine[Any, Any, bytes]) -> None:
-        self.blocking_calls.start(call, answer, result_of=asyncio.Task.result)
+    def _start(self, call: UnaryCall, answer: Coroutine[Any, Any, bytes], kept_bytes: int) -> None:
+        self.blocking_calls.start(call, answer, result_of=asyncio.Task.result, name_bytes=kept_bytes)
 
     async def _apply(self, number: int, body: bytes, user: bytes, parsed: object = None) -> bytes:
         """Propose a request, wait until it is applied, and return the response. Raises EtcdError."""
@@ -241,7 +247,7 @@ class AuthService:
 def _take_password(request: _WithPassword) -> tuple[_WithPassword, str]:
     """Return a request without its password, and the part of the password that counts.
 
-    Hundreds of calls may wait, and the rest of a long password would need memory.
+    Thousands of calls may wait, and the rest of a long password would need memory.
     """
     password = request.password[:MAX_PASSWORD_BYTES]
     request.password = ""

@@ -1,4 +1,4 @@
-"""Unary calls that may wait for a long time. Each has its own task; their number is limited.
+"""Unary calls that may wait for a long time. Each has its own task; the memory budget limits them.
 
 A call that waits for a lock owns a key in the lock's queue. If the client cancels the call, the key should be
 deleted before the client's next request. So ``QueueEntry.leave`` runs at once on cancellation, not when the
@@ -17,7 +17,7 @@ from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import CallConnection
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.net.http2.streams import CLOSED
-from kvorum.runtime.memory import Pool, long_bytes
+from kvorum.runtime.memory import MemoryBudget, long_bytes
 from kvorum.runtime.tasks import lanes, paced
 
 _End = Callable[[EtcdError], None]
@@ -28,27 +28,19 @@ _End = Callable[[EtcdError], None]
 class BlockingCalls:
     """All unary calls of a member that may wait without a time limit.
 
-    If there are too many, a new call takes the place of the newest one of the connection that has the most,
-    unless its own connection has about as many. So a few clients cannot use all places.
-
     Invariant: no connection in ``_by_connection`` is without calls, and ``total`` counts all calls there.
     """
 
     def __init__(
-        self,
-        long_names: Pool,
-        *,
-        max_total: int = limits.MAX_WAITING_CALLS,
-        max_per_connection: int = limits.MAX_WAITING_CALLS_PER_CONNECTION,
+        self, memory: MemoryBudget, *, max_per_connection: int = limits.MAX_WAITING_CALLS_PER_CONNECTION
     ) -> None:
         self.total = 0
-        self._max_total: Final = max_total
+        self._pool: Final = memory.waiting_calls
         self._max_per_connection: Final = max_per_connection
-        self._by_connection: Final[dict[CallConnection, dict[UnaryCall | StreamCall, tuple[_End, int]]]] = {}
-        """By call: how to end it, and the size of its name if that is long."""
+        self._by_connection: Final[dict[CallConnection, int]] = {}
         self._tasks: Final[dict[UnaryCall, _End]] = {}
         self._stopped = False
-        self._long_names: Final = long_names
+        self._long_names: Final = memory.long_keys
         """Counts the long names of locks and elections for which calls wait."""
 
     @contextmanager
@@ -58,47 +50,32 @@ class BlockingCalls:
         Raises:
             EtcdError: ERR_REQUEST_TOO_MANY_REQUESTS.
         """
-        self._enter(call, lambda error: call.close(error.code, error.message), name_bytes)
+        self._enter(call, name_bytes)
         try:
             yield
         finally:
-            self._leave(call)
+            self._leave(call, name_bytes)
 
-    def _enter(self, call: UnaryCall | StreamCall, end: _End, name_bytes: int) -> None:
-        name_bytes = long_bytes(name_bytes)
-        if not self._long_names.has_room(name_bytes):
+    def _enter(self, call: UnaryCall | StreamCall, name_bytes: int) -> None:
+        count = self._by_connection.get(call.connection, 0)
+        fits = count < limits.ASSURED_WAITING_CALLS or self._pool.has_room(limits.WAITING_CALL_BYTES)
+        if (
+            not fits
+            or count >= self._max_per_connection
+            or not self._long_names.has_room(long_bytes(name_bytes))
+        ):
             raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
-        count = len(self._by_connection.get(call.connection, ()))
-        if count >= self._max_per_connection:
-            raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
-        if self.total >= self._max_total:
-            self._end_another(count)
-        self._by_connection.setdefault(call.connection, {})[call] = end, name_bytes
+        self._by_connection[call.connection] = count + 1
         self.total += 1
-        self._long_names.used += name_bytes
+        self._pool.used += limits.WAITING_CALL_BYTES
+        self._long_names.used += long_bytes(name_bytes)
 
-    def _end_another(self, count: int) -> None:
-        """End a call of the connection with the most calls, for a connection that has ``count``.
-
-        Raises:
-            EtcdError: ERR_REQUEST_TOO_MANY_REQUESTS: no connection has clearly more.
-        """
-        most = max(self._by_connection.values(), key=len)
-        if len(most) < count + 2:
-            raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
-        call, (end, _) = next(reversed(most.items()))
-        self._leave(call)
-        end(errors.ERR_REQUEST_TOO_MANY_REQUESTS())
-
-    def _leave(self, call: UnaryCall | StreamCall) -> None:
-        """Stop counting a call. Does nothing if it was ended for another one."""
-        calls = self._by_connection.get(call.connection, {})
-        entered = calls.pop(call, None)
-        if entered is not None:
-            self.total -= 1
-            self._long_names.used -= entered[1]
-            if not calls:
-                del self._by_connection[call.connection]
+    def _leave(self, call: UnaryCall | StreamCall, name_bytes: int) -> None:
+        if count := self._by_connection.pop(call.connection) - 1:
+            self._by_connection[call.connection] = count
+        self.total -= 1
+        self._pool.used -= limits.WAITING_CALL_BYTES
+        self._long_names.used -= long_bytes(name_bytes)
 
     def start(
         self,
@@ -130,7 +107,7 @@ class BlockingCalls:
         try:
             if self._stopped:
                 raise errors.ERR_STOPPED
-            self._enter(call, end, name_bytes)
+            self._enter(call, name_bytes)
         except EtcdError:
             answer.close()
             raise
@@ -143,7 +120,7 @@ class BlockingCalls:
                 call.reply(answer)
 
         def done(task: asyncio.Task[bytes]) -> None:
-            self._leave(call)
+            self._leave(call, name_bytes)
             del self._tasks[call]
             answer.close()  # it has not begun if the task was cancelled at once
             if entry is not None:

@@ -1,42 +1,104 @@
-"""Limits the waiting puts with ``ignore_value``.
+"""Limits the proposed puts with ``ignore_value``. Further ones wait for their turn.
 
 Such a put is short, but it stores the key's value again. The quota is checked before a request is proposed,
-so it cannot count that value. Thousands of waiting puts could fill the disks of all members.
+so it cannot count that value. Thousands of proposed puts could fill the disks of all members.
 """
 
-from typing import Final, final
+from collections import deque
+from typing import Final, NamedTuple, final
 
-from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
-from kvorum.server.propose import Done, Propose
+from kvorum import errors
+from kvorum.base import limits
+from kvorum.net.grpc.server import UnaryCall
+from kvorum.runtime.memory import Pool
+from kvorum.runtime.tasks import lanes
+from kvorum.server.propose import Done
+from kvorum.server.proposer import Quota
 from kvorum.server.timed_out import TimedOutProposals, is_timeout
 from kvorum.state.apply.applier import Result
 
 _ALLOWED_BYTES: Final = 1 << 30
-"""What the waiting puts may add if each keeps a value of the largest size, unless the quota is larger."""
+"""What the proposed puts may add if each keeps a value of the largest size, unless the quota is larger."""
 _ALLOWED_PUTS: Final = 64
-"""So many may wait, however large values may be."""
+"""So many may be proposed, however large values may be."""
+_PUT_BYTES: Final = 400
+"""The memory of a parsed put, without its key."""
+
+
+class _Write(NamedTuple):
+    call: UnaryCall
+    puts: int
+    number: int
+    body: bytes
+    done: Done
+    parsed: object
+    user: bytes
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of the call, with its request in both forms."""
+        return limits.WAITING_CALL_BYTES + 2 * len(self.body) + self.puts * _PUT_BYTES
 
 
 @final
 class ValueKeepingPuts:
-    """Counts the puts with ``ignore_value`` that this member has proposed and not yet applied."""
+    """Counts the puts with ``ignore_value`` that this member has proposed and not yet applied.
+
+    Invariant: while writes wait, a proposal awaits its result or ``_continue`` is scheduled.
+    """
 
     def __init__(
-        self, timed_out: TimedOutProposals, propose: Propose, quota_bytes: int, max_request_bytes: int
+        self, timed_out: TimedOutProposals, quota: Quota, pool: Pool, max_request_bytes: int
     ) -> None:
-        self._propose: Final = propose
-        self._quota_bytes: Final = quota_bytes
-        largest_values = max(self._quota_bytes, _ALLOWED_BYTES) // max(max_request_bytes, 1)
+        self._quota: Final = quota
+        self._pool: Final = pool
+        largest_values = max(quota.limit_bytes, _ALLOWED_BYTES) // max(max_request_bytes, 1)
         self._max_puts: Final = max(largest_values, _ALLOWED_PUTS)
         self._puts = 0
         self._timed_out: Final = timed_out
+        self._waiting: Final[deque[_Write]] = deque()
 
-    def propose(self, puts: int, number: int, body: bytes, done: Done, parsed: object, user: bytes) -> None:
-        """Propose a request with this many such puts, like ``Proposer``. One request always passes."""
-        most = self._max_puts if puts == 1 else self._max_puts // 2  # a few transactions must not take all
-        waiting = self._puts + self._timed_out.total
-        if waiting and waiting + puts > most and self._quota_bytes:
-            raise ERR_REQUEST_TOO_MANY_REQUESTS
+    def propose(
+        self, call: UnaryCall, puts: int, number: int, body: bytes, done: Done, parsed: object, user: bytes
+    ) -> None:
+        """Propose a request with this many such puts, like ``Proposer``, or let it wait."""
+        write = _Write(call, puts, number, body, done, parsed, user)
+        if not self._waiting and self._fits(puts):
+            self._propose_now(write)
+        elif self._pool.has_room(write.memory_bytes):
+            self._pool.used += write.memory_bytes
+            self._waiting.append(write)
+            lanes().requests.later(self, self._continue)
+        else:
+            raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
+
+    def _fits(self, puts: int) -> bool:
+        """Return whether so many more puts may be proposed. One request always fits."""
+        proposed = self._puts + self._timed_out.total
+        return not proposed or proposed + puts <= self._max_puts or not self._quota.limit_bytes
+
+    def _continue(self) -> bool:
+        """Propose or refuse the oldest waiting write. Returns False if there is none, or it must wait on."""
+        if not self._waiting or (self._puts and not self._fits(self._waiting[0].puts)):
+            return False
+        write, quota = self._waiting.popleft(), self._quota
+        self._pool.used -= write.memory_bytes
+        try:
+            if write.call.cancelled or quota.proposer.is_stopped:
+                raise errors.ERR_STOPPED
+            if not quota.has_room_for(len(write.body)):
+                raise errors.ERR_NO_SPACE
+            # Earlier puts may have timed out, or have filled a quota for which a compaction is due.
+            if not self._fits(write.puts) or not quota.store.backend.has_room_for(1, quota.limit_bytes):
+                raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
+            self._propose_now(write)
+        except errors.EtcdError as error:
+            errors.drop_frames(error)
+            write.done(Result(0, b"", error))
+        return True
+
+    def _propose_now(self, write: _Write) -> None:
+        puts, done = write.puts, write.done
 
         def applied(result: Result) -> None:
             nonlocal puts
@@ -44,7 +106,9 @@ class ValueKeepingPuts:
             if is_timeout(result.error):
                 self._timed_out.add(puts)
             puts = 0  # this is called again if ``done`` raises
+            if self._waiting:
+                lanes().requests.later(self, self._continue)
             done(result)
 
-        self._propose(number, body, applied, parsed, user)
+        self._quota.proposer.propose(write.number, write.body, applied, write.parsed, write.user)
         self._puts += puts

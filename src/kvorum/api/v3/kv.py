@@ -25,6 +25,7 @@ from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.parsed_request import ParsedRequest
 from kvorum.proto.rpc_pb2 import CompactionRequest
+from kvorum.runtime.memory import Pool
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.propose import Done
 from kvorum.server.reads.reader import Reader
@@ -52,6 +53,7 @@ class KvService:
         reader: Reader,
         cluster: Cluster,
         background_jobs: BackgroundJobs,
+        waiting_calls: Pool,
         max_txn_ops: int,
         max_request_bytes: int,
     ) -> None:
@@ -69,9 +71,7 @@ class KvService:
             gate=gate, responder=responder, reader=reader, chunk_bytes=max_request_bytes
         )
         timed_out = TimedOutProposals(writes.proposer.position, reader.linearizable)
-        self._kept_values: Final = ValueKeepingPuts(
-            timed_out, writes.proposer.propose, writes.quota.limit_bytes, max_request_bytes
-        )
+        self._kept_values: Final = ValueKeepingPuts(timed_out, writes.quota, waiting_calls, max_request_bytes)
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
@@ -95,7 +95,9 @@ class KvService:
         kv_checks.check_put(request)
         if not self._writes.quota.has_room_for(request.cost_bytes):
             raise errors.ERR_NO_SPACE
-        through: Propose | None = partial(self._kept_values.propose, 1) if request.ignore_value else None
+        through: Propose | None = (
+            partial(self._kept_values.propose, call, 1) if request.ignore_value else None
+        )
         if self._writes.quota.delay is not None:
             through = self._within_quota(call, request, through)
         self._writes.propose_body(
@@ -129,7 +131,9 @@ class KvService:
             parsed, call.parsed = body, ParsedRequest(body)  # thousands may wait for one
         if self._cluster.version in LENIENT_VERSIONS:
             body = for_lenient_members(body, request)
-        through: Propose | None = partial(self._kept_values.propose, kept_values) if kept_values else None
+        through: Propose | None = (
+            partial(self._kept_values.propose, call, kept_values) if kept_values else None
+        )
         if request.returned >= MANY_KEYS:
             through = self._with_space(call, request, through)
         if self._writes.quota.delay is not None:

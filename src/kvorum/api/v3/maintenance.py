@@ -50,6 +50,7 @@ BLOB_BYTES: Final = 32 * 1024
 """Data in one response of ``Maintenance.Snapshot`` (etcd ``v3rpc/maintenance.go``:
 ``snapshotSendBufferSize``)."""
 
+_ROOM_POLL_SECONDS: Final = 0.25
 _SNAPSHOT_FAILED: Final = "failed to send a database snapshot to a client"
 _KNOWN_ALARMS: Final = (None, "3.0.0", "3.4.0", "3.5.0")
 """Cluster versions with members of etcd 3.5, which panic at an alarm of an unknown type, at every start.
@@ -144,7 +145,7 @@ class MaintenanceService:
     log: Logger
     leader_transfer: LeaderTransfer | None
     snapshots: SnapshotSource | None
-    _downloads: set[_Download] = field(default_factory=set)
+    _downloads: list[_Download] = field(default_factory=list)
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
@@ -198,8 +199,8 @@ class MaintenanceService:
     async def snapshot(self, snapshots: SnapshotSource, call: StreamCall) -> None:
         """Send the database as a bbolt file, followed by its SHA-256 in the last blob, as etcd does."""
         parse_streamed(SnapshotRequest, await only_request(call))
-        if snapshots.is_full:
-            await self._end_slow_downloads()
+        while snapshots.is_full:
+            await self._make_room()
         self.gate.check_root(call)  # the client may have sent its request long after it opened the stream
         try:
             outgoing = await snapshots.open()
@@ -207,7 +208,7 @@ class MaintenanceService:
             self.log.warn(_SNAPSHOT_FAILED, error=error, client=call.peer)
             raise EtcdError(UNKNOWN, str(error)) from None
         download = _Download(call)
-        self._downloads.add(download)
+        self._downloads.append(download)
         version = self.cluster.storage_version
         try:
             digest = hashlib.sha256()
@@ -228,14 +229,12 @@ class MaintenanceService:
             self._downloads.remove(download)
             outgoing.close()
 
-    async def _end_slow_downloads(self) -> None:
-        """End the downloads whose clients read too slowly, so that another client can begin one."""
-        slow = [download.call for download in self._downloads if download.is_slow()]
-        tasks = [call.task for call in slow if call.task is not None]
-        for call in slow:
-            call.close(RESOURCE_EXHAUSTED, "etcdserver: the snapshot was read too slowly")
-        if tasks:
-            await asyncio.wait(tasks)
+    async def _make_room(self) -> None:
+        """End the oldest download whose client reads too slowly, if there is one, and wait for a moment."""
+        slow = next((download.call for download in self._downloads if download.is_slow()), None)
+        if slow is not None:
+            slow.close(RESOURCE_EXHAUSTED, "etcdserver: the snapshot was read too slowly")
+        await asyncio.sleep(_ROOM_POLL_SECONDS)
 
     def move_leader(self, leader_transfer: LeaderTransfer, call: UnaryCall, body: bytes) -> None:
         """Transfer leadership. Answers when the other member leads, without a header, as in etcd."""

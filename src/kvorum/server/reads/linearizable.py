@@ -153,7 +153,7 @@ class LinearizableReads:
         many reads wait already, ``read(error)`` is called at once.
         """
         size = request_bytes + _CALL_BYTES
-        if self.pool.used + size > self.pool.limit:
+        if self.pool.used + size > self.pool.limit and not self.pool.has_room(size):
             self._fail([read], errors.ERR_REQUEST_TOO_MANY_REQUESTS())
             return
         self.pool.used += size

@@ -760,9 +760,10 @@ class WatchHub:
 
     def release(self, message: LongResponse) -> None:
         """Subtract a long response that leaves its queue."""
-        was_full = self.is_full
-        self.memory.watch_events.unshare(message.events)
-        if was_full and not self.is_full:
+        pool = self.memory.watch_events
+        was_above_share = pool.used > pool.limit
+        pool.unshare(message.events)
+        if was_above_share and not self.is_full:
             self.on_unsynced()
 
     def queue_bound(self) -> int:

@@ -13,7 +13,6 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum import errors
-from kvorum.base.limits import MAX_WATCHERS_PER_STREAM
 from kvorum.proto.rpc_pb2 import WatchCreateRequest
 from kvorum.runtime import failpoint
 from kvorum.state.watch import response
@@ -174,10 +173,8 @@ class WatchStream:
         """Return whether the limits allow another watch."""
         pool, size = self._hub.memory.watchers, _memory_of(key, end)
         is_assured = not self.watchers or pool.owners.get(self._client, 0) + size <= _ASSURED_BYTES
-        return (
-            len(self.watchers) < MAX_WATCHERS_PER_STREAM
-            and self._hub.memory.long_keys.has_room(long_size(key, end))
-            and (is_assured or pool.has_room(size))
+        return self._hub.memory.long_keys.has_room(long_size(key, end)) and (
+            is_assured or pool.has_room(size)
         )
 
     def _find_free_id(self) -> bool:

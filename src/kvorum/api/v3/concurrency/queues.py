@@ -130,7 +130,7 @@ class Queues:
         """Note that a call is answered: its client has the lock with a key."""
         place.is_new = False
         self._granted[place.create_revision] = None
-        if len(self._granted) > limits.MAX_WAITING_CALLS:
+        if len(self._granted) > limits.TRACKED_LOCK_KEYS:
             del self._granted[next(iter(self._granted))]
 
     def exit(self, place: _Place, *, delete: bool) -> None:
@@ -187,7 +187,7 @@ class Queues:
 
     def _start_search(self, place: _Place) -> None:
         """Look for an older key in the background. If too many keys need that, this one stays."""
-        if self._searched_keys >= limits.MAX_WAITING_CALLS:
+        if self._searched_keys >= limits.TRACKED_LOCK_KEYS:
             self._forget(place)
             return
         self._searched_keys += 1

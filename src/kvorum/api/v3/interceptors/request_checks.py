@@ -80,7 +80,8 @@ class RequestChecks(Interceptor):
             except TokenNotAppliedError as early:  # the handler runs after the token's entry is applied
                 call.parsed = ParsedRequest(message)  # only the bytes are counted meanwhile
                 again = partial(self._check_again, call, message)
-                self._gate.when_applied(early.index, partial(call.run_deferred, again), len(message))
+                size = len(message) + call.request.text_bytes()
+                self._gate.when_applied(early.index, partial(call.run_deferred, again), size)
                 return False
         return True
 
@@ -105,7 +106,8 @@ class RequestChecks(Interceptor):
             try:
                 self._gate.check(self._rule, call)
             except TokenNotAppliedError as early:
-                self._gate.when_applied(early.index, partial(call.start, self._check_stream_again))
+                size = call.request.text_bytes()
+                self._gate.when_applied(early.index, partial(call.start, self._check_stream_again), size)
                 return None
             except EtcdError:
                 if self._rule != STREAM_KEYS:
