@@ -10,6 +10,7 @@ from pathlib import Path
 import grpc
 import pytest
 
+from kvorum.base import limits
 from kvorum.base.urls import parse_url
 from kvorum.net.grpc.server import GrpcServer, UnaryCall
 from kvorum.net.http1.server import HttpServer
@@ -149,15 +150,6 @@ def test_invalid_addresses(url: str, text: str) -> None:
     assert str(error.value) == text
 
 
-def test_a_silent_connection_is_dropped() -> None:
-    with serving(routes, listener_options={"first_bytes_seconds": 0.2}) as server:
-        with server.connect() as silent, server.connect() as half:
-            half.sendall(b"PRI * HT")
-            assert read_all(silent) == b""
-            assert read_all(half) == b""
-        assert server.thread.call(server.listener.statistics).dropped_silent == 2
-
-
 def test_of_too_many_silent_connections_the_oldest_is_dropped() -> None:
     with serving(routes, listener_options={"silent_connections": 4}) as server:
         clients = [server.connect() for _ in range(5)]
@@ -167,7 +159,9 @@ def test_of_too_many_silent_connections_the_oldest_is_dropped() -> None:
             client.close()
 
 
-def test_connections_beyond_the_bound_wait_until_another_closes() -> None:
+def test_connections_beyond_the_bound_wait_until_another_closes(monkeypatch) -> None:
+    for name in ("UNUSED_CONNECTION_SECONDS", "QUIET_CONNECTION_SECONDS"):
+        monkeypatch.setattr(limits, name, 3600)
     with serving(routes, listener_options={"max_connections": 2}) as server:
         first, second, third = (server.connect() for _ in range(3))
         server.wait_until(lambda: server.listener.statistics().connections == 2)
@@ -184,7 +178,9 @@ def test_connections_beyond_the_bound_wait_until_another_closes() -> None:
             client.close()
 
 
-def test_accepting_pauses_while_descriptors_have_run_out() -> None:
+def test_accepting_pauses_while_descriptors_have_run_out(monkeypatch) -> None:
+    for name in ("UNUSED_CONNECTION_SECONDS", "QUIET_CONNECTION_SECONDS"):
+        monkeypatch.setattr(limits, name, 3600)
     with serving(routes) as server, server.connect() as established:
         established.sendall(b"G")
         server.wait_until(lambda: len(server.http.connections) == 1)

@@ -164,6 +164,20 @@ def test_clients_wait_while_the_gateway_has_no_descriptors(
             echo.accept()[0].close()
 
 
+def test_silent_connections_give_their_places_to_new_ones(echo, tmp_path):
+    limited = Program("kvorum", ("sh", "-c", 'ulimit -n 60; exec "$@"', "sh", *kvorum().command))
+    echo.settimeout(30)
+    with gateway(limited, tmp_path, f"127.0.0.1:{echo.getsockname()[1]}") as address, ExitStack() as stack:
+        host, port = address.split(":")
+        pairs = []
+        for number in range(20):
+            near = stack.enter_context(socket.create_connection((host, int(port)), 30))
+            pairs.append((near, stack.enter_context(echo.accept()[0])))
+            pairs[0][0].sendall(bytes([number]))
+            assert pairs[0][1].recv(1) == bytes([number])
+        assert pairs[1][0].recv(1) == b""
+
+
 def test_a_client_without_an_endpoint_is_closed(tmp_path: Path) -> None:
     with gateway(kvorum(), tmp_path, f"127.0.0.1:{free_port()}") as address:
         host, port = address.split(":")

@@ -86,8 +86,13 @@ streams and, while those are down, four POSTs (etcd limits each port separately,
 all descriptors)."""
 ACCEPT_PAUSE_SECONDS: Final = 0.25
 """Pause after an accept that failed for lack of descriptors or memory (Go: 5 ms growing to 1 s)."""
-FIRST_BYTES_SECONDS: Final = 10.0
-"""Longest wait for those first bytes (etcd: no bound, its cmux waits forever)."""
+UNUSED_CONNECTION_SECONDS: Final = 0.2
+"""A connection without a request may be closed to make room after this much silence. It is less than
+ACCEPT_PAUSE_SECONDS, so that a client behind a flood of them is not refused."""
+QUIET_CONNECTION_SECONDS: Final = 3.0
+"""The same for a connection that has had a request. A busy client is not closed between two of them."""
+QUIET_CONNECTIONS_BYTES: Final = 1024 * 1024 * 1024
+"""The memory for the quiet connections of a proxy, which has no budget (etcd: no bound)."""
 CERTIFICATE_WARNING_DAYS: Final = 21
 """Tools renew a certificate of 90 days when 30 are left. With fewer days, the renewal has failed."""
 CERTIFICATE_ACTION_DAYS: Final = 7
@@ -99,20 +104,23 @@ CERTIFICATE_ACTION_SHARE: Final = 1 / 12
 TLS_HANDSHAKE_SECONDS: Final = 10.0
 """Longest TLS handshake, from the accepted connection to the verified certificate (etcd
 ``tlsHandshakeTimeout``, since the fix for GHSA-6vch-q96h-7gc3). A member that dials waits as long."""
+GRPC_TLS_HANDSHAKE_SECONDS: Final = 120.0
+"""The same on a port that serves only gRPC, where etcd leaves the handshake to grpc-go."""
 HTTP1_HEADER_BYTES: Final = 128 * 1024
 """Size of the request line and all headers. Go accepts 1 MiB, but no etcd client needs a tenth of this bound,
 and an attacker can make the server hold unfinished requests."""
 HTTP1_BODY_BYTES: Final = 4 * 1024 * 1024
 """Largest body if the route sets no bound: MAX_REQUEST_BYTES and its overhead as base64 in JSON."""
 HTTP1_REQUEST_SECONDS: Final = 30.0
-"""Longest time from a request's first byte to its last; for a streamed body, between two pieces (etcd: five
-minutes for peers, no bound for clients)."""
+"""Longest time from the first byte of a request to its last, on the peer port and for the console. For a
+streamed body, it is the time between two pieces (etcd: five minutes for peers)."""
 HTTP1_PROGRESS_BYTES: Final = 256 * 1024
 """That time begins again after each such part of a body. Single bytes must not keep a request in memory."""
-HTTP1_IDLE_SECONDS: Final = 300.0
-"""Longest time a kept-alive connection stays open without a request (etcd: no bound; Go's client: 90 s)."""
 HTTP1_STALL_SECONDS: Final = 60.0
-"""Longest time a client may read nothing of its response before the connection is closed."""
+"""Longest time for which a connection there may be idle, or read nothing of its response."""
+HTTP1_UNREAD_INPUT_SECONDS: Final = 60.0
+"""Longest time for which a connection is not read because too much waits behind a long poll. The server would
+not notice that its client has closed it."""
 HTTP1_LINGER_SECONDS: Final = 1.0
 """How long the rest of a refused request is read and discarded. Without that, a TCP reset could destroy the
 response before the client reads it (Go: 0.5 s)."""
@@ -166,9 +174,6 @@ RESET_CREDIT: Final = 4096
 their responses, all at once."""
 MAX_SEND_BYTES: Final = (1 << 31) - 1
 """The largest message sent (etcd ``v3rpc/grpc.go``: ``maxSendBytes``, which is also the clients' bound)."""
-UNFINISHED_REQUEST_SECONDS: Final = 60.0
-"""An incomplete header block or unary request is ended with RST_STREAM or GOAWAY after one to two times this
-long. 2 MiB in 60 s is 35 KiB/s."""
 MAX_PING_STRIKES: Final = 2
 """grpc-go ``maxPingStrikes``: the next strike ends the connection with GOAWAY "too_many_pings"."""
 

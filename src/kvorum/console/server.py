@@ -32,7 +32,7 @@ from kvorum.console.calls import Answer, CallArguments, ConsoleError, console_er
 from kvorum.console.clusters import PageCall, ShownCluster
 from kvorum.console.tickets import WriteTickets
 from kvorum.diagnosis import member_http
-from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.server import timed_server
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
 from kvorum.runtime.system import kept_files
 from kvorum.telemetry.logging import Logger
@@ -73,7 +73,7 @@ class ConsoleServer:
         self._certificate_endpoint: Final = certificate_endpoint
         self._clusters: Final = {cluster.name: cluster for cluster in clusters}
         self.access_key: Final = access_key
-        self.http: Final = HttpServer(Logger([_Stderr()]), gate=self._check)
+        self.http: Final = timed_server(Logger([_Stderr()]), gate=self._check)
         self._tickets: Final = WriteTickets()
         self._add_files()
         self._add_call("ticket", self._issue_ticket)

@@ -15,7 +15,7 @@ from kvorum.config.settings import Config
 from kvorum.member.security import Security
 from kvorum.net.connection_limit import ConnectionLimit
 from kvorum.net.grpc.server import GrpcOptions, GrpcServer
-from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.server import HttpServer, timed_server
 from kvorum.net.listener import Listener
 from kvorum.net.overflow import overflow_listener, probe_server
 from kvorum.net.tls.handshake_queue import ServerTls
@@ -54,7 +54,7 @@ class Ports:
             log, gate=gate, buffered=Pool(METRICS_BUFFERED_BYTES), unsent=memory.responses
         )
         """No client services on the metrics port: scrapers must not be able to read keys."""
-        self.peer_http: Final = HttpServer(log, gate=refuse_browsers)
+        self.peer_http: Final = timed_server(log, gate=refuse_browsers)
         """For other members. Its buffers are outside the budget, so that clients cannot take their room."""
         options = GrpcOptions(
             max_message_bytes=config.max_request_bytes + limits.GRPC_OVERHEAD_BYTES,
@@ -72,7 +72,7 @@ class Ports:
         """For clients."""
         # Like etcd, answer gRPC on the peer port, too. Its clients must not use up the other members' share.
         self._peer_grpc: Final = GrpcServer(options, alike=self.grpc, allows_origin=browsers.allows)
-        self.connection_limit: Final = ConnectionLimit()
+        self.connection_limit: Final = ConnectionLimit(quiet_bytes=memory.total // 2)
         self._overflows: Final = {http: probe_server(log, gate) for http in (self.http, self.metrics_http)}
         self.probed: Final = (*self._overflows, *self._overflows.values())
         """The servers that need the routes of probes and metrics."""
@@ -228,6 +228,9 @@ class Ports:
             tls=tls,
             bound=self.connection_limit,
             for_peers=for_peers,
+            handshake_seconds=limits.GRPC_TLS_HANDSHAKE_SECONDS
+            if only_grpc
+            else limits.TLS_HANDSHAKE_SECONDS,
             reuse_port=self._config.socket_reuse_port,
             only_grpc=only_grpc,
             overflow=None if probes is None else overflow_listener(self._log, probes, tls),

@@ -1,18 +1,74 @@
-"""A limit on open connections: all ports and files of a process share its file descriptors."""
+"""A limit on open connections: all ports and files of a process share its file descriptors.
 
-import resource
-from collections.abc import Callable
-from typing import Final, final
+A connection is *quiet* while the server only waits for its client: to send a request or the rest of one, or
+to read a response. It may stay so for any time, and is closed only if descriptors or memory run short.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from math import inf
+from operator import itemgetter
+from typing import Final, Protocol, TypeAlias, final
 
 from kvorum.base import limits
+from kvorum.telemetry.closed_connections import count_closed
 
 _PEER_SHARES: Final = 20
 """With 1,024 descriptors a twentieth is 43, enough for six other members to connect anew."""
 _LEAST_PEER_SHARE: Final = 16
+_CLOSED_SHARES: Final = 64
+"""One search closes this part of all connections, so that not every new connection needs a search."""
+_CLOSED_AT_ONCE: Final = 256
+_SEARCH_PAUSE_SECONDS: Final = 0.05
+_MEMORY_CHECK_SECONDS: Final = 1.0
+
+SILENT_BYTES: Final = 2 * 1024
+"""The memory of a connection that has no protocol yet."""
+PLAIN_BYTES: Final = 12 * 1024
+"""That of an idle connection, without the requests and responses that the pools count."""
+TLS_BYTES: Final = 40 * 1024
+"""The same with TLS."""
+
+
+class QuietConnection(Protocol):
+    """A connection that may be quiet."""
+
+    def quiet_since(self) -> float:
+        """Return the loop's time of its last progress, or infinity if it is not quiet."""
+
+    def is_used(self) -> bool:
+        """Return whether it has had a request."""
+
+    def idle_bytes(self) -> int:
+        """Return an estimate of its memory."""
+
+    def evict(self) -> None:
+        """Close it at once. It is then no longer quiet."""
+
+
+_Quiet: TypeAlias = list[tuple[float, QuietConnection]]
+
+
+def by_age(connections: Iterable[QuietConnection]) -> _Quiet:
+    """Return the quiet connections with their times, the oldest first."""
+    return sorted(
+        ((since, one) for one in connections if (since := one.quiet_since()) < inf), key=itemgetter(0)
+    )
+
+
+def _victims(quiet: _Quiet, now: float, *, is_urgent: bool) -> list[QuietConnection]:
+    """Return the connections to close next. A flood of unused ones must not displace the others."""
+    unused = [(since, one) for since, one in quiet if not one.is_used()]
+    found = [one for since, one in unused if now - since >= limits.UNUSED_CONNECTION_SECONDS]
+    if not found and (is_urgent or not unused):
+        found = [one for since, one in quiet if now - since >= limits.QUIET_CONNECTION_SECONDS]
+    return found[:_CLOSED_AT_ONCE]
 
 
 def raise_descriptor_limit() -> None:
     """Raise the soft limit of open files to the hard limit, as Go's runtime does at start."""
+    import resource  # Windows lacks it
+
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard:
         try:
@@ -23,6 +79,8 @@ def raise_descriptor_limit() -> None:
 
 def connections_allowed() -> int:
     """Return how many connections the process may hold: its file descriptors less the reserve."""
+    import resource
+
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:
         return 1 << 20
@@ -41,18 +99,25 @@ class ConnectionLimit:
     Listeners for clients leave a share free for other members, so that clients cannot cut a member off.
     """
 
-    def __init__(self, maximum: int | None = None) -> None:
-        """``maximum``: by default what the limit of open files allows."""
+    def __init__(self, maximum: int | None = None, quiet_bytes: int = limits.QUIET_CONNECTIONS_BYTES) -> None:
+        """``maximum`` defaults to what the open files allow. Quiet connections may take ``quiet_bytes``."""
         self.maximum: Final = maximum or connections_allowed()
         self.for_clients: Final = self.maximum - _peer_share(self.maximum)
         """With so many connections open on all ports, only other members are admitted."""
         self.on_full: Callable[[], None] = lambda: None
         """Called when a connection has found no room."""
         self._counts: Final[list[Callable[[], int]]] = []
+        self._sources: Final[list[Callable[[], Iterable[QuietConnection]]]] = []
+        self._quiet_bytes: Final = quiet_bytes
+        self._search_at = -inf
+        self._will_check_memory = False
 
-    def add(self, count: Callable[[], int]) -> None:
-        """Include a listener; ``count`` returns the number of its connections."""
+    def add(
+        self, count: Callable[[], int], closable: Callable[[], Iterable[QuietConnection]] = tuple
+    ) -> None:
+        """Include a listener: the number of its connections, and those that may be closed while quiet."""
         self._counts.append(count)
+        self._sources.append(closable)
 
     @property
     def used(self) -> int:
@@ -62,3 +127,43 @@ class ConnectionLimit:
     def has_room(self, *, for_peers: bool) -> bool:
         """Return whether one more connection may be accepted."""
         return self.used < (self.maximum if for_peers else self.for_clients)
+
+    def make_room(self, *, is_urgent: bool = True) -> bool:
+        """Close some quiet connections, and return whether there were any. The room is free in the next turn.
+
+        Unless it ``is_urgent``, used connections are spared while there are new ones that may stay silent.
+        """
+        now = asyncio.get_running_loop().time()
+        if now < self._search_at:
+            return False
+        victims = _victims(self._quiet(), now, is_urgent=is_urgent)
+        for connection in victims[: 1 + self.used // _CLOSED_SHARES]:
+            count_closed("open_files")
+            connection.evict()
+        if not victims:
+            self._search_at = now + _SEARCH_PAUSE_SECONDS
+        return bool(victims)
+
+    def check_memory_soon(self, seconds: float = _MEMORY_CHECK_SECONDS) -> None:
+        """Schedule one check of the quiet connections' memory, if there are enough to exceed it."""
+        if not self._will_check_memory and self.used * TLS_BYTES > self._quiet_bytes:
+            self._will_check_memory = True
+            asyncio.get_running_loop().call_later(seconds, self._check_memory)
+
+    def _check_memory(self) -> None:
+        self._will_check_memory = False
+        quiet = self._quiet()
+        excess = sum(one.idle_bytes() for _, one in quiet) - self._quiet_bytes
+        if excess <= 0:
+            return
+        victims = _victims(quiet, asyncio.get_running_loop().time(), is_urgent=True)
+        for connection in victims:
+            excess -= connection.idle_bytes()
+            count_closed("memory")
+            connection.evict()
+            if excess <= 0:
+                return
+        self.check_memory_soon(_SEARCH_PAUSE_SECONDS if victims else _MEMORY_CHECK_SECONDS)
+
+    def _quiet(self) -> _Quiet:
+        return by_age(one for source in self._sources for one in source())

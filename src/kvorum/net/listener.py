@@ -7,7 +7,7 @@ does not use the event loop's server, which does not offer three things:
   If that lasts, a member passes them to an overflow that answers probes (``overflow.py``).
   They also wait there while TLS handshakes are behind.
 * When an accept fails because descriptors or memory run out, accepting pauses before it is tried again.
-* A connection that sends nothing is dropped.
+* At the bound, quiet connections give their places to new ones (``connection_limit.py``).
 
 `ProtocolDetector` is the first protocol of a connection. It chooses HTTP/2 if ALPN agreed on it or the first
 bytes are its preface (prior knowledge, RFC 9113 section 3.3), else HTTP/1.1. The chosen protocol takes over
@@ -18,24 +18,25 @@ import asyncio
 import errno
 import socket
 import ssl
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final, Protocol, cast, final
 
 from kvorum.base import limits
 from kvorum.base.urls import Url
-from kvorum.net.connection_limit import ConnectionLimit
+from kvorum.net.connection_limit import SILENT_BYTES, TLS_BYTES, ConnectionLimit, QuietConnection
 from kvorum.net.grpc.protocol import GrpcProtocol
 from kvorum.net.host_names import handing_over
-from kvorum.net.sockets import ANY_IPV4, ListenError, ListeningSocket
+from kvorum.net.sockets import ANY_IPV4, ListenError, ListeningSocket, keep_alive, silent_seconds
 from kvorum.net.tls.handshake_queue import HandshakeQueue, PendingHandshake, ServerTls
+from kvorum.telemetry.closed_connections import count_closed, count_lost
 from kvorum.telemetry.logging import Logger
 
 ACCEPTS_AT_ONCE: Final = 64
 """Connections accepted for one event of a socket, so that a burst of new ones does not delay others."""
-HALF_OPEN_CONNECTIONS: Final = 4096
-"""Connections whose protocol, HTTP/2 or HTTP/1.1, is not known yet. Beyond it the oldest one is closed."""
+CONNECTIONS_WITHOUT_HELLO: Final = 4096
+"""Connections of a TLS port whose ClientHello is incomplete. Beyond it the oldest one is closed."""
 _OVERFLOW_PAUSE_SECONDS: Final = 0.02
 """Pause while the overflow has no room. Its connections end within milliseconds, and probes wait."""
 
@@ -52,6 +53,10 @@ class ProtocolServer(Protocol):
     @property
     def sockets(self) -> int:
         """The number of its open connections that the limit counts."""
+
+    @property
+    def connections(self) -> Iterable[QuietConnection]:
+        """Its open connections."""
 
     def protocol(self) -> asyncio.BaseProtocol:
         """Return the protocol object of a new connection."""
@@ -70,8 +75,6 @@ class ListenerStatistics:
     """Connections that have not sent their first bytes."""
     accepted: int
     """Connections accepted since the start."""
-    dropped_silent: int
-    """Connections dropped because they sent nothing for too long, or because too many did."""
     handshakes: int
     """Connections in their TLS handshake."""
     refused: int
@@ -99,8 +102,7 @@ class Listener:
         max_connections: int | None = None,
         bound: ConnectionLimit | None = None,
         for_peers: bool = False,
-        silent_connections: int = HALF_OPEN_CONNECTIONS,
-        first_bytes_seconds: float = limits.FIRST_BYTES_SECONDS,
+        silent_connections: int | None = None,
         handshakes: int = limits.MAX_TLS_HANDSHAKES,
         handshake_seconds: float = limits.TLS_HANDSHAKE_SECONDS,
         reuse_port: bool = False,
@@ -118,7 +120,6 @@ class Listener:
             bound: a limit shared with other listeners, instead of ``max_connections``.
             for_peers: whether other members connect here, for whom the shared limit reserves a share.
             silent_connections: bound on connections without first bytes, and on those without a TLS hello.
-            first_bytes_seconds: how long a connection may be silent.
             handshakes: bound on connections in their TLS handshake.
             handshake_seconds: how long a handshake may take.
             reuse_port: ``--socket-reuse-port``.
@@ -128,7 +129,6 @@ class Listener:
         self.only_grpc: Final = only_grpc
         self.http1: Final = http1
         self.http2: Final = http2
-        self.first_bytes_seconds: Final = first_bytes_seconds
         self._logger: Final = logger
         self._handshake_queue: HandshakeQueue | None = None
         if tls is not None:
@@ -138,16 +138,20 @@ class Listener:
                 logger,
                 self._first_bytes,
                 on_room=self._watch_sockets,
-                silent_bound=silent_connections,
+                silent_bound=silent_connections or CONNECTIONS_WITHOUT_HELLO,
                 for_peers=for_peers,
                 bound=handshakes,
                 seconds=handshake_seconds,
             )
         self._bound: Final = bound or ConnectionLimit(max_connections)
-        self._bound.add(lambda: self.connections)
+        self._bound.add(lambda: self.connections, self._closable)
+        self._is_peer_port: Final = for_peers
         # A listener may use all of a limit that it does not share.
         self._for_peers: Final = for_peers or bound is None
         self._overflow: Final = overflow
+        self._overflow_of: Listener | None = None
+        if overflow is not None:
+            overflow._overflow_of = self
         self._full_since: float | None = None
         """Since when connections have waited for room, without the kernel's queue becoming empty."""
         self._silent_bound: Final = silent_connections
@@ -158,9 +162,7 @@ class Listener:
         self.is_accepting = False
         self._is_diverted = False
         self._accept_timer: asyncio.TimerHandle | None = None
-        self._sweeper: asyncio.TimerHandle | None = None
         self._accepted = 0
-        self._dropped_silent = 0
         self._accept_failures = 0
 
     def bind(self, urls: Sequence[Url]) -> list[Url]:
@@ -188,6 +190,8 @@ class Listener:
                     only_ipv4 = not url.is_unix and url.host == ANY_IPV4 and url.port in ipv6_ports
                     shared = ListeningSocket(url, reuse_port=self._reuse_port, only_ipv4=only_ipv4)
                     bound.append(shared)
+                    if self._is_peer_port and not url.is_unix:
+                        keep_alive(shared.socket)
                     by_address[shared.url.address] = shared
                 shared.secure = shared.secure or url.secure
                 shared.plain = shared.plain or not url.secure
@@ -202,7 +206,7 @@ class Listener:
     def start(self, *, only_overflow: bool = False) -> None:
         """Start to accept. Connections since `bind` have waited in the kernel's queue.
 
-        With ``only_overflow``, the overflow gets all connections until the next call.
+        With ``only_overflow``, the overflow gets all connections that speak before the next call.
         """
         self.is_accepting, self._is_diverted = True, only_overflow
         self._watch_sockets()
@@ -250,9 +254,6 @@ class Listener:
         await asyncio.gather(self.http1.shutdown(grace_seconds), self.http2.shutdown(grace_seconds))
         if self._overflow is not None:
             await self._overflow.shutdown(0)
-        if self._sweeper is not None:
-            self._sweeper.cancel()
-            self._sweeper = None
 
     def statistics(self) -> ListenerStatistics:
         """Return the current counters."""
@@ -261,7 +262,6 @@ class Listener:
             connections=self.connections,
             silent=len(self._silent),
             accepted=self._accepted,
-            dropped_silent=self._dropped_silent,
             handshakes=0 if handshake_queue is None else len(handshake_queue.pending),
             refused=0 if handshake_queue is None else handshake_queue.refused,
             accept_failures=self._accept_failures,
@@ -273,6 +273,14 @@ class Listener:
         settled = self.http1.sockets + self.http2.sockets
         handshakes = 0 if self._handshake_queue is None else len(self._handshake_queue.pending)
         return len(self._connecting) + handshakes + len(self._silent) + settled
+
+    def _closable(self) -> Iterator[QuietConnection]:
+        """Yield the connections that may have to make room. Those that other members use do not."""
+        yield from self._silent
+        if self._handshake_queue is not None:
+            yield from self._handshake_queue.pending
+        yield from (one for one in self.http1.connections if not self._is_peer_port or not one.is_used())
+        yield from self.http2.connections
 
     # --- accepting ------------------------------------------------------------------------------------------
 
@@ -299,17 +307,24 @@ class Listener:
             asyncio.get_running_loop().remove_reader(one.socket.fileno())  # until it has room again
             return
         for _ in range(ACCEPTS_AT_ONCE):
-            if not self._accept_one(one, self) or not self._has_room():
+            if not self._accept_one(one, self):
+                return
+            if not self._has_room():
+                if not one.has_waiting():
+                    self._full_since = None
                 return
 
     def _has_room(self) -> bool:
         return self._bound.has_room(for_peers=self._for_peers)
 
     def _accept_beyond_limit(self, one: "ListeningSocket") -> None:
-        """Let a connection wait, or pass it to the overflow."""
+        """Make room for a connection, let it wait, or pass it to the overflow."""
         now = asyncio.get_running_loop().time()
         if self._full_since is None:
             self._full_since = now
+        is_urgent = now - self._full_since >= limits.UNUSED_CONNECTION_SECONDS
+        if self._connecting or self._bound.make_room(is_urgent=is_urgent):
+            return  # the socket is still readable in the next turn
         self._bound.on_full()
         if self._overflow is None or now - self._full_since < limits.CONNECTION_WAIT_SECONDS:
             self._pause_accepting(limits.ACCEPT_PAUSE_SECONDS)
@@ -319,8 +334,9 @@ class Listener:
     def _accept_for_overflow(self, one: "ListeningSocket") -> None:
         """Accept one connection in each turn of the loop, so that a probe is read before any is dropped."""
         if self._overflow is not None and self._overflow._has_room():
-            self._accept_one(one, self._overflow)
-        else:
+            can_wait = not one.secure and self._has_room()  # it may first speak when the member has started
+            self._accept_one(one, self if can_wait else self._overflow)
+        elif self._overflow is None or not self._overflow._bound.make_room():
             self._pause_accepting(_OVERFLOW_PAUSE_SECONDS)
 
     def _accept_one(self, one: "ListeningSocket", receiver: "Listener") -> bool:
@@ -330,6 +346,8 @@ class Listener:
         except OSError as error:
             if error.errno in _NO_RESOURCES:
                 self._accept_failures += 1
+                if self._bound.make_room():
+                    return False
                 self._logger.warn("accept failed", error=error, retry_seconds=limits.ACCEPT_PAUSE_SECONDS)
                 self._pause_accepting(limits.ACCEPT_PAUSE_SECONDS)
                 return False
@@ -353,6 +371,9 @@ class Listener:
         task = loop.create_task(self._connect(loop, connection, accepted))
         connection.setting_up = task
         self._connecting.add(task)
+        if self._full_since is not None:
+            connection.queued_seconds = silent_seconds(accepted)
+        self._bound.check_memory_soon()
         task.add_done_callback(lambda done: self._connected(done, accepted))
 
     def _connected(self, task: asyncio.Task[None], accepted: socket.socket) -> None:
@@ -387,12 +408,21 @@ class Listener:
             connection.abort()
             return
         self._silent[connection] = None
-        if len(self._silent) > self._silent_bound:
-            oldest = next(iter(self._silent))
-            self._drop_silent(oldest)
-        if self._sweeper is None:
-            loop = asyncio.get_running_loop()
-            self._sweeper = loop.call_later(self.first_bytes_seconds, self._sweep, loop)
+        if self._silent_bound is not None and len(self._silent) > self._silent_bound:
+            count_closed("open_files")
+            next(iter(self._silent)).evict()
+
+    def serving(self) -> "Listener":
+        """Return who serves a connection that speaks now, which may be long after it was accepted."""
+        port = self._overflow_of
+        if port is None:
+            return self._overflow if self._is_diverted and self._overflow is not None else self
+        if port._is_diverted:
+            return self
+        if port._has_room():
+            return port
+        count_closed("open_files")
+        return self
 
     def transport_ready(self, connection: "ProtocolDetector | PendingHandshake") -> None:
         """Stop counting a connection in ``_connecting``, because its transport exists."""
@@ -405,34 +435,17 @@ class Listener:
 
     def open_http(self) -> asyncio.Protocol | None:
         """Return the protocol for a request over HTTP/2, which counts as a connection. None: no room."""
-        if self._has_room():
+        if self._has_room() or self._bound.make_room():
             return cast("asyncio.Protocol", self.http1.protocol())
         self._bound.on_full()
         return None if self._overflow is None else self._overflow.open_http()
-
-    def _drop_silent(self, connection: "ProtocolDetector") -> None:
-        self._silent.pop(connection, None)
-        self._dropped_silent += 1
-        connection.abort()
-
-    def _sweep(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Drop the connections that were silent for too long, and schedule the next sweep."""
-        self._sweeper = None
-        now = loop.time()
-        while self._silent:
-            oldest = next(iter(self._silent))
-            due = oldest.since + self.first_bytes_seconds
-            if due > now:
-                self._sweeper = loop.call_at(due, self._sweep, loop)
-                return
-            self._drop_silent(oldest)
 
 
 @final
 class ProtocolDetector(asyncio.Protocol):
     """A new connection whose protocol is not known yet."""
 
-    __slots__ = ("_buffer", "_listener", "_loop", "_transport", "setting_up", "since")
+    __slots__ = ("_buffer", "_listener", "_loop", "_transport", "queued_seconds", "setting_up", "since")
 
     def __init__(self, listener: Listener, loop: asyncio.AbstractEventLoop) -> None:
         self._listener: Final = listener
@@ -441,6 +454,8 @@ class ProtocolDetector(asyncio.Protocol):
         self._buffer = b""
         self.setting_up: asyncio.Task[None] | None = None
         self.since = 0.0
+        self.queued_seconds = 0.0
+        """How long it was silent in the kernel's queue."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Choose the protocol that ALPN agreed on, or wait for the first bytes."""
@@ -449,9 +464,9 @@ class ProtocolDetector(asyncio.Protocol):
         tls = transport.get_extra_info("ssl_object")
         agreed = tls.selected_alpn_protocol() if tls is not None else None
         if agreed == "h2":
-            self._hand_over(self._listener.http2)
+            self._hand_over(is_http2=True)
         elif agreed == "http/1.1":
-            self._hand_over(self._listener.http1)
+            self._hand_over(is_http2=False)
         else:
             self._listener.wait_for_first_bytes(self)
 
@@ -459,12 +474,13 @@ class ProtocolDetector(asyncio.Protocol):
         """Choose HTTP/2 after its preface, and HTTP/1.1 as soon as the bytes differ from it."""
         self._buffer += data
         if self._buffer.startswith(PREFACE):
-            self._hand_over(self._listener.http2)
+            self._hand_over(is_http2=True)
         elif not PREFACE.startswith(self._buffer):
-            self._hand_over(self._listener.http1)
+            self._hand_over(is_http2=False)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Remove the connection, which never chose a protocol."""
+        count_lost(exc)
         self._transport = None
         self._listener.protocol_chosen(self)
 
@@ -473,14 +489,35 @@ class ProtocolDetector(asyncio.Protocol):
         if self._transport is not None:
             self._transport.abort()
 
-    def _hand_over(self, server: ProtocolServer) -> None:
+    def quiet_since(self) -> float:
+        """Return since when the server has only waited for the client, or infinity."""
+        return self.since - self.queued_seconds
+
+    def is_used(self) -> bool:
+        """Return whether the client has sent a request."""
+        return False
+
+    def idle_bytes(self) -> int:
+        """Return an estimate of the memory that no pool counts."""
+        is_tls = self._transport is not None and self._transport.get_extra_info("ssl_object") is not None
+        return TLS_BYTES if is_tls else SILENT_BYTES
+
+    def evict(self) -> None:
+        """Close the connection to make room."""
+        self._listener.protocol_chosen(self)
+        self.abort()
+
+    def _hand_over(self, *, is_http2: bool) -> None:
         transport, listener = self._transport, self._listener
         assert transport is not None
         listener.transport_ready(self)
         listener.protocol_chosen(self)
-        chosen = server.protocol()
-        if isinstance(chosen, GrpcProtocol) and transport.get_extra_info("ssl_object") is not None:
-            chosen.open_http = None if listener.only_grpc else listener.open_http
+        listener = listener.serving()
+        chosen = (listener.http2 if is_http2 else listener.http1).protocol()
+        if isinstance(chosen, GrpcProtocol):
+            chosen.has_socket = True
+            if transport.get_extra_info("ssl_object") is not None and not listener.only_grpc:
+                chosen.open_http = listener.open_http
         transport.set_protocol(chosen)
         chosen.connection_made(transport)
         if self._buffer:

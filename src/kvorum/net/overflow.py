@@ -58,7 +58,6 @@ def overflow_listener(log: Logger, http: HttpServer, tls: ServerTls | None) -> L
         tls=None if tls is None else _without_http2(tls),
         max_connections=limits.PROBE_CONNECTIONS,
         silent_connections=_SILENT_CONNECTIONS,
-        first_bytes_seconds=_STAGE_SECONDS,
         handshake_seconds=_STAGE_SECONDS,
     )
 
@@ -82,6 +81,7 @@ class _NoHttp2(asyncio.Protocol):
     """Stands in for the server of HTTP/2, and closes each connection."""
 
     sockets: Final = 0
+    connections: Final = ()
 
     def protocol(self) -> asyncio.Protocol:
         return self

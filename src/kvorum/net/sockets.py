@@ -7,6 +7,7 @@ address already in use"). The choice between several addresses of a host follows
 import asyncio
 import errno
 import os
+import select
 import socket
 import sys
 from collections.abc import Iterable
@@ -23,12 +24,16 @@ TCP_KEEPALIVE_SECONDS: Final = 30
 that lost power closes nothing. Without this check, a snapshot upload would wait minutes for its response, and
 a listener would keep the connections of such clients for hours or forever."""
 TCP_STALL_SECONDS: Final = 300
-"""Time after which TCP ends a connection whose other side acknowledges nothing (Linux's default: 15 minutes).
-Linux also counts the time in which a reader accepts no data, so it must outlast a watcher's pause."""
+"""Time after which TCP ends a connection whose other side acknowledges nothing."""
+_TCP_RTO_MAX_MS: Final = 44
+"""The longest pause between retransmissions, since Linux 6.15. With TCP_KEEPALIVE_SECONDS, the kernel gives
+up after about that time instead of 15 minutes."""
 _KEEPALIVE_PROBES: Final = 6
 """Checks of an idle connection within that time. With fewer, a lossy link could lose all of them."""
 _BYTES_ACKED: Final = slice(120, 128)
 """The position of ``tcpi_bytes_acked`` in Linux's ``struct tcp_info``."""
+_BYTES_RECEIVED: Final = slice(128, 136)
+_LAST_DATA_RECEIVED_MS: Final = slice(52, 56)
 
 ANY_IPV4: Final = "0.0.0.0"  # noqa: S104 - only used if a URL asks for it
 _TCP_KEEPIDLE: Final[int] = getattr(socket, "TCP_KEEPIDLE", 0x10)
@@ -57,6 +62,12 @@ class ListeningSocket:
             self.socket = listen_tcp(url.host, url.port, reuse_port=reuse_port, only_ipv4=only_ipv4)
             self.url = Url(url.scheme, join_host_port(url.host, self.socket.getsockname()[1]))
             self._path = None
+
+    def has_waiting(self) -> bool:
+        """Return whether a connection waits in the kernel's queue."""
+        poll = select.poll()
+        poll.register(self.socket, select.POLLIN)
+        return bool(poll.poll(0))
 
     def close(self) -> None:
         """Close the socket. The file of a Unix socket is removed, unless another process has replaced it."""
@@ -98,10 +109,11 @@ def end_sending(transport: asyncio.Transport) -> None:
             transport.abort()
 
 
-def keep_alive(connection: socket.socket | None) -> None:
+def keep_alive(connection: socket.socket | None, *, for_clients: bool = False) -> None:
     """Make TCP end a connection whose other machine has restarted or is unreachable. Ignores None.
 
-    The connections of a listening socket inherit the setting.
+    The connections of a listening socket inherit the setting. Those ``for_clients`` get no TCP_USER_TIMEOUT,
+    because Linux also applies it to a suspended reader whose machine still answers.
     """
     if connection is not None:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -110,16 +122,31 @@ def keep_alive(connection: socket.socket | None) -> None:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, interval)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, _KEEPALIVE_PROBES)
         if sys.platform == "linux":  # TCP sends no keepalive while data is unacknowledged
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, TCP_STALL_SECONDS * 1000)
+            if for_clients:
+                with suppress(OSError):
+                    connection.setsockopt(socket.IPPROTO_TCP, _TCP_RTO_MAX_MS, TCP_KEEPALIVE_SECONDS * 1000)
+            else:
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, TCP_STALL_SECONDS * 1000)
 
 
 def acknowledged_bytes(connection: socket.socket | None) -> int:
     """Return how many bytes the other machine has acknowledged, or 0 if the kernel does not say."""
-    info = b""
+    return int.from_bytes(_tcp_info(connection)[_BYTES_ACKED], sys.byteorder)
+
+
+def silent_seconds(connection: socket.socket | None) -> float:
+    """Return the age of a connection that has received nothing, with its time in the kernel's queue, or 0."""
+    info = _tcp_info(connection)
+    if any(info[_BYTES_RECEIVED]):
+        return 0.0
+    return int.from_bytes(info[_LAST_DATA_RECEIVED_MS], sys.byteorder) / 1000
+
+
+def _tcp_info(connection: socket.socket | None) -> bytes:
     if sys.platform == "linux" and connection is not None:
         with suppress(OSError):  # a Unix socket, or a closed one
-            info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_ACKED.stop)
-    return int.from_bytes(info[_BYTES_ACKED], sys.byteorder)
+            return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_RECEIVED.stop)
+    return b""
 
 
 def listen_tcp(host: str, port: str, *, reuse_port: bool = False, only_ipv4: bool = False) -> socket.socket:
@@ -150,7 +177,7 @@ def listen_tcp(host: str, port: str, *, reuse_port: bool = False, only_ipv4: boo
             listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         if family == socket.AF_INET6:
             listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0 if address[0] == "::" else 1)
-        keep_alive(listening)
+        keep_alive(listening, for_clients=True)
         listening.bind(address)
         listening.listen(LISTEN_BACKLOG)
     except OSError as error:

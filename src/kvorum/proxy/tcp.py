@@ -9,12 +9,13 @@ import asyncio
 import secrets
 import socket
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final, cast, final
 
 from kvorum.base import limits
 from kvorum.net import host_names
 from kvorum.net.connection_limit import connections_allowed
-from kvorum.net.sockets import keep_alive
+from kvorum.net.sockets import keep_alive, silent_seconds
 from kvorum.proxy.limits import GATEWAY_CONNECT_SECONDS, GATEWAY_CONNECTIONS, GATEWAY_PIECE_BYTES
 from kvorum.proxy.load_balancer import GatewayEndpoint, LoadBalancer
 from kvorum.telemetry.logging import Logger
@@ -42,6 +43,8 @@ class Gateway:
         self._retry_seconds: Final = retry_seconds or _DEFAULT_RETRY_SECONDS
         self._log: Final = log
         self._connections: Final[set[asyncio.Task[None]]] = set()
+        self._silent: Final[dict[Pair, float]] = {}
+        """The connections whose clients may not have sent anything, with the times at which they began."""
         self._free_slots: Final = asyncio.Semaphore(min(GATEWAY_CONNECTIONS, connections_allowed() // 2))
 
     async def run(self) -> None:
@@ -52,8 +55,12 @@ class Gateway:
         watching = loop.create_task(self._monitor())
         try:
             while True:
-                await self._free_slots.acquire()
                 accepted = await self._accept(loop)
+                try:
+                    await self._take_slot()
+                except BaseException:
+                    accepted.close()
+                    raise
                 task = loop.create_task(self._forward(accepted))
                 self._connections.add(task)
                 task.add_done_callback(lambda done: self._ended(done))
@@ -76,6 +83,25 @@ class Gateway:
             else:
                 return accepted
 
+    async def _take_slot(self) -> None:
+        """Wait for room, or make it. Only a connection without any bytes is known to carry no watch."""
+        while True:
+            if self._free_slots.locked():
+                self._close_oldest_silent()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(limits.ACCEPT_PAUSE_SECONDS):
+                    await self._free_slots.acquire()
+                return
+
+    def _close_oldest_silent(self) -> None:
+        before = asyncio.get_running_loop().time() - limits.UNUSED_CONNECTION_SECONDS
+        while self._silent and self._silent[pair := next(iter(self._silent))] <= before:
+            del self._silent[pair]
+            if not pair.near.has_received:
+                self._log.warn("closed a silent connection to make room", limit="open_files")
+                pair.abort()
+                return
+
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._connections.discard(task)
         self._free_slots.release()
@@ -91,15 +117,18 @@ class Gateway:
             accepted.close()
             return
         pair = Pair(loop)
+        since = loop.time() - silent_seconds(accepted)
         try:
             with host_names.handing_over(accepted):
                 await loop.connect_accepted_socket(lambda: pair.near, accepted)
             with host_names.handing_over(out):
                 await loop.create_connection(lambda: pair.far, sock=out)
+            self._silent[pair] = since
             await pair.over
         except OSError:
             pass  # one side has closed; the other one is closed below
         finally:
+            self._silent.pop(pair, None)
             pair.abort()
             if pair.far.transport is None:
                 out.close()
@@ -170,11 +199,12 @@ class Pair:
 class _Side(asyncio.Protocol):
     """One side of the connection. It forwards what it reads to the other side."""
 
-    __slots__ = ("_pair", "early", "is_lost", "other", "transport")
+    __slots__ = ("_pair", "early", "has_received", "is_lost", "other", "transport")
 
     def __init__(self, pair: Pair) -> None:
         self._pair: Final = pair
         self.early: list[bytes] = []
+        self.has_received = False
         self.is_lost = False
         self.other: _Side
         self.transport: asyncio.Transport | None = None
@@ -194,6 +224,7 @@ class _Side(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Forward the data. Before the other side is connected, keep the first data and stop reading."""
+        self.has_received = True
         if self.other.transport is not None:
             if not self.other.transport.is_closing():
                 self.other.transport.write(data)

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple, Protocol, final
 from kvorum.base import limits
 from kvorum.base.subclasses import mypyc_attr
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
+from kvorum.telemetry.closed_connections import count_closed
 
 REFUSE: Final = "refuse"
 """New work fails with "too many requests"."""
@@ -81,6 +82,7 @@ class Pool:
     def count_closed(self) -> None:
         """Report a connection that is closed to make room."""
         self.closed_total += 1
+        count_closed("memory")
         self.on_closed()
 
     def ceiling(self) -> int:

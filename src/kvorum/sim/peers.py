@@ -25,7 +25,7 @@ from kvorum.cluster.reconfigure import PeerConnections
 from kvorum.config.settings import Config
 from kvorum.member.cluster_services import ClusterServices, MemberTransport, PeerCallbacks
 from kvorum.member.start.bootstrap import MemberParts
-from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.server import HttpServer, timed_server
 from kvorum.net.tls.dial import ClientTls
 from kvorum.raft.codec import decode_message, encode_message
 from kvorum.raft.types import MSG_SNAP, Message
@@ -105,7 +105,7 @@ class StreamPeers:
         self.client: Final = self._transport.connections.client
         self.peering = self._transport.callbacks
         self.notices = self._transport.notices
-        self.http: Final = http or HttpServer(log)
+        self.http: Final = http or timed_server(log)
         """Serves the connections of the other members."""
         self.leader_transfer: LeaderTransfer
 

@@ -20,7 +20,7 @@ from kvorum.member.self_repair.shell import RepairHost, SelfRepair
 from kvorum.member.start.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
 from kvorum.member.start.catch_up_check import CatchUpCheck
 from kvorum.net.http1.client import HttpClient
-from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.server import timed_server
 from kvorum.net.tls.dial import ClientTls
 from kvorum.sim.parts import DISK_ERRORS, silent_log
 from kvorum.sim.peers import StreamPeers, connect_to_member
@@ -78,7 +78,7 @@ class SimulatedRepair:
         self._member: Final = member
         self._config: Final = member.config
         self.process: Final = process
-        self.http: Final = HttpServer(silent_log())
+        self.http: Final = timed_server(silent_log())
         host = RepairHost(
             client=HttpClient(tls=cast("ClientTls", cluster.tls), connect=connect_to_member),
             files=member.volume.files,

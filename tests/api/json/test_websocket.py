@@ -297,7 +297,7 @@ def test_the_end_of_an_answer_reaches_a_slow_client(inside: Inside) -> None:
         transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
         client.sendall(b"\x81" + bytes((0x80 + len(request), 0, 0, 0, 0)) + request)
         wait_until(lambda: inside.call(transport.get_write_buffer_size) > 10_000, "the answer")
-        inside.skip(limits.HTTP1_STALL_SECONDS / 2)
+        inside.skip(600)
         inside.skip(limits.HTTP1_LINGER_SECONDS)
         with client.makefile("rb") as answer:
             assert answer.read().endswith(b"}\x88\x02\x03\xe8")  # and a close frame
@@ -324,7 +324,7 @@ def test_a_lost_client_that_has_sent_too_much_is_noticed(inside: Inside) -> None
                 "two connections",
             )
     inside.skip(2)  # the next sweep notes what waits
-    inside.skip(limits.HTTP1_STALL_SECONDS + 2)
+    inside.skip(limits.HTTP1_UNREAD_INPUT_SECONDS + 2)
     wait_until(lambda: not http.connections, "the end of both")
     assert ask(inside.endpoint, "/v3/lease/revoke", {"ID": 31})[0] == 200
 

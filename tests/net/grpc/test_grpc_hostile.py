@@ -413,51 +413,11 @@ def test_windows_of_large_messages_are_granted_in_turn(server: Running) -> None:
         bare.wait(lambda c: c.granted == 0 and c.held == 0)
 
 
-def test_half_open_connections_are_closed() -> None:
-    with running(options=GrpcOptions(handshake_seconds=0.1)) as server:
-        quiet = [Bare(server, greet=False) for _ in range(3)]
-        quiet[1].send(frames.CLIENT_PREFACE[:10])
-        quiet[2].send(frames.CLIENT_PREFACE)
-        with channel(server) as client:
-            for bare in quiet:
-                assert all(sent.kind != frames.GOAWAY for sent in bare.until_closed())
-            assert client.unary_unary("/test.Svc/Echo")(b"x", timeout=SECONDS) == b"x"
-        for bare in quiet:
-            bare.socket.close()
-
-
-@pytest.mark.parametrize("unfinished", ["frame", "header block"])
-def test_frames_that_never_finish_end_the_connection(unfinished: str) -> None:
-    options = GrpcOptions(unfinished_request_seconds=0.1)
-    with running(options=options) as server, Bare(server) as bare:
-        whole = bare.headers(1, "/test.Svc/Echo")
-        if unfinished == "frame":
-            bare.send(whole[:-1])
-        else:
-            bare.send(whole[:4] + b"\0" + whole[5:])
-        goaway = bare.goaway()
-        assert (goaway.code, goaway.payload[8:]) == (PROTOCOL_ERROR, b"request never finished")
-        others_are_served(server)
-
-
-def test_requests_that_never_finish_are_answered() -> None:
-    options = GrpcOptions(unfinished_request_seconds=0.1)
-    with running(options=options) as server, RawClient(server) as client:
-        unfinished = client.request("/test.Svc/Echo", b"\0\0", ended=False)
-        pending = client.request("/test.Svc/Never", prefixed(b""))
-        stream = client.request("/test.Svc/Bidi", ended=False)
-        assert client.finish(unfinished)["grpc-status"] == "4"
-        assert client.finish(unfinished)["grpc-message"] == "request never finished"
-        assert not {pending, stream} & client.ended  # these calls may still continue
-
-
-@pytest.mark.parametrize("fields", [[], [("grpc-timeout", "300m")]])
-def test_many_late_calls_end_in_steps(monkeypatch: pytest.MonkeyPatch, fields: list[tuple[str, str]]) -> None:
-    """The calls are unfinished requests, or have a deadline."""
+def test_many_late_calls_end_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvorum.net.grpc.protocol._LATE_CALLS_AT_ONCE", 4)
-    options = GrpcOptions(unfinished_request_seconds=SECONDS if fields else 0.3)
+    fields = [("grpc-timeout", "300m")]
     ended = threading.Event()
-    with running(options=options) as server, Bare(server) as bare:
+    with running() as server, Bare(server) as bare:
         connection = bare.wait(lambda c: c.engine.seen_settings)
         open_calls: list[int] = []
 

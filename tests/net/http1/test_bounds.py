@@ -92,9 +92,7 @@ def server(handlers: Handlers) -> Iterator[Serving]:
         handlers.install,
         header_bytes=4096,
         buffered=Pool(1_000_000),
-        unfinished_requests=8,
         request_seconds=0.3,
-        idle_seconds=0.3,
         stall_seconds=0.3,
         half_closed_seconds=0.3,
         linger_seconds=0.2,
@@ -298,20 +296,6 @@ def test_a_streamed_body_that_is_too_large_ends_the_connection(server: Serving) 
         )
         assert b"200" not in read_all(client)
     assert_serves(server)
-
-
-def test_of_too_many_unfinished_requests_the_oldest_is_dropped(server: Serving) -> None:
-    clients = [server.connect() for _ in range(8)]
-    for number, client in enumerate(clients):
-        client.sendall(b"GET /ok HTTP/1.1\r\nX: ")
-        server.wait_until(lambda wanted=number + 1: len(server.http.unfinished) == wanted)  # type: ignore[misc]
-    with server.connect() as one_more:
-        one_more.sendall(b"GET /ok HTTP/1.1\r\nX: ")
-        assert read_all(clients[0]) == b""
-        clients[-1].sendall(b"y\r\nHost: x\r\nConnection: close\r\n\r\n")
-        assert read_all(clients[-1]).endswith(b"ok")
-    for client in clients:
-        client.close()
 
 
 def test_unfinished_bodies_are_bounded_together(server: Serving) -> None:

@@ -320,9 +320,9 @@ def test_a_peer_without_power_is_noticed(run: Run) -> None:
                 idle = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)
                 assert idle == TCP_KEEPALIVE_SECONDS
                 with connected_to(connection.getsockname()[1]) as accepted:
-                    for end in (connection, accepted):
+                    for end, seconds in ((connection, TCP_STALL_SECONDS), (accepted, 0)):
                         timeout = end.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
-                        assert timeout == TCP_STALL_SECONDS * 1000
+                        assert timeout == seconds * 1000
 
     run(talk())
 

@@ -11,6 +11,7 @@ import pytest
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.http1.websocket import WebSocket, handshake_refusal
+from kvorum.runtime.memory import ConnectionPool
 from tests.net.http1.serving import Serving, read_all, read_until, serving
 
 MAX_BYTES = 100_000
@@ -44,7 +45,7 @@ def server() -> Iterator[Serving]:
         http = made
         http.route("GET", "/echo", accept)
 
-    with serving(setup, stall_seconds=1, linger_seconds=0.2) as running:
+    with serving(setup, unsent=ConnectionPool(1 << 30), linger_seconds=0.2) as running:
         yield running
 
 
@@ -125,8 +126,9 @@ def test_garbage(server: Serving) -> None:
 
 
 @pytest.mark.long
-def test_a_client_that_reads_nothing_is_dropped(server: Serving) -> None:
+def test_a_client_that_reads_nothing_is_dropped_if_memory_is_short(server: Serving) -> None:
     """It is not read in the meantime, because each ping needs an answer."""
+    server.http.unsent.limit = 1000
     with opened(server) as client:
         client.settimeout(0.5)
         sent, pings = 0, frame(FINAL | PING, bytes(125)) * 1000

@@ -352,7 +352,7 @@ def test_a_further_certificate_that_cannot_be_parsed(authority: Authority, serve
 
 
 def test_a_stalled_handshake_gives_its_place_to_a_waiting_one(authority, server_context, monkeypatch):
-    monkeypatch.setattr(handshake_queue, "_STALLED_SHARE", 0.0001)
+    monkeypatch.setattr(handshake_queue, "_STALLED_SECONDS", 0.06)
     hello, *_ = client_hello(authority.context())
     options = {"tls": server_context, "handshakes": BOUND, "handshake_seconds": 600}
     with serving(routes, url="https://127.0.0.1:0", listener_options=options) as server, ExitStack() as stack:
@@ -378,6 +378,7 @@ def test_a_burst_of_clients_waits_and_none_is_dropped(
     authority, server_pair, client_pair, monkeypatch, plain
 ):
     """A third of them begin, a third wait with their hellos, and a third stay in the kernel's backlog."""
+    monkeypatch.setattr(handshake_queue, "_STALLED_SECONDS", 600)
     monkeypatch.setattr(handshake_queue, "_WAITING_HELLOS", BOUND)
     tls, context = ServerTls.load(info(authority, server_pair), Logger([])), authority.context(client_pair)
     options = {"tls": tls, "handshakes": BOUND, "handshake_seconds": 600}

@@ -23,14 +23,12 @@ from kvorum.net.http2.frames import encode_fields
 from kvorum.net.http2.requests import Request
 from kvorum.net.metering import Meter
 
-HANDSHAKE_SECONDS: Final = 20.0
-"""Longest wait for the connection preface and the first SETTINGS frame (grpc-go: 120 s)."""
 GRPC_KEEPALIVE_MIN_TIME_SECONDS: Final = 5.0
 """``--grpc-keepalive-min-time``: pings that follow each other faster than this count as strikes."""
 GRPC_KEEPALIVE_INTERVAL_SECONDS: Final = 7200.0
 """``--grpc-keepalive-interval``: the server pings a connection that was silent for this long."""
 GRPC_KEEPALIVE_TIMEOUT_SECONDS: Final = 20.0
-"""``--grpc-keepalive-timeout``: longest wait for the answer to that ping, or for any TCP acknowledgement."""
+"""``--grpc-keepalive-timeout``: longest wait for the answer to that ping."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,8 +45,6 @@ class GrpcOptions:
     keepalive_min_time: float = GRPC_KEEPALIVE_MIN_TIME_SECONDS
     keepalive_interval: float = GRPC_KEEPALIVE_INTERVAL_SECONDS
     keepalive_timeout: float = GRPC_KEEPALIVE_TIMEOUT_SECONDS
-    handshake_seconds: float = HANDSHAKE_SECONDS
-    unfinished_request_seconds: float = limits.UNFINISHED_REQUEST_SECONDS
 
     def __post_init__(self) -> None:
         if self.max_message_bytes < frames.DEFAULT_MAX_FRAME_SIZE:

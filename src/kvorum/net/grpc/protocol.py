@@ -12,7 +12,6 @@ requests then wait in ``waiting``, and streams that want to write wait in ``writ
 """
 
 import asyncio
-import socket
 import sys
 from collections import OrderedDict
 from collections.abc import Callable, Coroutine
@@ -21,28 +20,29 @@ from typing import TYPE_CHECKING, Any, Final, cast, final
 
 from kvorum.base import limits
 from kvorum.base.urls import format_remote_address
-from kvorum.errors import DEADLINE_EXCEEDED, INTERNAL, PERMISSION_DENIED, EtcdError, drop_frames
+from kvorum.errors import INTERNAL, PERMISSION_DENIED, EtcdError, drop_frames
+from kvorum.net.connection_limit import PLAIN_BYTES, TLS_BYTES
 from kvorum.net.grpc.connection import (
     NO_DEADLINE,
     OK_TRAILER_BLOCK,
-    RECEIVING,
     RESPONSE_HEADER_BLOCK,
+    RUNNING,
     CallConnection,
     CallPlan,
     GrpcCall,
     status_block,
 )
 from kvorum.net.grpc.http_stream import HttpStream
-from kvorum.net.grpc.methods import GrpcOptions
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2 import frames
 from kvorum.net.http2.control_frames import BUSY_PING_SECONDS
 from kvorum.net.http2.engine import Engine
 from kvorum.net.http2.requests import Request
-from kvorum.net.http2.streams import OPEN, ResponseTemplate, Stream, StreamFactory
+from kvorum.net.http2.streams import ResponseTemplate, Stream, StreamFactory
 from kvorum.net.sockets import end_sending
 from kvorum.runtime.scheduler import WAKE_SECONDS, scheduler_of
+from kvorum.telemetry.closed_connections import count_closed, count_lost
 
 if TYPE_CHECKING:
     from kvorum.net.grpc.server import GrpcServer
@@ -95,8 +95,8 @@ class GrpcProtocol(CallConnection):
         "_is_tls",
         "_lanes",
         "_last_read",
+        "_last_write",
         "_loop",
-        "_made_at",
         "_memory",
         "_next_deadline",
         "_noted",
@@ -106,9 +106,6 @@ class GrpcProtocol(CallConnection):
         "_reading",
         "_scheduled",
         "_server",
-        "_sweep_at",
-        "_sweep_id",
-        "_sweep_progress",
         "_timer",
         "_timer_at",
         "_to_serve",
@@ -117,6 +114,7 @@ class GrpcProtocol(CallConnection):
         "_unhandled_at",
         "_until",
         "_will_serve",
+        "has_socket",
         "open_http",
     )
 
@@ -149,8 +147,8 @@ class GrpcProtocol(CallConnection):
         self._ping_at = NO_DEADLINE
         self._goaway_at = NO_DEADLINE
         self._close_at = NO_DEADLINE
-        self._sweep_id = 0
-        self._sweep_progress = -1
+        self.has_socket = False
+        """Whether a listener has accepted it. The JSON gateway's connections are inside the process."""
 
     # -- asyncio.Protocol ----------------------------------------------------------------------------------
 
@@ -163,11 +161,9 @@ class GrpcProtocol(CallConnection):
         self._lanes = scheduler_of(self._loop)
         options = self._server.options
         now = self._clock()
-        self._made_at = self._last_read = now
-        self._sweep_at = now + options.unfinished_request_seconds
+        self._last_read = self._last_write = now
         self.peer = _address(transport.get_extra_info("peername"))
         self._transport.set_write_buffer_limits(high=limits.SEND_BUFFER_BYTES)
-        _set_user_timeout(transport.get_extra_info("socket"), options)
         self._engine = Engine(
             self,
             _TEMPLATE,
@@ -180,8 +176,7 @@ class GrpcProtocol(CallConnection):
         # etcd serves such a connection with Go's HTTP server, which does not have gRPC's rule for pings.
         self._engine.pings.is_enforced = self.open_http is None
         self.flush_soon()
-        first_ping = options.keepalive_interval if options.keepalive_interval > 0 else NO_DEADLINE
-        self._arm(now + min(options.handshake_seconds, options.unfinished_request_seconds, first_ping))
+        self._arm(self._alive_at())
         if not self._server.opened(self):
             self.drain()
 
@@ -264,6 +259,8 @@ class GrpcProtocol(CallConnection):
         )
         if held != self._noted and self._transport is not None and not self._transport.is_closing():
             self._noted = held
+            if held:
+                self._server.close_stalled_requests(self._last_read)
             self._memory.grpc_requests.note(self, held)
 
     def eof_received(self) -> bool | None:
@@ -282,6 +279,7 @@ class GrpcProtocol(CallConnection):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """End every call, because the transport is closed."""
+        count_lost(exc)
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -423,6 +421,7 @@ class GrpcProtocol(CallConnection):
         out = engine.out
         if out and not is_postponed and (not engine.paused or engine.terminated):
             engine.out = []
+            self._last_write = self._clock()
             if self._is_tls and engine.used_budget > _JOINED_BYTES:
                 transport.writelines(out)
             else:
@@ -512,6 +511,32 @@ class GrpcProtocol(CallConnection):
             self._transport.abort()
             self._engine.unshare_all()
 
+    def quiet_since(self) -> float:
+        """Return since when the server has only waited for the client, or infinity."""
+        if not self.has_socket or self._transport is None or self._transport.is_closing():
+            return NO_DEADLINE
+        if (self.grants and not self.granted) or self._scheduled or self.flush_pending:
+            return NO_DEADLINE
+        for stream in self._engine.streams.values():
+            if not isinstance(stream, UnaryCall) or stream.phase == RUNNING:
+                return NO_DEADLINE
+        return max(self._last_read, self._last_write)
+
+    def is_used(self) -> bool:
+        """Return whether the client has sent a request."""
+        return self._engine.last_id > 0
+
+    def idle_bytes(self) -> int:
+        """Return an estimate of the memory that no pool counts."""
+        return TLS_BYTES if self._is_tls else PLAIN_BYTES
+
+    def evict(self) -> None:
+        """Close the connection to make room."""
+        self._engine.terminate(frames.NO_ERROR, "no room for a quiet connection")
+        self.flush()  # after GOAWAY, a client can safely repeat a call that is on its way
+        self.abort()
+        self._memory.grpc_requests.forget(self)
+
     def _close_when_done(self, transport: asyncio.Transport) -> None:
         """Close the connection after GOAWAY, when no calls or bytes are left."""
         if self._close_at < NO_DEADLINE:
@@ -544,14 +569,16 @@ class GrpcProtocol(CallConnection):
         self._timer_at = NO_DEADLINE
         now = self._clock()
         if now >= self._close_at or not self._alive(now):
+            if now < self._close_at:
+                count_closed("keepalive")
             self.abort()
             return
         if now >= self._goaway_at:
             self._goaway_at = NO_DEADLINE
             self._engine.goaway_final()
-        if now >= min(self._next_deadline, self._sweep_at):
+        if now >= self._next_deadline:
             self._lanes.requests.submit(self, self._end_late_calls)
-        when = min(self._close_at, self._goaway_at, self._next_deadline, self._sweep_at, self._alive_at())
+        when = min(self._close_at, self._goaway_at, self._next_deadline, self._alive_at())
         self._arm(max(when, now + _TIMER_GRAIN_SECONDS))
         self.flush_soon()
 
@@ -562,8 +589,6 @@ class GrpcProtocol(CallConnection):
         now = self._clock()
         if now >= self._next_deadline:
             self._expire(now)
-        if now >= self._sweep_at:
-            self._sweep(now)
         self.flush_soon()
 
     def _expire(self, now: float) -> None:
@@ -587,14 +612,13 @@ class GrpcProtocol(CallConnection):
         self._next_deadline = following
 
     def _alive(self, now: float) -> bool:
-        """Return whether the client is still alive, and send a keepalive ping if one is due (as in grpc-go).
-
-        Before the first SETTINGS, this checks the time limit of the handshake.
-        """
+        """Return whether the client is still alive, and send a keepalive ping if one is due."""
         options = self._server.options
-        if not self._engine.seen_settings:
-            return now < self._made_at + options.handshake_seconds
-        if options.keepalive_interval <= 0 or options.keepalive_timeout <= 0:
+        if (
+            not self._engine.seen_settings
+            or options.keepalive_interval <= 0
+            or options.keepalive_timeout <= 0
+        ):
             return True
         if self._unhandled and not self._engine.stop_reading:  # its answer may be behind these bytes
             self._last_read = now
@@ -609,32 +633,13 @@ class GrpcProtocol(CallConnection):
     def _alive_at(self) -> float:
         """Return when ``_alive`` has to be called again."""
         options = self._server.options
-        if not self._engine.seen_settings:
-            return self._made_at + options.handshake_seconds
         if options.keepalive_interval <= 0 or options.keepalive_timeout <= 0:
             return NO_DEADLINE
+        if not self._engine.seen_settings:
+            return self._clock() + options.keepalive_interval
         if self._ping_at < NO_DEADLINE:
             return self._ping_at + options.keepalive_timeout
         return self._last_read + options.keepalive_interval
-
-    def _sweep(self, now: float) -> None:
-        """End requests that began before the last sweep and are still incomplete."""
-        left = _LATE_CALLS_AT_ONCE
-        engine = self._engine
-        if (engine.buffer or engine.block is not None) and engine.progress == self._sweep_progress:
-            engine.terminate(frames.PROTOCOL_ERROR, "request never finished")
-            return
-        for stream in list(engine.streams.values()):
-            if stream.id > self._sweep_id:
-                break
-            if isinstance(stream, UnaryCall) and stream.phase == RECEIVING and stream.state == OPEN:
-                if not left:
-                    return  # the next tick continues
-                stream.refuse(DEADLINE_EXCEEDED, "request never finished")
-                left -= 1
-        self._sweep_id = engine.last_id
-        self._sweep_progress = engine.progress
-        self._sweep_at = now + self._server.options.unfinished_request_seconds
 
 
 def _address(name: Any) -> str:
@@ -642,12 +647,3 @@ def _address(name: Any) -> str:
     if isinstance(name, tuple) and len(name) >= 2:
         return format_remote_address(name)
     return str(name) if name else ""
-
-
-def _set_user_timeout(sock: socket.socket | None, options: GrpcOptions) -> None:
-    """Set TCP_USER_TIMEOUT, as grpc-go does with keepalive, to cut a peer that acknowledges nothing."""
-    option = getattr(socket, "TCP_USER_TIMEOUT", None)
-    if sock is None or option is None or options.keepalive_timeout <= 0 or options.keepalive_interval <= 0:
-        return
-    if sock.family in (socket.AF_INET, socket.AF_INET6):
-        sock.setsockopt(socket.IPPROTO_TCP, option, int(options.keepalive_timeout * 1000))

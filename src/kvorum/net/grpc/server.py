@@ -9,6 +9,8 @@ import logging
 from collections.abc import Callable
 from typing import Final, TypeAlias, final
 
+from kvorum.base import limits
+from kvorum.net.connection_limit import by_age
 from kvorum.net.grpc.call_counters import BIDI_STREAM, UNARY, MethodCounters, RpcCounters
 from kvorum.net.grpc.connection import CallConnection, StreamHandler, UnaryHandler
 from kvorum.net.grpc.messages import StatusError, unreadable_message
@@ -25,6 +27,7 @@ __all__ = [
     "StreamCall", "UnaryCall", "unreadable_message",
 ]  # fmt: skip
 
+_SEARCH_PAUSE_SECONDS: Final = 1.0
 
 AllowsOrigin: TypeAlias = Callable[[str, str, CallConnection], bool]
 """Returns whether a call with this ``origin`` and ``:authority`` on a connection may be answered."""
@@ -73,6 +76,7 @@ class GrpcServer:
         self.lost_calls = 0
         """The calls of lost connections that are not cancelled yet."""
         self._stopping = False
+        self._search_at = 0.0
         self._all_closed: Final = asyncio.Event()
 
     def unary(self, path: str, handler: UnaryHandler) -> None:
@@ -127,6 +131,17 @@ class GrpcServer:
         self.connections.pop(connection, None)
         if not self.connections:
             self._all_closed.set()
+
+    def close_stalled_requests(self, now: float) -> None:
+        """Close the oldest quiet connections with unfinished requests, while those crowd out new ones."""
+        if not self.windows.is_short_of_memory or now < self._search_at:
+            return
+        self._search_at = now + _SEARCH_PAUSE_SECONDS
+        for since, connection in by_age(one for one in self.connections if one.held):
+            if now - since < limits.QUIET_CONNECTION_SECONDS or not self.windows.is_short_of_memory:
+                return
+            self.memory.grpc_requests.count_closed()
+            connection.evict()
 
     def _active_streams(self) -> int:
         return sum(len(connection.engine.streams) for connection in self.connections)

@@ -33,7 +33,12 @@ class RequestWindows:
     @property
     def is_crowded(self) -> bool:
         """Whether no further request may wait. Each holds its first 64 KiB in the pool."""
-        return bool(self._waiting) and self._requests.used > self._requests.limit * 5 // 8
+        return bool(self._waiting) and self.is_short_of_memory
+
+    @property
+    def is_short_of_memory(self) -> bool:
+        """Whether the rest of the pool is needed for the open windows."""
+        return self._requests.used > self._requests.limit * 5 // 8
 
     def take(self, connection: WindowOwner, size: int) -> bool:
         """Count a window if it may open now. Otherwise ``give_grants`` is called later."""

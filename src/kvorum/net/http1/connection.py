@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, cast, final
 from kvorum.base import limits
 from kvorum.base.urls import format_remote_address
 from kvorum.net.calls import NO_RESPONSE
+from kvorum.net.connection_limit import PLAIN_BYTES, TLS_BYTES
 from kvorum.net.http1 import wire
 from kvorum.net.http1.parser import BodyReader, RequestParser
 from kvorum.net.http1.router import Route
@@ -28,6 +29,7 @@ from kvorum.net.sockets import end_sending
 from kvorum.runtime import scheduler
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.tasks import paced
+from kvorum.telemetry.closed_connections import count_closed, count_lost
 
 if TYPE_CHECKING:
     from kvorum.net.http1.server import HttpServer
@@ -43,6 +45,7 @@ class HttpConnection(asyncio.Protocol):
     """One connection, with its queued requests and the one that is being answered."""
 
     __slots__ = (
+        "_active_at",
         "_attached",
         "_closing",
         "_current",
@@ -51,6 +54,7 @@ class HttpConnection(asyncio.Protocol):
         "_dispatching",
         "_eof",
         "_feeding",
+        "_is_used",
         "_lanes",
         "_loop",
         "_out",
@@ -81,6 +85,8 @@ class HttpConnection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._attached: object = None
         self._tally: Final = Tally()
+        self._active_at = loop.time()
+        self._is_used = False
         # Reading.
         self._parser: Final = RequestParser(server, self)
         self._feeding = False
@@ -121,6 +127,7 @@ class HttpConnection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Cancel everything that still waits for an answer."""
+        count_lost(exc)
         self._closing = True
         self._transport = None
         self._cancel_pending()
@@ -134,6 +141,8 @@ class HttpConnection(asyncio.Protocol):
         """Handle the client's bytes when it is this connection's turn, which may be now."""
         if self._closing:
             return  # bytes are dropped until the client closes
+        if self._server.sweeper is None:
+            self._server.start_sweeping(self._loop)
         self._parser.ahead += data
         if not self._scheduled:
             self._scheduled = True
@@ -161,7 +170,8 @@ class HttpConnection(asyncio.Protocol):
             self._answer_at_once(request)
         else:
             self._feeding = True
-            self._step_ends_at = self._loop.time() + scheduler.STEP_SECONDS
+            self._active_at = self._loop.time()
+            self._step_ends_at = self._active_at + scheduler.STEP_SECONDS
             try:
                 self._parser.feed()
             finally:
@@ -212,7 +222,7 @@ class HttpConnection(asyncio.Protocol):
         """Continue to answer."""
         self._write_paused = False
         self._stall_since = inf
-        self._unread_since = self._server.now
+        self._active_at = self._unread_since = self._server.now
         self._count_unsent()
         if self._writable is not None and not self._writable.done():
             self._writable.set_result(None)
@@ -239,6 +249,7 @@ class HttpConnection(asyncio.Protocol):
         """Drop the connection without an answer."""
         if self._transport is not None:
             self._closing = True
+            self._active_at = inf
             self._transport.abort()
 
     def drop_body(self) -> None:
@@ -247,17 +258,40 @@ class HttpConnection(asyncio.Protocol):
         self._drop_queue()
         self._release_current()
 
-    def sweep(self, now: float) -> None:
-        """Drop the connection if its deadline has passed or its client has stopped reading."""
+    def sweep(self, now: float) -> bool:
+        """Drop the connection if something has taken too long. Returns whether it needs further sweeps."""
+        if self._write_paused and self._unsent() != self._stall_bytes:
+            self._stall_since, self._stall_bytes = now, self._unsent()
         is_late = now > self._deadline and not self._scheduled  # else its bytes wait for this server
-        if is_late or self._may_be_gone(now):
+        if is_late or now - self._stall_since > self._server.stall_seconds:
+            if not self._closing:
+                count_closed("http_timeout")
             self.abort()
-        elif self._stall_since != inf:
-            unsent = self._unsent()
-            if unsent != self._stall_bytes:
-                self._stall_since, self._stall_bytes = now, unsent
-            elif now - self._stall_since > self._server.stall_seconds:
-                self.abort()
+        elif self._may_be_gone(now):
+            count_closed("half_closed" if self._eof else "unread_input")
+            self.abort()
+        return self._current is not None or self._scheduled or self._write_paused or self._deadline != inf
+
+    def quiet_since(self) -> float:
+        """Return since when the server has only waited for the client, or infinity."""
+        current = self._current
+        if self._scheduled or (current is not None and _waits_for_events(current)):
+            return inf
+        if self._write_paused:
+            return max(self._active_at, self._stall_since)
+        return self._active_at if current is None else inf
+
+    def is_used(self) -> bool:
+        """Return whether the client has sent a request."""
+        return self._is_used
+
+    def idle_bytes(self) -> int:
+        """Return an estimate of the memory that no pool counts."""
+        return PLAIN_BYTES if self.extra_info("ssl_object") is None else TLS_BYTES
+
+    def evict(self) -> None:
+        """Close the connection to make room."""
+        self.abort()
 
     # --- what the parser calls ----------------------------------------------------------------------------
 
@@ -489,6 +523,7 @@ class HttpConnection(asyncio.Protocol):
         return self._current is None and not self._write_paused and not self._closing
 
     def _start(self, request: HttpRequest) -> None:
+        self._is_used = True
         self._current = request
         self._started_at = self._server.now
         if request is self._parser.request and _waits_for_events(request):
@@ -594,6 +629,7 @@ class HttpConnection(asyncio.Protocol):
 
     def _completed(self, request: HttpRequest) -> None:
         """Close the connection after an answer, or continue with the next request."""
+        self._active_at = self._server.now
         self._current = None
         if self._current_bytes:
             self._release_current()
@@ -602,7 +638,7 @@ class HttpConnection(asyncio.Protocol):
             return
         if not self._queue:
             if self._parser.request is None:
-                self._deadline = self._server.now + self._server.idle_seconds
+                self._deadline = self._server.now + self._server.stall_seconds
             else:
                 self._parser.ask_for_body()
         if not self._feeding and not self._dispatching:
@@ -689,7 +725,7 @@ class HttpConnection(asyncio.Protocol):
         if (
             not self._reading_paused
             or self._write_paused
-            or now - self._unread_since <= self._server.stall_seconds
+            or now - self._unread_since <= limits.HTTP1_UNREAD_INPUT_SECONDS
         ):
             return False
         return self._current is not None and _waits_for_events(self._current)

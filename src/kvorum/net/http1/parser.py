@@ -17,6 +17,7 @@ from kvorum.net.http1 import wire
 from kvorum.net.http1.fast_path import HTTP1_HEADER_OVERHEAD_BYTES
 from kvorum.net.http1.router import Route
 from kvorum.net.http1.types import Exchange, HttpRequest, HttpResponse
+from kvorum.telemetry.closed_connections import count_closed
 
 if TYPE_CHECKING:
     from kvorum.net.http1.server import HttpServer
@@ -386,6 +387,10 @@ class RequestParser:
         if self.refused:
             return
         self.refused = True
+        if answer == wire.HEADERS_TOO_LARGE:
+            count_closed("header_size")
+        elif answer == wire.BODY_TOO_LARGE:
+            count_closed("body_size")
         request = self.request or HttpRequest(self._owner)
         self.request = None
         self._in_head = False

@@ -12,8 +12,8 @@ ways:
 Protection against hostile or broken clients:
 
 * Every size has a bound (``base/limits.py``).
-* Once a second, a sweep ends what takes too long: a request's bytes, an idle connection, a response that is
-  not read.
+* A client may take any time, as in etcd, until descriptors or memory run short. Only `timed_server` and the
+  overflow have timeouts. A sweep enforces them once a second, and rests while all connections are idle.
 * The connection is not read while its queue or buffers are full, or while its client does not read.
 * The rest of a refused request is read and dropped for a moment, so that a TCP reset does not overtake the
   answer.
@@ -23,9 +23,11 @@ import asyncio
 import time
 from collections.abc import Callable, Iterable
 from email.utils import formatdate
+from math import inf
 from typing import Final, Protocol, TypeAlias, final
 
 from kvorum.base import limits
+from kvorum.net.connection_limit import QuietConnection
 from kvorum.net.http1.connection import HttpConnection
 from kvorum.net.http1.fast_path import FastPathParser
 from kvorum.net.http1.router import Handler, Router
@@ -34,8 +36,6 @@ from kvorum.net.sockets import wait_or_abort
 from kvorum.runtime.memory import ConnectionPool, MemoryBudget, Pool
 from kvorum.telemetry.logging import Logger
 
-HTTP1_UNFINISHED_REQUESTS: Final = 4096
-"""Connections in the middle of receiving a request. Beyond it the oldest one is closed."""
 HTTP1_HALF_CLOSED_SECONDS: Final = 5.0
 """Longest wait for an answer after the client has closed its side. Most such clients are gone (Go: none)."""
 
@@ -44,7 +44,7 @@ Gate: TypeAlias = Callable[[HttpRequest], HttpResponse | None]
 _SWEEP_SECONDS: Final = 1.0
 
 
-class ServedConnection(Protocol):
+class ServedConnection(QuietConnection, Protocol):
     """An open connection: one that reads requests, or a WebSocket that began as a request."""
 
     def begin_shutdown(self) -> None:
@@ -56,8 +56,8 @@ class ServedConnection(Protocol):
     def drop_body(self) -> None:
         """Free the buffered part of a request that will not be answered."""
 
-    def sweep(self, now: float) -> None:
-        """Drop the connection if something has taken too long."""
+    def sweep(self, now: float) -> bool:
+        """Drop the connection if something has taken too long. Returns whether it needs further sweeps."""
 
 
 @final
@@ -78,10 +78,8 @@ class HttpServer:
         clock: Callable[[], float] = time.time,
         header_bytes: int = limits.HTTP1_HEADER_BYTES,
         buffered: Pool | None = None,
-        unfinished_requests: int = HTTP1_UNFINISHED_REQUESTS,
-        request_seconds: float = limits.HTTP1_REQUEST_SECONDS,
-        idle_seconds: float = limits.HTTP1_IDLE_SECONDS,
-        stall_seconds: float = limits.HTTP1_STALL_SECONDS,
+        request_seconds: float = inf,
+        stall_seconds: float = inf,
         half_closed_seconds: float = HTTP1_HALF_CLOSED_SECONDS,
         linger_seconds: float = limits.HTTP1_LINGER_SECONDS,
     ) -> None:
@@ -91,9 +89,7 @@ class HttpServer:
         self.header_bytes: Final = header_bytes
         self.buffered: Final = buffered or MemoryBudget().http_requests
         """Requests that are unfinished, or whose handlers wait."""
-        self.unfinished_bound: Final = unfinished_requests
         self.request_seconds: Final = request_seconds
-        self.idle_seconds: Final = idle_seconds
         self.stall_seconds: Final = stall_seconds
         self.half_closed_seconds: Final = half_closed_seconds
         self.linger_seconds: Final = linger_seconds
@@ -106,8 +102,8 @@ class HttpServer:
         self._clock = clock
         self._date = b""
         self._date_second = -1
-        self._sweeper: asyncio.TimerHandle | None = None
-        self._sweep_seconds = min(_SWEEP_SECONDS, request_seconds, idle_seconds, stall_seconds)
+        self.sweeper: asyncio.TimerHandle | None = None
+        self._sweep_seconds = min(_SWEEP_SECONDS, request_seconds, stall_seconds)
         self._empty = asyncio.Event()
         self._empty.set()
 
@@ -167,12 +163,16 @@ class HttpServer:
         await wait_or_abort(self.connections, self._empty, grace_seconds)
 
     def opened(self, connection: ServedConnection, loop: asyncio.AbstractEventLoop) -> None:
-        """Register a connection. The first one starts the sweep."""
+        """Register a connection."""
         self.connections[connection] = None
         self._empty.clear()
-        if self._sweeper is None:
+        self.start_sweeping(loop)
+
+    def start_sweeping(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Start the sweep, which also advances ``now``, unless it runs."""
+        if self.sweeper is None:
             self.now = loop.time()
-            self._sweeper = loop.call_later(self._sweep_seconds, self._sweep, loop)
+            self.sweeper = loop.call_later(self._sweep_seconds, self._sweep, loop)
 
     def closed(self, connection: ServedConnection) -> None:
         """Remove a connection."""
@@ -181,29 +181,40 @@ class HttpServer:
         self.unfinished.pop(connection, None)
         if not self.connections:
             self._empty.set()
-            if self._sweeper is not None:
-                self._sweeper.cancel()
-                self._sweeper = None
+            self._stop_sweeping()
 
     def has_unfinished(self, connection: ServedConnection) -> None:
         """Note a connection with an unfinished request.
 
-        If there are too many of them, or their bodies are too large together, the oldest ones are dropped.
+        If their bodies are too large together, the oldest ones are dropped.
         """
         unfinished = self.unfinished
         unfinished.setdefault(connection)
-        while unfinished and (
-            len(unfinished) > self.unfinished_bound or self.buffered.used > self.buffered.limit
-        ):
+        while unfinished and self.buffered.is_full:
             oldest = next(iter(unfinished))
             del unfinished[oldest]
-            if self.buffered.is_full:
-                self.buffered.count_closed()
+            self.buffered.count_closed()
             oldest.abort()
             oldest.drop_body()
 
     def _sweep(self, loop: asyncio.AbstractEventLoop) -> None:
         self.now = loop.time()
-        self._sweeper = loop.call_later(self._sweep_seconds, self._sweep, loop)
-        for connection in list(self.connections):
-            connection.sweep(self.now)
+        self.sweeper = loop.call_later(self._sweep_seconds, self._sweep, loop)
+        busy = sum(connection.sweep(self.now) for connection in list(self.connections))
+        if not busy:
+            self._stop_sweeping()
+
+    def _stop_sweeping(self) -> None:
+        if self.sweeper is not None:
+            self.sweeper.cancel()
+            self.sweeper = None
+
+
+def timed_server(logger: Logger, gate: Gate | None = None) -> HttpServer:
+    """Return a server with timeouts, for other members or the console, which never pause for long."""
+    return HttpServer(
+        logger,
+        gate=gate,
+        request_seconds=limits.HTTP1_REQUEST_SECONDS,
+        stall_seconds=limits.HTTP1_STALL_SECONDS,
+    )

@@ -5,7 +5,7 @@ connection. ``websockets`` reads and writes the frames. It also answers pings an
 server still counts the connection, sweeps it once a second, and ends it at shutdown.
 
 Both directions have bounds: the connection is not read while its messages wait, or while its client does not
-read. A client that reads nothing for too long is dropped.
+read. What it has not read counts in the pool of responses.
 """
 
 import asyncio
@@ -19,12 +19,14 @@ from websockets.frames import CloseCode, Frame, Opcode
 from websockets.protocol import SEND_EOF, Protocol, Side, State
 
 from kvorum.base import limits
+from kvorum.net.connection_limit import PLAIN_BYTES, TLS_BYTES
 from kvorum.net.http1.parser import BodyReader
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.sockets import end_sending
 from kvorum.runtime import scheduler
 from kvorum.runtime.tasks import lanes
+from kvorum.telemetry.closed_connections import count_closed, count_lost
 
 WEBSOCKET_PIECE_BYTES: Final = 1024
 """Bytes of a WebSocket that are parsed between two looks at the clock: up to 170 frames in 2 ms."""
@@ -88,8 +90,9 @@ class WebSocket(asyncio.Protocol):
         self._messages: Final = BodyReader(server)
         self._writable: Final = asyncio.Event()
         self._writable.set()
-        self._unsent = 0
-        self._unsent_since = 0.0
+        self._is_used = False
+        self._quiet_since = self._loop.time()
+        """Infinity from the first message until the conversation ends."""
         self._unread = 0
         self._unread_since = 0.0
         self._deadline = inf
@@ -156,6 +159,7 @@ class WebSocket(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """End the conversation."""
+        count_lost(exc)
         self._transport = None
         self._unparsed.clear()
         self._frames.parser.close()  # it refers to the frames, which refer to it
@@ -200,10 +204,12 @@ class WebSocket(asyncio.Protocol):
     def pause_writing(self) -> None:
         """Wait for the client to read."""
         self._writable.clear()
-        self._unsent_since = self._server.now
+        if self._transport is not None:
+            self._server.unsent.note(self, self._transport.get_write_buffer_size())
 
     def resume_writing(self) -> None:
         """Continue to write and to read."""
+        self._server.unsent.forget(self)
         self._writable.set()
         self._submit()
 
@@ -223,24 +229,40 @@ class WebSocket(asyncio.Protocol):
         """Free the messages that will not be answered."""
         self._end_conversation()
 
-    def sweep(self, now: float) -> None:
-        """Drop a client that has stopped reading, or that does not answer a close frame.
+    def sweep(self, now: float) -> bool:
+        """Drop a client that does not answer a close frame. Returns whether further sweeps are needed.
 
         A client whose messages have long not been read may be gone: the end of its connection is not noticed.
         """
         if self._transport is None:
-            return
-        unsent = self._transport.get_write_buffer_size()
-        is_closing = self._deadline != inf
-        if unsent != self._unsent or (self._writable.is_set() and not is_closing):
-            self._unsent, self._unsent_since = unsent, now
-        if unsent and is_closing:  # a slow client still receives the last messages
+            return False
+        if self._deadline != inf and self._transport.get_write_buffer_size():  # a slow client gets the rest
             self._deadline = now + self._server.linger_seconds
         if not self._unparsed or len(self._unparsed) != self._unread or not self._writable.is_set():
             self._unread, self._unread_since = len(self._unparsed), now
-        longest_wait = now - min(self._unsent_since, self._unread_since)
-        if now > self._deadline or longest_wait > self._server.stall_seconds:
+        if now > self._deadline:
             self.abort()
+        elif now - self._unread_since > limits.HTTP1_UNREAD_INPUT_SECONDS:
+            count_closed("unread_input")
+            self.abort()
+        return True
+
+    def quiet_since(self) -> float:
+        """Return since when the server has only waited for the client, or infinity."""
+        return self._quiet_since
+
+    def is_used(self) -> bool:
+        """Return whether the client has sent a request."""
+        return self._is_used
+
+    def idle_bytes(self) -> int:
+        """Return an estimate of the memory that no pool counts."""
+        return PLAIN_BYTES if self.extra_info("ssl_object") is None else TLS_BYTES
+
+    def evict(self) -> None:
+        """Close the connection to make room."""
+        self._quiet_since = inf
+        self.abort()
 
     # --- within ---------------------------------------------------------------------------------------------
 
@@ -275,6 +297,7 @@ class WebSocket(asyncio.Protocol):
     def _receive(self, frame: Frame) -> None:
         """Pass on a part of a message, in pieces that take no longer than those of a streamed body."""
         if frame.opcode in _DATA and self._task is not None:
+            self._is_used, self._quiet_since = True, inf
             data = bytes(frame.data) + b"\n" * frame.fin
             for at in range(0, len(data), limits.HTTP1_PIECE_BYTES):
                 self._messages.feed(data[at : at + limits.HTTP1_PIECE_BYTES])
@@ -293,6 +316,7 @@ class WebSocket(asyncio.Protocol):
             else:
                 transport.close()
         if self._frames.close_expected() and self._deadline == inf:
+            self._quiet_since = self._server.now
             self._deadline = self._server.now + self._server.linger_seconds
             self._end_conversation()
 

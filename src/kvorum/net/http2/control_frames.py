@@ -23,6 +23,7 @@ from kvorum.net.http2.frames import (
 )
 from kvorum.net.http2.outbound import Outbound
 from kvorum.net.http2.streams import OPEN, ResponseTemplate, Stream
+from kvorum.telemetry.closed_connections import count_closed
 
 USELESS_FRAME_CREDIT: Final = 10_000
 """Frames that cause work but carry no data, which a client may send at once: PING, SETTINGS, PRIORITY,
@@ -57,13 +58,16 @@ class ConnectionControl(Outbound):
 
     __slots__ = (
         "draining", "final_id", "gaps", "last_id", "now", "pings", "requests", "resets", "seen_answers",
-        "seen_useful", "shareable_ack", "terminated", "useless", "why",
+        "seen_useful", "settled_id", "settles_at", "shareable_ack", "terminated", "useless", "why",
     )  # fmt: skip
 
     def __init__(self, template: ResponseTemplate, keepalive_min_seconds: float, now: float) -> None:
         super().__init__(template)
         self.now = now
         self.last_id = 0
+        self.settled_id = 0
+        """Cancelling a stream up to this one takes no credit."""
+        self.settles_at = now
         self.gaps: Final[deque[tuple[int, int]]] = deque(maxlen=REMEMBERED_GAPS)
         self.requests = 0
         self.useless: Final = Credit(USELESS_FRAME_CREDIT, USELESS_FRAMES_PER_SECOND, now)
@@ -231,7 +235,8 @@ class ConnectionControl(Outbound):
             return
         self._close(stream)
         stream.aborted(frames.U32.unpack_from(data, start)[0])
-        self._count_reset()
+        if stream_id > self.settled_id:
+            self._count_reset()
 
     def _priority(self, length: int, stream_id: int) -> None:
         """Check the size of a PRIORITY frame (RFC 9113 6.3) and ignore it."""
@@ -259,6 +264,7 @@ class ConnectionControl(Outbound):
         if self.answers != self.pings.seen_answers and self.now < self.pings.last_ping + BUSY_PING_SECONDS:
             self.shareable_ack = ack
         if not self.pings.allows(len(self.streams), self.answers, self.now):
+            count_closed("pings")
             raise ConnectionFailed(ENHANCE_YOUR_CALM, "too_many_pings")
 
     def _settings(self, payload: bytes, flags: int, stream_id: int) -> None:
@@ -331,6 +337,7 @@ class ConnectionControl(Outbound):
         earned = self.answers - self.seen_answers
         self.seen_answers = self.answers
         if not self.resets.spend(1, earned, self.now):
+            count_closed("control_frames")
             raise ConnectionFailed(ENHANCE_YOUR_CALM, "too many resets")
 
     def _count_useless(self, amount: int = 1) -> None:
@@ -338,4 +345,5 @@ class ConnectionControl(Outbound):
         earned = (useful - self.seen_useful) * USELESS_FRAMES_PER_USEFUL
         self.seen_useful = useful
         if not self.useless.spend(amount, earned, self.now):
+            count_closed("control_frames")
             raise ConnectionFailed(ENHANCE_YOUR_CALM, "too many useless frames")

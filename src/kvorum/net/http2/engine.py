@@ -49,6 +49,7 @@ from kvorum.net.http2.requests import (
     split_timeout,
 )
 from kvorum.net.http2.streams import HALF_CLOSED, OPEN, ReceiveWindow, ResponseTemplate, Stream, StreamFactory
+from kvorum.telemetry.closed_connections import count_closed
 
 MAX_CONTINUATION_FRAMES: Final = 32
 """Frames of one header block. A client could otherwise cause work with small or empty CONTINUATION frames."""
@@ -61,6 +62,8 @@ as bytes arrive: MAX_UNFINISHED_BYTES and the streams' own windows bound the mem
 _FIELD_BYTES: Final = 80
 """Memory for a header field, besides its text."""
 _CACHED_BLOCK_BYTES: Final = limits.HEADER_CACHE_BLOCK_BYTES
+_SETTLE_SECONDS: Final = 0.5
+"""A client may cancel any number of calls that are this old. The limit on open streams bounds their rate."""
 _MAX_FIELDS: Final = limits.MAX_HEADER_FIELDS
 _DATA: Final = frames.DATA
 _HEADERS: Final = frames.HEADERS
@@ -82,7 +85,7 @@ class Engine(ConnectionControl):
 
     __slots__ = (
         "block", "block_flags", "block_frames", "block_stream", "blocks", "blocks_version", "buffer",
-        "decoder", "known_requests", "max_streams", "needed", "preface", "progress", "receive_window",
+        "decoder", "known_requests", "max_streams", "needed", "preface", "receive_window",
         "seen_settings", "stream_factory",
     )  # fmt: skip
 
@@ -102,7 +105,6 @@ class Engine(ConnectionControl):
         self.buffer: Final = bytearray()
         self.needed = len(CLIENT_PREFACE)
         self.seen_settings = False
-        self.progress = 0
         self.receive_window: int = CONNECTION_RECEIVE_WINDOW
         # Header blocks.
         self.decoder: Final = HeaderDecoder(limits.MAX_HEADER_LIST_BYTES)
@@ -165,6 +167,8 @@ class Engine(ConnectionControl):
         if self.terminated:
             return end
         self.now = now
+        if now >= self.settles_at:
+            self.settled_id, self.settles_at = self.last_id, now + _SETTLE_SECONDS
         buffer = self.buffer
         until = pos + piece_bytes
         try:
@@ -194,8 +198,6 @@ class Engine(ConnectionControl):
             pos, has_stopped = self._frames(data, pos, until, has_time)
         if self.receive_window < CONNECTION_RECEIVE_WINDOW // 2:
             self._reopen_window()
-        if pos > start:
-            self.progress += 1
         if has_stopped or pos == len(data):
             return pos
         self.buffer.extend(memoryview(data)[pos:])
@@ -358,6 +360,7 @@ class Engine(ConnectionControl):
             len(block) + stop - start > limits.MAX_HEADER_BLOCK_BYTES
             or self.block_frames > MAX_CONTINUATION_FRAMES
         ):
+            count_closed("header_size")
             raise ConnectionFailed(ENHANCE_YOUR_CALM, "header block too large")
         block += memoryview(data)[start:stop]
         if flags & _END_HEADERS:

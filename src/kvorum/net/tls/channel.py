@@ -54,7 +54,7 @@ class _RenegotiationError(ssl.SSLError):
 
 
 @mypyc_attr(native_class=False)
-class _TooLargeHandshakeError(ssl.SSLError):
+class TooLargeHandshakeError(ssl.SSLError):
     """The peer sends too much before the end of its handshake, for example too many certificates."""
 
     reason = "EXCESSIVE_MESSAGE_SIZE"
@@ -121,7 +121,7 @@ class Channel:
             self._feed(piece)
             self._handshake_bytes += len(piece)
             if self._handshake_bytes > limits.TLS_HANDSHAKE_BYTES and self.session.server_side:
-                raise _TooLargeHandshakeError
+                raise TooLargeHandshakeError
             try:
                 self.session.do_handshake()
             except ssl.SSLWantReadError:

@@ -22,10 +22,12 @@ import ssl
 from collections import deque
 from collections.abc import Callable
 from itertools import islice
+from math import inf
 from typing import Final, cast, final
 
 from kvorum.base import limits
 from kvorum.base.urls import UNIX_CLIENT, format_remote_address, split_host_port
+from kvorum.net.connection_limit import SILENT_BYTES
 from kvorum.net.tls.certificate import Certificate
 from kvorum.net.tls.certificate_policy import (
     NameRefusedError,
@@ -33,7 +35,7 @@ from kvorum.net.tls.certificate_policy import (
     name_refusal,
     shown_certificates,
 )
-from kvorum.net.tls.channel import Channel
+from kvorum.net.tls.channel import Channel, TooLargeHandshakeError
 from kvorum.net.tls.client_hello import NotTlsError, is_whole, parse
 from kvorum.net.tls.contexts import ServerContext, check_pairs, server_context
 from kvorum.net.tls.expiry.connected_clients import ConnectedClients
@@ -44,6 +46,7 @@ from kvorum.net.tls.revocation import RevocationList
 from kvorum.net.tls.transport import TlsTransport
 from kvorum.runtime.system.changing_files import FileSource
 from kvorum.runtime.tasks import lanes
+from kvorum.telemetry.closed_connections import count_closed
 from kvorum.telemetry.logging import Logger
 
 _TIMEOUTS_AT_ONCE: Final = 32
@@ -54,8 +57,8 @@ _HELLO_BATCH: Final = 128
 """Hellos that may overtake a begun handshake. Their clients then compute while the member does."""
 _HELLO_BATCH_SECONDS: Final = 0.25
 """For how long they may. With little CPU time, a whole batch would outlast the clients' timeouts."""
-_STALLED_SHARE: Final = 0.3
-"""A handshake that has taken this share of the time limit must give its place to a waiting one."""
+_STALLED_SECONDS: Final = 3.0
+"""A handshake that has taken so long must give its place to a waiting one."""
 _TOO_MANY: Final = "too many handshakes"
 
 
@@ -176,6 +179,7 @@ class HandshakeQueue:
         """Add a new connection. If too many have sent no hello, refuse the oldest of those."""
         self.pending[handshake] = self._silent[handshake] = None
         if len(self._silent) > self._silent_bound:
+            count_closed("tls_handshakes")
             next(iter(self._silent)).refuse(_TOO_MANY)
         if self._sweeper is None:
             loop = asyncio.get_running_loop()
@@ -201,6 +205,12 @@ class HandshakeQueue:
             self._silent.pop(handshake, None)
             self._hellos[handshake] = None
         self._proceed_soon()
+
+    def quiet_since(self, handshake: "PendingHandshake") -> float:
+        """Return since when a connection has been silent or counts as stalled, or infinity."""
+        if handshake in self._silent:
+            return handshake.since - handshake.queued_seconds
+        return self._begun.get(handshake, inf)
 
     def spawn(self, task: "asyncio.Task[None]") -> None:
         """Keep a reference to a task until it is done."""
@@ -237,7 +247,7 @@ class HandshakeQueue:
             return None
         handshake = next(iter(self._hellos))
         self._remove_hello(handshake)
-        self._begun[handshake] = loop.time() + self._seconds * _STALLED_SHARE
+        self._begun[handshake] = loop.time() + _STALLED_SECONDS
         return handshake
 
     def _make_place(self, loop: asyncio.AbstractEventLoop) -> bool:
@@ -246,6 +256,7 @@ class HandshakeQueue:
             return True
         oldest, stalled_at = next(iter(self._begun.items()))
         if stalled_at <= loop.time():
+            count_closed("tls_handshakes")
             oldest.refuse(_TOO_MANY)
             return True
         if self._stall_timer is not None:
@@ -270,7 +281,7 @@ class HandshakeQueue:
         now = loop.time()
         for oldest in list(islice(self.pending, _TIMEOUTS_AT_ONCE)):
             if oldest.since + self._seconds <= now:
-                oldest.refuse(f"read tcp {oldest.endpoints()}: i/o timeout")
+                oldest.time_out()
         if self.pending:
             self._sweeper = loop.call_at(next(iter(self.pending)).since + self._seconds, self._sweep, loop)
 
@@ -282,7 +293,7 @@ class PendingHandshake(asyncio.Protocol):
     __slots__ = (
         "_address", "_address_check", "_allow_plain", "_buffer", "_certificates", "_channel",
         "_hello", "_hello_complete", "_queue", "_transport", "_transport_ready",
-        "setting_up", "since",
+        "queued_seconds", "setting_up", "since",
     )  # fmt: skip
 
     def __init__(
@@ -305,6 +316,8 @@ class PendingHandshake(asyncio.Protocol):
         self.setting_up: asyncio.Task[None] | None = None
         """The listener's task that creates the transport."""
         self.since = 0.0
+        self.queued_seconds = 0.0
+        """How long it was silent in the kernel's queue."""
         self._transport: asyncio.Transport | None = None
         self._address = ""
         self._buffer = b""
@@ -341,6 +354,7 @@ class PendingHandshake(asyncio.Protocol):
                 self.refuse(str(error), error.answer and error.answer + self._queue.tls.advice(self._buffer))
             return
         if len(self._buffer) > limits.TLS_HANDSHAKE_BYTES:
+            count_closed("tls_handshake_size")
             self.refuse(f"tls: {len(self._buffer)} bytes before the handshake")
         elif self._hello_complete:
             self._queue.can_proceed(self)  # reading continues, to notice a client that gives up meanwhile
@@ -378,6 +392,8 @@ class PendingHandshake(asyncio.Protocol):
         try:
             is_done = channel.handshake(data)
         except ssl.SSLError as error:
+            if isinstance(error, TooLargeHandshakeError):
+                count_closed("tls_handshake_size")
             if isinstance(error, NameRefusedError):
                 self._certificates = (error.certificate,)
             self.refuse(explain(error, server_side=True, hello=parse(self._hello)), channel.take_output())
@@ -415,6 +431,30 @@ class PendingHandshake(asyncio.Protocol):
             if answer:
                 self._transport.write(answer)
             self._transport.close()
+
+    def time_out(self) -> None:
+        """Refuse the connection, unless it may be a client without TLS that has connected early."""
+        if self._allow_plain and not self._hello and not self._buffer:
+            self._accept_plain()
+        else:
+            count_closed("tls_handshake_time")
+            self.refuse(f"read tcp {self.endpoints()}: i/o timeout")
+
+    def quiet_since(self) -> float:
+        """Return since when the server has only waited for the client, or infinity."""
+        return self._queue.quiet_since(self)
+
+    def is_used(self) -> bool:
+        """Return whether the client has sent a request."""
+        return False
+
+    def idle_bytes(self) -> int:
+        """Return an estimate of the memory that no pool counts."""
+        return SILENT_BYTES + len(self._buffer)  # the queue bounds the handshakes that have begun
+
+    def evict(self) -> None:
+        """Close the connection to make room."""
+        self.drop()
 
     def endpoints(self) -> str:
         """Return our address and the client's, as in Go's errors."""

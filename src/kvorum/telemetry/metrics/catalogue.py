@@ -602,6 +602,13 @@ _METRICS: Final = (
         "The earliest expiry among the certificates of connected clients; absent without any.",
         since="",
     ),
+    Metric(
+        "kvorum_closed_connections_total",
+        COUNTER,
+        "Connections that a limit has closed.",
+        ("limit",),
+        since="",
+    ),
     Metric("kvorum_problem", GAUGE, "1 while a job of the member fails; see doctor.", ("kind",), since=""),
     Metric("kvorum_history_revisions", GAUGE, "Revisions since the last compaction.", since=""),
     Metric("kvorum_history_seconds", GAUGE, "Age of the oldest uncompacted change (0 if unknown).", since=""),

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import cache, partial
 from typing import Final
 
+from kvorum.telemetry.closed_connections import CLOSED
 from kvorum.telemetry.metrics.registry import Labels, Metrics
 
 _UNLIMITED: Final = 1 << 64
@@ -22,6 +23,7 @@ _STAT_RESIDENT: Final = 21
 
 def bind_process(metrics: Metrics) -> None:
     """Expose the metrics of the process."""
+    metrics.bind("kvorum_closed_connections_total", lambda: {(limit,): n for limit, n in CLOSED.items()})
     metrics.bind("process_cpu_seconds_total", _cpu_seconds)
     metrics.bind("process_virtual_memory_max_bytes", lambda: _limit(resource.RLIMIT_AS))
     for name in ("process_max_fds", "os_fd_limit"):
