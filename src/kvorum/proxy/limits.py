@@ -25,8 +25,6 @@ PROXY_RETRY_SECONDS: Final = 0.2
 """Pause before a proxy retries the request of a client that waits for events (etcd's grpc-proxy: 0.1)."""
 PROXY_GRACE_SECONDS: Final = 1.0
 """How long calls may continue after a proxy was asked to stop (etcd's proxies end at once)."""
-PROXY_CALLS: Final = 20_000
-"""Unary calls of a grpc-proxy that wait for members (etcd: no bound)."""
 PROXY_CACHE_ENTRIES: Final = 2048
 """Responses that a grpc-proxy caches (etcd ``cache/store.go``: ``DefaultMaxEntries``)."""
 PROXY_CACHE_BYTES: Final = 64 * 1024 * 1024
@@ -37,8 +35,6 @@ PROXY_REQUEST_BYTES: Final = 4 * 1024 * 1024
 """Longest request that a grpc-proxy accepts (gRPC's default, which etcd's proxy does not change)."""
 PROXY_STREAM_RETRY_SECONDS: Final = 0.1
 """Pause between two attempts to open a stream to members (etcd ``leader.go``: ``retryPerSecond``)."""
-PROXY_STREAM_WATCHERS: Final = 10_000
-"""Watchers of one client's stream at a grpc-proxy (etcd: no bound)."""
 PROXY_RENEWAL_SHARE_SECONDS: Final = 0.5
 """A lease renewed less than this long ago is not renewed again. The client gets the earlier TTL minus 1."""
 PROXY_SYNC_SECONDS: Final = 5.0

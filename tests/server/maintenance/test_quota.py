@@ -86,18 +86,20 @@ def test_health_checks_read_each_type_of_alarm_once(tmp_path: Path) -> None:
         assert inside.call(NodeHealth(inside.node, 1.0, None).alarms) == ["NOSPACE"]
 
 
-def test_waiting_puts_that_keep_their_values_are_limited(tmp_path: Path) -> None:
+@pytest.mark.parametrize("size", [0, QUOTA // 50])
+def test_puts_that_keep_their_values_take_turns(tmp_path: Path, size: int) -> None:
     """Each stores the value again. The quota is checked before they are proposed, and cannot count that."""
-    flags = (f"--quota-backend-bytes={QUOTA}", f"--max-request-bytes={1 << 27}")  # 64 may wait
-    keep = pb.TxnRequest(success=[op_put(key, b"", ignore_value=True) for key in (b"a", b"b")])
+    flags = (f"--quota-backend-bytes={QUOTA}", f"--max-request-bytes={1 << 27}")  # 64 may be proposed
+    keys = [b"%d" % number for number in range(32)]
+    keep = pb.TxnRequest(success=[op_put(key, b"", ignore_value=True) for key in keys])
+    flags += ("--backend-batch-limit=1",)  # the quota counts what is committed
     with running_inside(tmp_path, flags) as inside, Client(inside.endpoint) as client:
-        client.txn(success=[op_put(b"a", b""), op_put(b"b", b"")])
+        client.txn(success=[op_put(key, bytes(size)) for key in keys])
         with RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:
-            for _ in range(2):  # the second time shows that applied puts count no longer
-                calls = [
-                    raw.add("/etcdserverpb.KV/Txn", prefixed(keep.SerializeToString())) for _ in range(18)
-                ]
-                single = pb.PutRequest(key=b"a", ignore_value=True).SerializeToString()
-                calls.append(raw.request("/etcdserverpb.KV/Put", prefixed(single)))
-                texts = [raw.finish(call).get("grpc-message", "") for call in calls]
-                assert texts == [""] * 16 + [errors.ERR_REQUEST_TOO_MANY_REQUESTS.message] * 2 + [""]
+            calls = [raw.add("/etcdserverpb.KV/Txn", prefixed(keep.SerializeToString())) for _ in range(10)]
+            raw.flush()
+            texts = [raw.finish(call).get("grpc-message", "") for call in calls]
+        assert texts[0] == ""
+        assert texts[2:] == [errors.ERR_NO_SPACE.message if size else ""] * 8
+        assert client.range(b"0").kvs[0].version == 1 + texts.count("")
+        assert inside.call(lambda: inside.node.memory.waiting_calls.used) == 0

@@ -10,6 +10,7 @@ import functools
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, TypeAlias, final
 
+from kvorum.base.limits import WAITING_CALL_BYTES
 from kvorum.client.transport.calls import ClientStream
 from kvorum.errors import INTERNAL, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.net.grpc.connection import UnaryHandler
@@ -17,8 +18,7 @@ from kvorum.net.grpc.messages import StatusError
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proxy.grpc.upstream import Metadata, Upstream, forwarded_metadata
-from kvorum.proxy.limits import PROXY_CALLS
-from kvorum.runtime.memory import MemoryBudget, long_bytes
+from kvorum.runtime.memory import MemoryBudget
 
 SendRequest: TypeAlias = Callable[[bytes], Awaitable[bytes]]
 """Sends a request to a member on behalf of one call. Raises EtcdError."""
@@ -34,19 +34,19 @@ class Passthrough:
         self._upstream: Final = upstream
         self._loop: Final = asyncio.get_running_loop()
         self._tasks: Final[set[asyncio.Task[None]]] = set()
-        self._long_requests: Final = MemoryBudget().long_requests
+        self._waiting_calls: Final = MemoryBudget().waiting_calls
 
     def unary(self, method: str, *, repeatable: bool, wrapper: MethodWrapper | None = None) -> UnaryHandler:
         """Return the handler of a unary method. ``wrapper`` may change requests and responses."""
 
         def handler(call: UnaryCall, message: bytes) -> None:
-            size = long_bytes(len(message))
-            if len(self._tasks) >= PROXY_CALLS or not self._long_requests.has_room(size):
+            size = WAITING_CALL_BYTES + len(message)
+            if not self._waiting_calls.has_room(size):
                 call.fail(RESOURCE_EXHAUSTED, "grpc: too many calls wait for members")
                 return
             task = self._loop.create_task(self._answer(call, method, message, wrapper, repeatable=repeatable))
             self._tasks.add(task)
-            self._long_requests.used += size
+            self._waiting_calls.used += size
             task.add_done_callback(functools.partial(self._done, size))
             call.on_cancel = functools.partial(_cancel, task)
 
@@ -54,7 +54,7 @@ class Passthrough:
 
     def _done(self, size: int, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
-        self._long_requests.used -= size
+        self._waiting_calls.used -= size
 
     def stream(self, method: str) -> Callable[[StreamCall], Coroutine[Any, Any, None]]:
         """Return the handler of a method with streams."""

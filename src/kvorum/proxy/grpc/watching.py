@@ -27,7 +27,6 @@ from kvorum.errors import (
     ERR_COMPACTED,
     ERR_INVALID_AUTH_TOKEN,
     ERR_REQUEST_TOO_LARGE,
-    RESOURCE_EXHAUSTED,
     UNAVAILABLE,
     EtcdError,
 )
@@ -43,7 +42,7 @@ from kvorum.proxy.grpc.responses import SharedResponse, with_id
 from kvorum.proxy.grpc.upstream import CREDENTIALS, Metadata, Upstream, forwarded_metadata
 from kvorum.proxy.grpc.upstream_watches import UpstreamWatches
 from kvorum.proxy.grpc.watch_broadcast import ClientWatcher, WatchBroadcast, WatchBroadcasts
-from kvorum.proxy.limits import PROXY_STREAM_RETRY_SECONDS, PROXY_STREAM_WATCHERS
+from kvorum.proxy.limits import PROXY_STREAM_RETRY_SECONDS
 from kvorum.proxy.metrics import GrpcProxyMetrics
 
 _RANGE: Final = "/etcdserverpb.KV/Range"
@@ -337,8 +336,6 @@ class _ClientStream:
             response.cancel_reason = _EMPTY
         elif watch_id in self._watchers:
             response.cancel_reason = _TAKEN
-        elif len(self._watchers) >= PROXY_STREAM_WATCHERS:
-            raise EtcdError(RESOURCE_EXHAUSTED, "grpc: too many watchers on one stream of a proxy")
         else:
             response.watch_id, response.canceled = watch_id, False
         self._header = response.header
