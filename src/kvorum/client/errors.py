@@ -91,6 +91,13 @@ class RequestTooLargeError(EtcdError):
 
 _TEMPORARY: Final[dict[str, type[EtcdError]]] = {
     known.ERR_REQUEST_TOO_MANY_REQUESTS.message: UnavailableError,
+    # etcd's gRPC proxy passes these on with the code UNKNOWN.
+    known.ERR_NO_LEADER.message: UnavailableError,
+    known.ERR_LEADER_CHANGED.message: UnavailableError,
+    known.ERR_STOPPED.message: UnavailableError,
+    known.ERR_TIMEOUT.message: UnavailableError,
+    known.ERR_TIMEOUT_DUE_TO_LEADER_FAIL.message: UnavailableError,
+    known.ERR_TIMEOUT_DUE_TO_CONNECTION_LOST.message: UnavailableError,
     "raft: stopped": UnavailableError,  # the member was removed from its cluster
     "context deadline exceeded": DeadlineExceededError,  # the member's own timeout, as without a leader
 }

@@ -145,7 +145,7 @@ class Renewals:
                 elif isinstance(error, EtcdError) and self._session.is_stale_token(error):
                     pass  # the next stream begins with a login
                 elif call is not None:
-                    self._session.renewal_channel.avoid(call.connection)
+                    self._session.renewal_channel.note_broken(call)
                 elif isinstance(error, AuthenticationError):  # a member works long to check a password
                     pause = backoff(refused_logins, pause, limits.LONGEST_RETRY_SECONDS)
                     refused_logins += 1

@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import forks, limits
-from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of, is_temporary
+from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
 from kvorum.client.keys import Keys, key_range, prefix
 from kvorum.client.results import KeyValue, key_value
 from kvorum.client.transport.calls import ClientStream, second_reader, wait_readable
-from kvorum.client.transport.channel import is_from_learner
 from kvorum.client.transport.deadlines import retry_seconds
+from kvorum.client.transport.ends import may_resume
 from kvorum.client.transport.session import decode
 from kvorum.client.transport.slow_read import patience_seconds
 from kvorum.client.watching.attempts import WatchAttempts
@@ -24,11 +24,9 @@ from kvorum.client.watching.progress import keep_current
 from kvorum.client.watching.start import WatchStart
 from kvorum.errors import (
     CODE_NAMES,
-    DEADLINE_EXCEEDED,
     ERR_COMPACTED,
     ERR_FUTURE_REV,
     ERR_NO_LEADER,
-    INTERNAL,
     PERMISSION_DENIED,
     RESOURCE_EXHAUSTED,
     UNAVAILABLE,
@@ -43,9 +41,6 @@ if TYPE_CHECKING:
 
 _NOT_BEGUN: Final = "the member has not begun the watch in time"
 _RESTORED: Final = "the history that the watch has seen was replaced, as by the restore of a backup"
-_TRANSIENT: Final = (UNAVAILABLE, INTERNAL, DEADLINE_EXCEEDED)
-"""Codes of errors after which another member may continue the watch (etcd ``clientv3``: ``isHaltErr``). The
-last one comes from authentication."""
 _ALL_WATCHES: Final = -1
 """The watch ID in the response to a request for progress."""
 _PROGRESS_REQUEST: Final = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
@@ -127,6 +122,7 @@ class AsyncWatch:
     """The last response to that. The watch resumes after it if ``_next`` is compacted."""
     _unanswered = 0
     """How often such a request was due since the last response."""
+    _failed_at = float("-inf")
     _cluster_id = 0
     _last: tuple[bytes, list[tuple[int, int]]] | None = None
     """The key of the last event, and the ``_marks`` that a read of it must find before ``_next``."""
@@ -399,7 +395,7 @@ class AsyncWatch:
             if message is not None:
                 response = decode(pb.WatchResponse, message)
                 if response.canceled:
-                    raise watch_refusal(response)
+                    raise self._error_of(response)
                 self._answer = _Answer(response)
                 return await self._continue_response(self._answer)
             if self._closed:
@@ -411,6 +407,9 @@ class AsyncWatch:
                 call.cancel()
             await self._recover(error, call)
             return ()
+
+    def _error_of(self, cancellation: pb.WatchResponse) -> EtcdError:
+        return watch_refusal(cancellation)
 
     async def _continue_response(self, answer: _Answer) -> Sequence[Event]:
         """Return the events of an answer. After a cancellation, the next reader continues with it."""
@@ -473,7 +472,7 @@ class AsyncWatch:
         except FutureRevisionError:
             has_gone_back = before <= reached
         except EtcdError as error:
-            if _is_transient(error):  # the watch itself reports the other errors, if they concern it
+            if may_resume(error.code, error.message):  # the watch itself reports other errors that concern it
                 raise
             has_gone_back = False
         if has_gone_back:
@@ -544,16 +543,20 @@ class AsyncWatch:
         if needs_login:
             self._attempts.cancel()  # they have the same token
         else:
-            is_transient = _is_transient(error) or is_from_learner(error.message)
+            is_transient = may_resume(error.code, error.message)
             is_last = self._timeout_seconds is None and self._member_failures > limits.RETRIES
             if not is_transient or (not self._created and (call is None or is_last)):
                 self.close()
                 raise error
             if call is not None:
-                self._session.channel.avoid(call.connection)
+                self._session.channel.note_broken(call)
         self._failures += 1
+        now = asyncio.get_running_loop().time()
+        is_soon, self._failed_at = now - self._failed_at < limits.FIRST_RETRY_SECONDS * 2, now
         if self._failures > 1:
             await self._unless_closed(asyncio.sleep(retry_seconds(self._failures)))
+        elif is_soon:  # each stream may end just after its confirmation
+            await self._unless_closed(asyncio.sleep(limits.FIRST_RETRY_SECONDS))
 
     def _asks_for_fragments(self, error: EtcdError, call: ClientStream) -> bool:
         """Ask for fragments from now on if a stream ended in a large response. Return whether to retry now.
@@ -561,7 +564,7 @@ class AsyncWatch:
         By default, a watch begins without them. The time that etcd needs for a fragment grows with the square
         of its events: a deletion of 150,000 keys takes minutes in fragments, and a second without them.
         """
-        is_too_large = error.code == RESOURCE_EXHAUSTED and not _is_transient(error)
+        is_too_large = error.code == RESOURCE_EXHAUSTED and not may_resume(error.code, error.message)
         if (
             self._create.fragment
             or self._max_bytes
@@ -612,6 +615,9 @@ class AsyncWatch:
         return events
 
     def _note_progress(self, revision: int) -> None:
+        if not self._resumes:  # the response only keeps the stream from being idle
+            self._unanswered = 0
+            return
         if self._confirming is self._call:
             self._confirmed = max(self._confirmed, revision)
         if self._wants_progress or not self._unanswered:
@@ -661,7 +667,3 @@ def watch_refusal(response: pb.WatchResponse) -> EtcdError:
     if message and code in CODE_NAMES:
         return error_of(CODE_NAMES.index(code), message)
     return error_of(UNKNOWN, response.cancel_reason or "the member has cancelled the watch")
-
-
-def _is_transient(error: EtcdError) -> bool:
-    return error.code in _TRANSIENT or is_temporary(error.code, error.message)

@@ -16,10 +16,11 @@ from google.protobuf.message import Message
 
 from kvorum.client import limits
 from kvorum.client.address import Address
-from kvorum.client.errors import EtcdError, error_of, is_temporary
+from kvorum.client.errors import EtcdError, error_of
 from kvorum.client.portal import Portal
 from kvorum.client.transport.calls import ClientStream, only_reads
 from kvorum.client.transport.deadlines import retry_seconds
+from kvorum.client.transport.ends import may_resume
 from kvorum.client.transport.session import MORE_FIELDS, ClientSession, ClientSettings, decode
 from kvorum.errors import CANCELLED, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, UNAVAILABLE
 from kvorum.etcd3.exceptions import RpcError, rpc_error
@@ -242,7 +243,7 @@ async def _first_response(
                 try:
                     return call, await call.read()
                 except EtcdError as error:
-                    if is_temporary(error.code, error.message) and retries < len(session.channel.addresses):
+                    if may_resume(error.code, error.message) and retries < len(session.channel.addresses):
                         session.channel.avoid(call.connection)
                     elif not session.is_stale_token(error) or retries == limits.RETRIES:
                         raise

@@ -79,7 +79,7 @@ class Hostile:
     ) -> Iterator[bytes]:
         next(requests)
         yield self.answer(method)
-        context.abort(grpc.StatusCode.INTERNAL, "the end")
+        context.abort(grpc.StatusCode.DATA_LOSS, "the end")
 
 
 LOCAL: Final = {"import", "check perf", "check datascale", "version", "options", "completion"}

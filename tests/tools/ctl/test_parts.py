@@ -22,7 +22,6 @@ from kvorum.tools.ctl.client import address_of
 from kvorum.tools.ctl.commands.endpoints import member_list
 from kvorum.tools.ctl.commands.leases import steady_renewals
 from kvorum.tools.ctl.commands.txn import parse_compare, parse_operation, split_words
-from kvorum.tools.ctl.commands.watching import LastingWatch, next_start, print_watch
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.response_format import to_plain
 from kvorum.tools.ctl.session import Session, StandardStreams
@@ -43,19 +42,6 @@ def test_a_prefix_ends_where_its_keys_end(prefix: bytes) -> None:
     assert not end.startswith(prefix)
 
 
-def test_a_watch_continues_where_it_ended() -> None:
-    def response(revision: int, *events: int, created: bool = False) -> pb.WatchResponse:
-        changes = [mvccpb.Event(kv=mvccpb.KeyValue(mod_revision=main)) for main in events]
-        header = pb.ResponseHeader(revision=revision)
-        return pb.WatchResponse(header=header, events=changes, created=created)
-
-    assert next_start(0, response(10, created=True)) == 11, "from now"
-    assert next_start(3, response(10, created=True)) == 3, "nothing of the past has come yet"
-    assert next_start(30, response(10, created=True)) == 30
-    assert next_start(3, response(10, 4, 5)) == 6, "more of the past is to come"
-    assert next_start(6, response(10)) == 11, "progress"
-
-
 class SimulatedStream:
     """A stream with one response. Then it breaks, or the member is silent until the stream is cancelled."""
 
@@ -70,7 +56,7 @@ class SimulatedStream:
             raise CallError(UNAVAILABLE, "")
         self._cancelled.wait(30)
 
-    def send(self, _: Any) -> None:
+    def send(self, _: Any, **__: Any) -> None:
         """Take a request."""
 
     def cancel(self) -> None:
@@ -81,31 +67,19 @@ class SimulatedStream:
 class SimulatedClient:
     """The client of a session, which is also the session.
 
-    First, no endpoint connects ``outages`` times. With ``breaks_after``, that many streams break after their
-    response, and then no endpoint connects any more.
+    ``breaks_after`` streams break after their response, and then no endpoint connects any more.
     """
 
-    def __init__(self, response: Any, outages: int = 0, breaks_after: int = 0) -> None:
+    def __init__(self, response: Any, breaks_after: int = 0) -> None:
         self._stream = SimulatedStream(response, breaks=breaks_after > 0)
-        self._connects = [False] * outages + [True] * breaks_after + [not breaks_after]
-        self.client = self.streams = self.printer = self
-        self.calls: list[str] = []
+        self._connects = [True] * breaks_after + [not breaks_after]
+        self.client = self
 
     def stream(self, *_: object, **__: object) -> SimulatedStream:
         """Open the stream, or fail like a client that finds no endpoint in time."""
         if not (self._connects.pop(0) if len(self._connects) > 1 else self._connects[0]):
             raise CallError(DEADLINE_EXCEEDED, "")
         return self._stream
-
-    def error(self, text: str) -> None:
-        """Take a line for stderr."""
-        self.calls.append(text)
-
-    def events(self, _: pb.WatchResponse) -> None:
-        """Take a response to print."""
-
-    def flush(self) -> None:
-        """Do nothing."""
 
 
 def test_a_lease_is_renewed_until_it_must_have_expired() -> None:
@@ -116,14 +90,6 @@ def test_a_lease_is_renewed_until_it_must_have_expired() -> None:
     assert time.monotonic() - began > 0.9
     with pytest.raises(CtlError, match="context deadline exceeded"):
         next(steady_renewals(cast(Session, simulated), 7))
-
-
-def test_a_watch_survives_a_long_outage() -> None:
-    response = pb.WatchResponse(canceled=True, cancel_reason="the end")
-    simulated = SimulatedClient(response, outages=2)
-    session = cast(Session, simulated)
-    print_watch(session, LastingWatch(session, pb.WatchCreateRequest(key=b"k")), ())
-    assert simulated.calls == ["watch was canceled (the end)\n"]
 
 
 @given(st.text(st.characters(codec="utf-8")))

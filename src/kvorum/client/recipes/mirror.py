@@ -15,6 +15,7 @@ from kvorum.client.recipes.waiting import is_outage, shown
 from kvorum.client.results import KeyValue
 from kvorum.client.watch import AsyncWatch, Event
 from kvorum.client.watching.current import read_all
+from kvorum.client.watching.progress import keep_current
 from kvorum.errors import CANCELLED
 from kvorum.runtime import timeouts
 
@@ -274,6 +275,7 @@ class Mirror(Generic[T]):
                 watch._note_revision(self.revision)
                 watch._resumes = False
                 async with watch:
+                    keep_current(watch)
                     self._wake()  # an attempt may have failed, and ``in_doubt`` is over
                     await self._apply_all(watch)
             except (CompactedError, FutureRevisionError):

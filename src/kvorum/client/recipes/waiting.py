@@ -12,13 +12,12 @@ from typing import TYPE_CHECKING, Final, TypeVar, final
 from kvorum.client import limits
 from kvorum.client.errors import (
     CompactedError,
-    DeadlineExceededError,
     EtcdError,
     FutureRevisionError,
-    UnavailableError,
 )
 from kvorum.client.keys import Keys, Text
 from kvorum.client.transport.connection import NO_TLS
+from kvorum.client.transport.ends import is_unavailable
 from kvorum.client.watch import Event
 from kvorum.runtime import timeouts
 
@@ -28,8 +27,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _LOGGER: Final = logging.getLogger(__name__)
-_STOPPING: Final = ("context canceled", "etcdserver: request cancelled")
-"""What a member of etcd answers to the calls that it has accepted when it stops."""
 _TLS_REFUSAL: Final = re.compile(rf"_alert_\w*(certificate|unknown_ca)|record_layer_failure|{NO_TLS}")
 """The reasons of a failed connection if a member refuses the client's certificate, or does not use TLS."""
 _REPORTED: Final["weakref.WeakKeyDictionary[ClientSession, set[str]]"] = weakref.WeakKeyDictionary()
@@ -55,11 +52,7 @@ def is_outage(client: "AsyncClient", error: EtcdError) -> bool:
     """Return whether waiting may cure an error."""
     if client.closed or _has_wrong_tls(client):
         return False
-    return (
-        isinstance(error, UnavailableError | DeadlineExceededError)
-        or error.message in _STOPPING
-        or client._session.is_stale_token(error)
-    )
+    return is_unavailable(error.code, error.message) or client._session.is_stale_token(error)
 
 
 def _has_wrong_tls(client: "AsyncClient") -> bool:

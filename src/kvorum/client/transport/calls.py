@@ -56,6 +56,7 @@ class ClientStream(ClientCall):
         "_messages",
         "_reader",
         "_writer",
+        "responses",
     )
 
     def __init__(self, connection: "MemberConnection", max_message_bytes: int) -> None:
@@ -64,6 +65,8 @@ class ClientStream(ClientCall):
         self._connection: Final = connection
         self._messages: Final[deque[bytes]] = deque()
         self._end: End | None = None
+        self.responses = 0
+        """The number of messages that have arrived."""
         self._counted_bytes = 0
         self._counted_since = 0.0
         self._reader: asyncio.Future[None] | None = None
@@ -132,12 +135,18 @@ class ClientStream(ClientCall):
         return bool(self._messages) or self._end is not None
 
     @property
+    def was_cut(self) -> bool:
+        """Whether the stream has worked, and has then ended as idle streams do at a load balancer."""
+        return self.responses > 0 and self._end is not None and self._end.is_cut
+
+    @property
     def has_reader(self) -> bool:
         """Whether a task waits for a message."""
         return self._reader is not None
 
     def message(self, data: bytes) -> None:
         """Queue a message for the reader."""
+        self.responses += 1
         self._messages.append(data)
         self._wake()
 

@@ -27,12 +27,12 @@ from kvorum.client.hints import hints
 from kvorum.client.transport.calls import ClientStream, SingleCall
 from kvorum.client.transport.connection import ConnectionOptions, MemberConnection, TlsRequiredError
 from kvorum.client.transport.deadlines import Deadlines, retry_seconds
+from kvorum.client.transport.ends import is_from_learner, is_unavailable
 from kvorum.client.transport.health import health_check
 from kvorum.client.transport.slow_read import Sent, SlowRead, patience_seconds
 from kvorum.errors import (
     CANCELLED,
     DEADLINE_EXCEEDED,
-    ERR_NOT_SUPPORTED_FOR_LEARNER,
     INTERNAL,
     OK,
     UNAVAILABLE,
@@ -357,6 +357,11 @@ class MemberPool:
                 if not endpoint.suspect:
                     endpoint.suspect, endpoint.check_at = True, endpoint.avoid_until
 
+    def note_broken(self, stream: ClientStream) -> None:
+        """Avoid the member of a stream that has failed, unless the stream may only have been idle."""
+        if not stream.was_cut:
+            self.avoid(stream.connection)
+
     def connect_all(self) -> None:
         """Connect again to the members that have no connection, so that a failover need not wait for that."""
         now = self.loop.time()
@@ -577,12 +582,7 @@ def _check_size(end: End, call: SingleCall, request: bytes) -> None:
 
 def _is_answer(end: End) -> bool:
     """Return whether another member would end a read in the same way."""
-    return not (end.unprocessed or is_temporary(end.code, end.message) or is_from_learner(end.message))
-
-
-def is_from_learner(message: str) -> bool:
-    """Return whether an error is a learner's refusal. Its code differs between the releases of etcd."""
-    return message == ERR_NOT_SUPPORTED_FOR_LEARNER.message
+    return not (end.unprocessed or is_unavailable(end.code, end.message))
 
 
 def _problems(endpoints: Sequence[_Endpoint]) -> str:

@@ -4,6 +4,9 @@ The check is a linearizable ``MemberList`` that requires a leader. It needs no p
 succeeds only if the member reaches a leader that has a quorum. A PING would not do, because a partitioned
 member answers it (etcd issue 8673). Members look for their leader before they look at the user, so a refusal
 of the credentials still shows that there is one.
+
+A gRPC proxy answers ``MemberList`` by itself, so it also gets a linearizable read. Members confirm it
+with the leader before they check the permission, so a refusal passes here, too.
 """
 
 import asyncio
@@ -11,14 +14,19 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from google.protobuf.message import DecodeError
+
 from kvorum.client import limits
 from kvorum.client.transport.calls import SingleCall
 from kvorum.client.transport.connection import MemberConnection
+from kvorum.errors import UNAVAILABLE
 from kvorum.net.http2.client import End
 from kvorum.net.http2.frames import encode_fields
+from kvorum.proto import rpc_pb2 as pb
 
 REQUIRE_LEADER: Final = encode_fields([("hasleader", "true")])
 _MEMBER_LIST: Final = "/etcdserverpb.Cluster/MemberList"
+_RANGE: Final = "/etcdserverpb.KV/Range"
 _LINEARIZABLE: Final = b"\x08\x01"
 """A serialized ``MemberListRequest`` with ``linearizable``."""
 
@@ -26,10 +34,44 @@ _LINEARIZABLE: Final = b"\x08\x01"
 @contextmanager
 def health_check(connection: MemberConnection, credentials: bytes) -> Iterator[asyncio.Future[End]]:
     """Send a check, and yield the future of its status. The end of the block cancels it."""
-    call = SingleCall(asyncio.get_running_loop().create_future(), limits.MESSAGE_BYTES)
-    connection.start(call, _MEMBER_LIST, credentials + REQUIRE_LEADER, _LINEARIZABLE, last=True)
+    task = asyncio.create_task(_check(connection, credentials + REQUIRE_LEADER))
     try:
-        yield call.future
+        yield task
     finally:
-        if not call.closed and not call.future.get_loop().is_closed():
+        if not task.get_loop().is_closed():
+            task.cancel()
+
+
+def read_at_member(key: bytes) -> pb.RangeRequest:
+    """Return the cheapest read that no proxy answers. It is a range, since proxies lease single keys."""
+    return pb.RangeRequest(key=key, range_end=key + b"\0", count_only=True)
+
+
+async def _check(connection: MemberConnection, metadata: bytes) -> End:
+    end, answer = await _call(connection, _MEMBER_LIST, metadata, _LINEARIZABLE)
+    if _is_from_proxy(answer):
+        end, _ = await _call(connection, _RANGE, metadata, read_at_member(b"health").SerializeToString())
+    return end
+
+
+def _is_from_proxy(answer: bytes) -> bool:
+    try:
+        response = pb.MemberListResponse.FromString(answer)
+    except DecodeError:
+        return False
+    return bool(response.members) and not response.header.member_id
+
+
+async def _call(
+    connection: MemberConnection, path: str, metadata: bytes, request: bytes
+) -> tuple[End, bytes]:
+    if connection.engine.draining:
+        return End(UNAVAILABLE, "the member has closed the connection"), b""
+    call = SingleCall(asyncio.get_running_loop().create_future(), limits.MESSAGE_BYTES)
+    connection.start(call, path, metadata, request, last=True)
+    try:
+        return await call.future, call.answer or b""
+    except asyncio.CancelledError:
+        if not call.closed:
             connection.cancel(call)
+        raise

@@ -47,7 +47,7 @@ _WRITES: Final = (pb.PutResponse, pb.TxnResponse, pb.DeleteRangeResponse, pb.Lea
 _OLD_REVISION: Final = (ERR_AUTH_OLD_REVISION.message, "auth: revision in header is old")
 _EXPIRED: Final = (*_OLD_REVISION, ERR_INVALID_AUTH_TOKEN.message, "auth: invalid auth token")
 """Refusals that can occur many times in a row, although each login has succeeded."""
-_STALE_TOKEN: Final = frozenset((*_EXPIRED, ERR_USER_EMPTY.message, "auth: user name is empty"))
+STALE_TOKEN: Final = frozenset((*_EXPIRED, ERR_USER_EMPTY.message, "auth: user name is empty"))
 """Refusals after which a new login helps, also with the texts of etcd 3.5.1. The call was not executed."""
 _OTHER_USER: Final = (ERR_USER_NOT_FOUND.message, "auth: user not found", "auth: permission denied")
 """Further refusals of a call for administrators if the certificate names another user."""
@@ -380,7 +380,7 @@ class ClientSession:
             return self._token == b"" and error.message in _OLD_REVISION
         # Without a token, a member takes the user from the certificate. Users may be enabled by now.
         was_other_user = token == b"" and (error.code == PERMISSION_DENIED or error.message in _OTHER_USER)
-        if error.message not in _STALE_TOKEN and not was_other_user:
+        if error.message not in STALE_TOKEN and not was_other_user:
             return False
         if token is None or token == self._token:
             self._token = None

@@ -2,6 +2,9 @@
 
 Old releases of etcd may respond before they have sent all events (etcd issues 15220 and 17507). Their members
 are not asked, so their watches advance only with the periodic notifications.
+
+A proxy or load balancer answers PINGs even if its member hangs. So a watch that hears nothing checks its
+member with a read, and moves if that fails.
 """
 
 import asyncio
@@ -11,7 +14,11 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, PermissionDeniedError
+from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.connection import MemberConnection
+from kvorum.client.transport.ends import is_unavailable
+from kvorum.client.transport.health import read_at_member
+from kvorum.errors import RESOURCE_EXHAUSTED
 from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -21,25 +28,63 @@ if TYPE_CHECKING:
 _FIRST_RELIABLE: Final = (3, 5, 13)
 _RELIABLE: Final[weakref.WeakKeyDictionary[MemberConnection, bool]] = weakref.WeakKeyDictionary()
 """Whether the member of a connection reports progress in order. False while it is being asked."""
+_CHECKS: Final[weakref.WeakKeyDictionary[MemberConnection, list[tuple[ClientStream, object]]]] = (
+    weakref.WeakKeyDictionary()
+)
+"""The silent streams that share the check of a connection, each with what it had received."""
 
 
-def keep_current(watch: "AsyncWatch") -> None:
-    """Ask for progress at intervals, until the watch is closed or nothing else refers to it."""
-    asyncio.get_running_loop().call_later(limits.PROGRESS_SECONDS, _tick, weakref.ref(watch))
+def keep_current(watch: "AsyncWatch", responses: int = 0) -> None:
+    """Ask for progress at intervals, until the watch is closed or nothing else refers to it.
+
+    Its stream has had ``responses`` messages so far.
+    """
+    loop = asyncio.get_running_loop()
+    loop.call_later(limits.PROGRESS_SECONDS, _tick, weakref.ref(watch), responses)
 
 
-def _tick(reference: "weakref.ref[AsyncWatch]") -> None:
+def _tick(reference: "weakref.ref[AsyncWatch]", responses: int) -> None:
     if (watch := reference()) is None or watch._closed or watch._session.closed:
         return
-    keep_current(watch)
     if (call := watch._call) is None or call.is_readable:
+        keep_current(watch)
         return  # responses must not pile up for a reader that is away
+    keep_current(watch, call.responses)
+    if call.responses == responses and len(watch._session.channel.addresses) > 1:
+        watch._session.renewals.spawn(_leave_if_hung(watch._session, call, watch._create.key or b"\0"))
 
     async def ask() -> None:
         if await _is_reliable(watch._session, call.connection):
             watch._confirm_position(call)
 
     watch._session.renewals.spawn(ask())
+
+
+async def _leave_if_hung(session: "ClientSession", call: ClientStream, key: bytes) -> None:
+    """End the silent streams of a connection if its member cannot read a key, so that their watches move."""
+    connection = call.connection
+    silent = _CHECKS.setdefault(connection, [])
+    silent.append((call, _received(call)))
+    if len(silent) > 1:
+        return
+    try:
+        await asyncio.sleep(limits.PROGRESS_SECONDS)  # the other watches join meanwhile
+        await session.call(
+            "KV/Range", read_at_member(key), pb.RangeResponse, limits.HEALTH_CHECK_SECONDS, repeatable=True,
+            endpoint=connection.address.endpoint,
+        )  # fmt: skip
+    except EtcdError as error:
+        if is_unavailable(error.code, error.message) and error.code != RESOURCE_EXHAUSTED:
+            for stream, received in silent:
+                if _received(stream) == received:
+                    stream.cancel()
+    finally:
+        del _CHECKS[connection]
+
+
+def _received(stream: ClientStream) -> tuple[int, int]:
+    """Return a value that changes with each part of a response. A large one may delay the check."""
+    return stream.responses, len(stream.body or b"")
 
 
 async def _is_reliable(session: "ClientSession", connection: MemberConnection) -> bool:

@@ -4,14 +4,16 @@
 ``--discovery-insecure-transport`` is false. Source of behaviour: etcd ``client/v3`` (NewClientConfig).
 """
 
+import asyncio
 from typing import Final, TypeVar, final
 
 from google.protobuf.message import Message
 
 from kvorum.base.key_range import prefix_end
 from kvorum.client.address import parse_endpoints
-from kvorum.client.limits import KEEPALIVE_SECONDS
+from kvorum.client.limits import KEEPALIVE_SECONDS, LONGEST_CALL_RETRY_SECONDS
 from kvorum.client.transport.connection import ConnectionOptions
+from kvorum.client.transport.ends import may_resume
 from kvorum.client.transport.session import ClientSession, ClientSettings, decode
 from kvorum.cluster.discovery.errors import UnavailableError
 from kvorum.config.settings import Config, ConfigError
@@ -56,9 +58,10 @@ class RegistryClient:
         """Wait until a key below ``prefix`` may have changed since ``revision``.
 
         Raises:
-            UnavailableError: The watch ended before that.
+            UnavailableError: The watch could not begin, or has ended with a lasting error.
         """
         create = pb.WatchCreateRequest(key=prefix, range_end=prefix_end(prefix), start_revision=revision)
+        has_begun = False
         try:
             stream = await self._session.stream("Watch/Watch", self._seconds)
             try:
@@ -69,11 +72,15 @@ class RegistryClient:
                         return
                     if answer.canceled:
                         raise UnavailableError(answer.cancel_reason)
+                    has_begun = True
             finally:
                 stream.cancel()
         except EtcdError as error:
-            raise UnavailableError(error.message) from None
-        raise UnavailableError("the watch has ended")
+            if not (has_begun and may_resume(error.code, error.message)):
+                raise UnavailableError(error.message) from None
+        if not has_begun:
+            raise UnavailableError("the watch has ended")
+        await asyncio.sleep(LONGEST_CALL_RETRY_SECONDS)
 
 
 def settings_of(config: Config) -> ClientSettings:

@@ -22,7 +22,6 @@ from typing import Final, NamedTuple, final
 
 from kvorum.base import limits
 from kvorum.errors import (
-    CANCELLED,
     INTERNAL,
     OK,
     PERMISSION_DENIED,
@@ -71,14 +70,17 @@ _PACK_DATA: Final = struct.Struct(">IBIBI").pack
 
 _HTTP_CODES: Final = {
     400: INTERNAL, 401: UNAUTHENTICATED, 403: PERMISSION_DENIED, 404: UNIMPLEMENTED,
-    429: UNAVAILABLE, 502: UNAVAILABLE, 503: UNAVAILABLE, 504: UNAVAILABLE,
+    408: UNAVAILABLE, 429: UNAVAILABLE, 500: UNAVAILABLE,
+    502: UNAVAILABLE, 503: UNAVAILABLE, 504: UNAVAILABLE,
 }  # fmt: skip
-"""gRPC's codes for answers that are not gRPC (grpc/grpc ``doc/http-grpc-status-mapping.md``)."""
+"""gRPC's codes for answers that are not gRPC (grpc/grpc ``doc/http-grpc-status-mapping.md``), and for
+the 408 and 500 of load balancers."""
 _RESET_CODES: Final = {
-    frames.REFUSED_STREAM: UNAVAILABLE, frames.CANCEL: CANCELLED,
     frames.ENHANCE_YOUR_CALM: RESOURCE_EXHAUSTED, frames.INADEQUATE_SECURITY: PERMISSION_DENIED,
 }  # fmt: skip
-"""gRPC's codes for RST_STREAM (grpc/grpc ``doc/PROTOCOL-HTTP2.md``, "Errors"). All others are INTERNAL."""
+"""gRPC's codes for RST_STREAM (grpc/grpc ``doc/PROTOCOL-HTTP2.md``, "Errors"). Unlike there, all others
+are UNAVAILABLE, like a lost connection: nginx sends PROTOCOL_ERROR for an idle stream, and INTERNAL_ERROR
+when the member has gone."""
 
 
 class End(NamedTuple):
@@ -88,7 +90,13 @@ class End(NamedTuple):
     message: str
     unprocessed: bool = False
 
+    @property
+    def is_cut(self) -> bool:
+        """Whether the stream has ended without a status, on a connection that works."""
+        return self is _NO_STATUS or self.message.startswith(_RESET)
 
+
+_RESET: Final = "the member ended the call with RST_STREAM"
 _SUCCESS: Final = End(OK, "")
 _NO_STATUS: Final = End(UNAVAILABLE, "the member ended the call without a status")
 """etcd 3.4 and 3.5 do that on a port with TLS while they stop. They may have executed the call."""
@@ -135,8 +143,8 @@ class ClientCall:
 
     def reset_status(self, code: int) -> End:
         """Return the status for the member's RST_STREAM."""
-        text = f"the member ended the call with RST_STREAM, code {code}"
-        return End(_RESET_CODES.get(code, INTERNAL), text, code == frames.REFUSED_STREAM)
+        text = f"{_RESET}, code {code}"
+        return End(_RESET_CODES.get(code, UNAVAILABLE), text, code == frames.REFUSED_STREAM)
 
     def sent(self) -> None:
         """Note that the last message in ``unsent`` was sent."""

@@ -16,7 +16,8 @@ from collections.abc import Awaitable, Callable
 from typing import Final, final
 
 from kvorum.client.transport.calls import ClientStream as MemberStream
-from kvorum.errors import ERR_USER_EMPTY, RESOURCE_EXHAUSTED, EtcdError
+from kvorum.client.transport.ends import may_resume
+from kvorum.errors import RESOURCE_EXHAUSTED, EtcdError
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.kv import parsed
@@ -111,7 +112,7 @@ class KeepAlive:
                     while (message := await stream.read()) is not None:
                         self._handle_response(rpc_pb2.LeaseKeepAliveResponse.FromString(message))
             except EtcdError as error:
-                if error.message == ERR_USER_EMPTY.message:
+                if not may_resume(error.code, error.message):
                     self._refuse(error)
                 # otherwise the next stream repeats the pending renewals
             finally:
@@ -156,7 +157,7 @@ class KeepAlive:
         return waiting
 
     def _refuse(self, refusal: EtcdError) -> None:
-        """End all streams that wait for a response, because the members require a login."""
+        """End all streams that wait for a response, as when the members require a login."""
         for stream in {stream for lease in list(self._pending) for stream in self._take_waiting(lease)}:
             stream.call.close(refusal.code, refusal.message)
 

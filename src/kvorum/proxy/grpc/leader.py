@@ -44,13 +44,16 @@ class Leader:
                 async with self._upstream.stream(WATCH, (HAS_LEADER,)) as stream:
                     stream.write(_CREATE)
                     while await stream.read() is not None:
-                        had = True
+                        had, failures = True, 0
                         self.is_lost = False
                         self.found.set()
             except EtcdError as error:
-                if isinstance(error, UnavailableError) and error.unprocessed:
+                if error.message == ERR_NO_LEADER.message:
+                    had = False
+                elif isinstance(error, UnavailableError) and error.unprocessed:
                     failures = len(self._upstream)  # none of the members can be reached
-            failures = 1 if had else failures + 1
+            # A load balancer ends idle streams, so only the next attempt tells whether the member has failed.
+            failures = 0 if had else failures + 1
             if failures >= len(self._upstream):
                 self._lose()
             await asyncio.sleep(PROXY_STREAM_RETRY_SECONDS)

@@ -27,6 +27,7 @@ from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
 from kvorum.base.key_range import prefix_end
+from kvorum.client.transport.ends import may_resume
 from kvorum.errors import ERR_TIMEOUT, ERR_TOO_MANY_OPS, EtcdError
 from kvorum.proto import rpc_pb2
 from kvorum.proto.elements import takes_long_to_parse
@@ -229,6 +230,8 @@ class LeasedKeys:
                         if response.events:  # the header's revision may be newer than events that follow
                             revision = response.events[-1].kv.mod_revision + 1
             except EtcdError as error:
+                if not may_resume(error.code, error.message):
+                    raise _MissedEventsError(error.message) from None
                 self._log.debug("lost the watch of leased keys", error=error.message)
             await asyncio.sleep(PROXY_STREAM_RETRY_SECONDS)
 

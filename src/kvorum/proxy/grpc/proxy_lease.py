@@ -4,7 +4,8 @@ import asyncio
 from collections.abc import AsyncIterator
 from typing import Final, final
 
-from kvorum.errors import UNAVAILABLE, EtcdError
+from kvorum.client.transport.ends import may_resume
+from kvorum.errors import EtcdError
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.upstream import Upstream
 
@@ -51,7 +52,7 @@ class ProxyLease:
             try:
                 answer = await self._call("LeaseKeepAlive", message)
             except EtcdError as error:
-                if error.code != UNAVAILABLE:
+                if not may_resume(error.code, error.message):
                     raise
                 continue
             left = rpc_pb2.LeaseKeepAliveResponse.FromString(answer).TTL

@@ -146,7 +146,7 @@ class Upstream:
             yield stream
         except EtcdError as error:
             if error.code == UNAVAILABLE:
-                self._pool.avoid(stream.connection)
+                self._pool.note_broken(stream)
             raise
         finally:
             stream.cancel()

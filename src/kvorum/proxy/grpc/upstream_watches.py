@@ -11,7 +11,8 @@ from contextlib import suppress
 from typing import Final, Protocol, final
 
 from kvorum.client.transport.calls import ClientStream
-from kvorum.errors import PERMISSION_DENIED, UNAUTHENTICATED, EtcdError
+from kvorum.client.transport.ends import may_resume
+from kvorum.errors import EtcdError
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.leader import WATCH
 from kvorum.proxy.grpc.upstream import HAS_LEADER, Metadata, Upstream
@@ -26,7 +27,7 @@ class WatchResponseHandler(Protocol):
         """Handle events, progress, or the end of the watch."""
 
     def handle_refusal(self, broadcast: WatchBroadcast, refusal: EtcdError) -> None:
-        """Handle an error: the token is invalid, or has become invalid."""
+        """Handle an error that another stream would get as well, such as an invalid token."""
 
     async def read_header(self, key: bytes, end: bytes, metadata: Metadata) -> rpc_pb2.ResponseHeader:
         """Read an interval in a way that reveals a restore."""
@@ -71,7 +72,7 @@ class UpstreamWatches:
                     self._stream = stream
                     await self._read(stream)
             except EtcdError as error:
-                if error.code in (UNAUTHENTICATED, PERMISSION_DENIED):
+                if not may_resume(error.code, error.message):
                     self._refuse(error)
             finally:
                 self._stream = None

@@ -18,9 +18,11 @@ from kvorum.client.portal import Portal
 from kvorum.client.security import Tls, context_of
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.connection import ConnectionOptions
+from kvorum.client.transport.ends import may_resume
 from kvorum.client.transport.session import ClientSession, ClientSettings, decode
 from kvorum.errors import CANCELLED, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED
 from kvorum.net import forward_proxy
+from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.regular_files import check_readable
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_CONNECTION, CtlError
 from kvorum.tools.ctl.errors import CallError
@@ -29,6 +31,7 @@ from kvorum.tools.ctl.settings import Settings
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
     from kvorum.diagnosis.members import LocatedMember
+    from kvorum.tools.ctl.watch import ResponseWatch
 
 R = TypeVar("R", bound=Message)
 T = TypeVar("T")
@@ -52,13 +55,12 @@ class ResponseStream(Generic[R]):
         CallError: The stream ended with an error.
     """
 
-    def __init__(
-        self, portal: Portal, call: ClientStream, response: type[R], timeout_seconds: float | None
-    ) -> None:
+    def __init__(self, portal: Portal, session: ClientSession, call: ClientStream, response: type[R]) -> None:
         self._portal: Final = portal
+        self._session: Final = session
         self._call: Final = call
         self._response: Final = response
-        self._deadline: Final = None if timeout_seconds is None else time.monotonic() + timeout_seconds
+        self._deadline: float | None = None
 
     def __iter__(self) -> Iterator[R]:
         while (message := _run(self._portal, self._read())) is not None:
@@ -66,12 +68,17 @@ class ResponseStream(Generic[R]):
 
     async def _read(self) -> R | None:
         left = None if self._deadline is None else self._deadline - time.monotonic()
-        async with asyncio.timeout(left):
-            message = await self._call.read()
+        try:
+            async with asyncio.timeout(left):
+                message = await self._call.read()
+        except (TimeoutError, UnavailableError):
+            self._session.channel.note_broken(self._call)
+            raise
         return None if message is None else decode(self._response, message)
 
-    def send(self, request: Message, *, last: bool = False) -> None:
-        """Send a request. Raises CallError if the client was closed."""
+    def send(self, request: Message, *, last: bool = False, timeout_seconds: float | None = None) -> None:
+        """Send a request, and limit the time for its responses. Raises CallError if the client was closed."""
+        self._deadline = None if timeout_seconds is None else time.monotonic() + timeout_seconds
         _run(self._portal, self._write(request.SerializeToString(), last=last))
 
     async def _write(self, message: bytes, *, last: bool) -> None:
@@ -190,7 +197,7 @@ class Client:
             request: The first request.
             response: The class of the responses.
             several: Whether more requests can follow.
-            timeout_seconds: Longest duration of the stream, or None for no limit.
+            timeout_seconds: Longest time for the responses to the first request, or None for no limit.
             require_leader: Make the member end the stream when it loses its leader.
 
         Raises:
@@ -198,9 +205,27 @@ class Client:
         """
         self._check_size(request)
         call = _run(self._portal, self._open(method, require_leader=require_leader))
-        stream = ResponseStream(self._portal, call, response, timeout_seconds)
-        stream.send(request, last=not several)
+        stream = ResponseStream(self._portal, self._session, call, response)
+        stream.send(request, last=not several, timeout_seconds=timeout_seconds)
         return stream
+
+    def watch(self, request: pb.WatchCreateRequest) -> "ResponseWatch":
+        """Return a watch that survives broken streams. It begins with ``responses``. Raises CallError."""
+        from kvorum.tools.ctl.watch import ResponseWatch  # imported here, because few commands need it
+
+        self._check_size(pb.WatchRequest(create_request=request))
+        return ResponseWatch(self._session, request, self._seconds)
+
+    def responses(self, watch: "ResponseWatch") -> Iterator[pb.WatchResponse]:
+        """Yield the responses until the member cancels the watch. The last one says why. Raises CallError."""
+        try:
+            self.run(self._login())  # a refused login has its own exit code
+        except CallError as error:
+            if not may_resume(error.status, error.details):
+                raise
+        while not (response := self.run(watch.next_response())).canceled:
+            yield response
+        yield response
 
     def unreachable(self) -> str:
         """Return `` (<endpoint>: <reason>, ...)`` for the endpoints that cannot be connected, or nothing."""

@@ -15,6 +15,8 @@ class CallError(CtlError):
         super().__init__(EXIT_ERROR, _described(status, details))
         self.status: Final = status
         """The gRPC status code."""
+        self.details: Final = details
+        """The text of that status."""
 
 
 def _described(status: int, details: str) -> str:

@@ -9,6 +9,9 @@ from collections.abc import Iterator
 from typing import Final
 
 from kvorum.base.golang import GoRangeError, GoSyntaxError, parse_int, quote
+from kvorum.client.limits import CALL_SECONDS, RENEWAL_SECONDS
+from kvorum.client.transport.ends import may_resume
+from kvorum.client.transport.session import STALE_TOKEN
 from kvorum.config.flags import BOOL, Flag
 from kvorum.errors import ERR_LEASE_NOT_FOUND, ERR_NO_LEADER
 from kvorum.proto import rpc_pb2 as pb
@@ -116,22 +119,26 @@ def steady_renewals(
     The first renewal waits for a leader for ``leader_seconds``.
 
     Raises:
-        CtlError: The first renewal failed.
+        CtlError: The first renewal failed, or a later one was refused.
     """
     lives_until, first_until = 0.0, time.monotonic() + leader_seconds
     left: float | None = None
     while left is None or left > 0:
         try:
-            for response in renewals(session, number, timeout_seconds=left):
+            for response in renewals(session, number, timeout_seconds=left and _patience_seconds(left)):
                 lives_until = time.monotonic() + response.TTL
                 yield response
-        except CtlError as error:
+        except CallError as error:
+            needs_login = error.details in STALE_TOKEN and session.settings.user
+            if not (needs_login or may_resume(error.status, error.details)):
+                raise
             awaits_leader = error.message == ERR_NO_LEADER.message and time.monotonic() < first_until
             if not lives_until and not awaits_leader:
                 raise
-            time.sleep(_RETRY_SECONDS)
             if not lives_until:
+                time.sleep(_RETRY_SECONDS)
                 continue
+        time.sleep(_RETRY_SECONDS)
         left = lives_until - time.monotonic()
 
 
@@ -140,10 +147,10 @@ def renewals(
 ) -> Iterator[pb.LeaseKeepAliveResponse]:
     """Renew a lease three times in its TTL, and yield the responses. TTL 0 means that the lease is gone.
 
-    ``timeout_seconds`` is the longest duration of the stream. A member that loses its leader ends it sooner.
+    ``timeout_seconds`` is for the first response. A member that loses its leader ends the stream.
 
     Raises:
-        CtlError: The member does not respond.
+        CallError: The member does not respond.
     """
     request = pb.LeaseKeepAliveRequest(ID=number)
     stream = session.client.stream(
@@ -158,11 +165,17 @@ def renewals(
         for response in stream:
             yield response
             threading.Event().wait(min(response.TTL / 3, threading.TIMEOUT_MAX))
-            stream.send(request)
+            stream.send(request, timeout_seconds=_patience_seconds(response.TTL))
     except CallError as error:
-        raise CtlError(EXIT_BAD_CONNECTION, error.message) from None
+        error.code = EXIT_BAD_CONNECTION
+        raise
     finally:
         stream.cancel()
+
+
+def _patience_seconds(left_seconds: float) -> float:
+    """Return how long to wait for a renewal, so that another member can still be asked."""
+    return min(max(left_seconds / 3, RENEWAL_SECONDS), CALL_SECONDS)
 
 
 def _lease(word: bytes) -> int:

@@ -15,15 +15,15 @@ from functools import partial
 from typing import Final, TypeVar, final
 
 from kvorum.base.key_range import prefix_end
+from kvorum.client.transport.ends import is_from_learner, is_unavailable
 from kvorum.config.flags import BOOL, INT, STRING, UINT, Flag
-from kvorum.errors import DEADLINE_EXCEEDED, ERR_COMPACTED, UNAVAILABLE
+from kvorum.errors import ERR_COMPACTED
 from kvorum.proto import kv_pb2 as mvccpb
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.client import Client
 from kvorum.tools.ctl.commands.keys import Params, Words, key_pages
-from kvorum.tools.ctl.commands.watching import LastingWatch
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
 from kvorum.tools.ctl.settings import login
@@ -143,11 +143,13 @@ class Copy:
         """Copy all changes from a revision on."""
         key, range_end = self._prefix or b"\0", prefix_end(self._prefix) or b"\0"
         request = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=revision)
-        for response in LastingWatch(self._session, request):
+        source, reason = self._session.client, ""
+        for response in source.responses(source.watch(request)):
             if response.compact_revision:
                 raise CtlError(EXIT_ERROR, ERR_COMPACTED.message)
             self.copy(response.events)
-        raise CtlError(EXIT_ERROR, "the watch was cancelled by the server")
+            reason = response.cancel_reason and f" ({response.cancel_reason})"
+        raise CtlError(EXIT_ERROR, f"the watch was cancelled by the server{reason}")
 
     def copy(self, events: Sequence[mvccpb.Event]) -> None:
         """Write events to the destination. Each revision is a transaction, a large one several."""
@@ -182,7 +184,8 @@ class Copy:
             try:
                 return call(request)
             except CallError as error:
-                if error.status not in (UNAVAILABLE, DEADLINE_EXCEEDED) or time.monotonic() > deadline:
+                is_away = is_unavailable(error.status, error.details) and not is_from_learner(error.details)
+                if not is_away or time.monotonic() > deadline:
                     raise
                 if not told:
                     self._session.streams.error(f"trying again: {error.message}\n")

@@ -7,29 +7,29 @@ A broken stream is reopened at any endpoint, and continues where it ended. Sourc
 import os
 import shlex
 import threading
-import time
-from collections.abc import Iterator, Sequence
-from typing import Final, final
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
 
-from kvorum.base.golang import MAX_INT64, quote
+from kvorum.base.golang import quote
 from kvorum.base.key_range import prefix_end
 from kvorum.config.flags import BOOL, INT, Flag
-from kvorum.errors import DEADLINE_EXCEEDED, UNAVAILABLE
+from kvorum.errors import CANCELLED
 from kvorum.proto import kv_pb2 as mvccpb
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.arguments import CommandNode, parse, values_of
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, EXIT_INVALID_INPUT, CtlError
 from kvorum.tools.ctl.child import run_child
-from kvorum.tools.ctl.client import ResponseStream
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.response_format import enum_name
 from kvorum.tools.ctl.session import Session
 
+if TYPE_CHECKING:
+    from kvorum.tools.ctl.watch import ResponseWatch
+
 _BAD_NUMBER: Final = "bad number of arguments"
 _KEY: Final = "ETCDCTL_WATCH_KEY"
 _RANGE_END: Final = "ETCDCTL_WATCH_RANGE_END"
-_RETRY_SECONDS: Final = 0.2
 
 
 def watch_options() -> list[Flag]:
@@ -53,7 +53,7 @@ def run_watch(session: Session, words: Words, params: Params) -> None:
         _interactive(session)
         return
     keys, command = _split(words, session.before_dashes, [part for part in environment if part])
-    print_watch(session, LastingWatch(session, _request(keys, params)), command)
+    print_watch(session, session.client.watch(_request(keys, params)), command)
     raise CtlError(EXIT_INTERRUPTED, "watch is canceled by the server")
 
 
@@ -91,64 +91,9 @@ def _request(keys: Words, params: Params) -> pb.WatchCreateRequest:
     )
 
 
-@final
-class LastingWatch:
-    """A watch that survives broken connections: the stream is reopened where it ended, at any endpoint."""
-
-    def __init__(self, session: Session, request: pb.WatchCreateRequest) -> None:
-        self._session: Final = session
-        self._request: Final = request
-        self._lock: Final = threading.Lock()
-        self._stream: ResponseStream[pb.WatchResponse] | None = None
-        self._asked = 0
-        """Requests for progress that wait for a stream."""
-
-    def __iter__(self) -> Iterator[pb.WatchResponse]:
-        """Yield the responses until the member cancels the watch. The last one says why."""
-        while True:
-            stream = None
-            request = pb.WatchRequest(create_request=self._request)
-            try:
-                stream = self._session.client.stream(
-                    "Watch/Watch", request, pb.WatchResponse, several=True, require_leader=True
-                )
-                self._use(stream)
-                for response in stream:
-                    self._request.start_revision = next_start(self._request.start_revision, response)
-                    yield response
-                    if response.canceled:
-                        return
-            except CallError as error:
-                if error.status not in (UNAVAILABLE, DEADLINE_EXCEEDED):  # the second: no endpoint connects
-                    raise
-            finally:
-                self._use(None)
-                if stream is not None:
-                    stream.cancel()
-            time.sleep(_RETRY_SECONDS)  # a member without a leader refuses every stream at once
-
-    def ask_progress(self) -> None:
-        """Request a progress notification, as soon as there is a stream."""
-        with self._lock:
-            self._asked += 1
-            self._send_asked()
-
-    def _use(self, stream: ResponseStream[pb.WatchResponse] | None) -> None:
-        with self._lock:
-            self._stream = stream
-            self._send_asked()
-
-    def _send_asked(self) -> None:
-        while self._stream is not None and self._asked:
-            self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
-            self._asked -= 1
-
-
-def print_watch(session: Session, watch: LastingWatch, command: Words) -> None:
+def print_watch(session: Session, watch: "ResponseWatch", command: Words) -> None:
     """Print the responses of a watch as they arrive, and run the command for each event."""
-    for response in watch:
-        if response.created and not response.canceled:
-            continue
+    for response in session.client.responses(watch):
         if response.canceled:
             session.streams.error(f"watch was canceled ({_reason(response)})\n")
         elif not response.events and not response.compact_revision:
@@ -175,23 +120,6 @@ def _execute(session: Session, command: Words, response: pb.WatchResponse, event
         raise CtlError(1) from None
 
 
-def next_start(start_revision: int, response: pb.WatchResponse) -> int:
-    """Return the revision at which to continue if the stream breaks after this response.
-
-    With events, the header's revision is not usable, because it may be newer than events that are still to
-    come.
-    """
-    if response.events:
-        return _after(response.events[-1].kv.mod_revision)
-    if response.created and start_revision:
-        return start_revision
-    return max(start_revision, _after(response.header.revision))
-
-
-def _after(revision: int) -> int:
-    return min(revision + 1, MAX_INT64)  # a broken member may send any number
-
-
 def _reason(response: pb.WatchResponse) -> str:
     if response.compact_revision:
         return "etcdserver: mvcc: required revision has been compacted"
@@ -200,7 +128,7 @@ def _reason(response: pb.WatchResponse) -> str:
 
 def _interactive(session: Session) -> None:
     """Run ``watch ...`` and ``progress`` commands from stdin until it ends."""
-    watches: list[LastingWatch] = []
+    watches: list[ResponseWatch] = []
     command = CommandNode("watch", watch_options)
     while True:
         line = session.streams.read_line()
@@ -212,17 +140,25 @@ def _interactive(session: Session) -> None:
             session.streams.error(f"Invalid command: {text} (watch and progress supported)\n")
         elif words[0] == "progress":
             for watch in watches:
-                watch.ask_progress()
+                session.client.run(watch.ask_progress())
         elif words[0] != "watch":
             session.streams.error(f"Invalid command {text} (only support watch)\n")
         else:
             watches.append(_begin(session, words[1:], command))
 
 
-def _begin(session: Session, words: Sequence[str], command: CommandNode) -> LastingWatch:
+def _begin(session: Session, words: Sequence[str], command: CommandNode) -> "ResponseWatch":
     line = parse(words, command)
     raw = [os.fsencode(word) for word in line.words]
     keys, executed = _split(raw, line.before_dashes, ())
-    watch = LastingWatch(session, _request(keys, values_of(line.flags, command.options)))
-    threading.Thread(target=print_watch, args=(session, watch, executed), daemon=True).start()
+    watch = session.client.watch(_request(keys, values_of(line.flags, command.options)))
+
+    def follow() -> None:
+        try:
+            print_watch(session, watch, executed)
+        except CallError as error:
+            if error.status != CANCELLED:  # the input has ended
+                session.streams.error(f"watch was canceled ({error.message})\n")
+
+    threading.Thread(target=follow, daemon=True).start()
     return watch

@@ -1,0 +1,81 @@
+"""The watch of ``kvorum.client`` below ``watch`` and ``make-mirror``, which need whole responses."""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final, final
+
+from kvorum.base.golang import MAX_INT64
+from kvorum.client.errors import EtcdError
+from kvorum.client.transport.calls import ClientStream
+from kvorum.client.transport.ends import is_from_learner, may_resume
+from kvorum.client.transport.session import ClientSession
+from kvorum.client.watch import _ALL_WATCHES, AsyncWatch, Event, _Answer, _event
+from kvorum.proto import rpc_pb2 as pb
+
+_RETRY_SECONDS: Final = 0.2
+
+
+@final
+class ResponseWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
+    """A watch that returns whole responses. Like etcdctl, it waits for its first member without a limit."""
+
+    def __init__(self, session: ClientSession, request: pb.WatchCreateRequest, seconds: float) -> None:
+        super().__init__(
+            session, b"\0", 1, previous=False, puts=True, deletes=True,
+            max_bytes=session._settings.max_message_bytes, timeout_seconds=seconds,
+        )  # fmt: skip
+        self._create.CopyFrom(request)
+        self._create.progress_notify = True
+        self._next = request.start_revision
+        self._shows_notifications: Final = request.progress_notify
+        self._asked = 0
+        """The user's requests for progress that have no response yet."""
+        self._response: pb.WatchResponse | None = None
+
+    async def next_response(self) -> pb.WatchResponse:
+        """Return events, progress that the user wants, or the final cancellation. Raises EtcdError."""
+        while self._response is None:
+            try:
+                await self._receive()
+            except EtcdError:
+                if self._response is None:
+                    raise
+        response, self._response = self._response, None
+        return response
+
+    async def ask_progress(self) -> None:
+        """Request a progress notification, as soon as there is a stream."""
+        self._asked += 1
+        self.request_progress()
+
+    async def _first_revision(self) -> int:
+        return min(self._next, MAX_INT64)  # a broken member may send any number
+
+    def _error_of(self, cancellation: pb.WatchResponse) -> EtcdError:
+        self._response = cancellation
+        return super()._error_of(cancellation)
+
+    async def _continue_response(self, answer: _Answer) -> Sequence[Event]:
+        self._answer, response = None, answer.response
+        self._take(response, [*map(_event, response.events[-1:])])  # the last one says where to resume
+        if response.watch_id != _ALL_WATCHES:
+            if response.events or (self._shows_notifications and not response.created):
+                self._response = response
+        elif self._asked:
+            self._response = response
+            self._asked -= 1
+            if self._asked:
+                self.request_progress()
+        return ()
+
+    async def _recover(self, error: EtcdError, call: ClientStream | None) -> None:
+        if not self._created and may_resume(error.code, error.message):
+            if call is None:
+                await asyncio.sleep(_RETRY_SECONDS)
+                return
+            is_refused = self._response is not None or is_from_learner(error.message)
+            if is_refused and self._failures >= len(self._session.channel.addresses):
+                raise error
+        await super()._recover(error, call)
+        self._response = None
+        await asyncio.sleep(_RETRY_SECONDS)  # a member without a leader refuses every stream at once
