@@ -48,7 +48,7 @@ STAGES = (
     Stage("test-network", needs=(*_PEERS, "nft", "tc")),
     Stage("test-kubernetes", needs=_CONDA),
     Stage("test-helm", needs=(*_CONDA, "root", peers.HELM)),
-    Stage("ecosystem", needs=(*_CONDA, "go", "npm", "mvn", "cargo", "postgres")),
+    Stage("ecosystem", needs=(*_CONDA, "go", "npm", "mvn", "cargo", "postgres", "nginx")),
     Stage("slow", needs=_PEERS),
     Stage(
         "test-hosts",

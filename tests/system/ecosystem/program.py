@@ -45,3 +45,8 @@ class Program:
     flags: Sequence[str] = ()  # flags of its members
     starts_members: bool = False  # by itself: then it runs once, with a store that has no addresses
     limit_seconds: float = 600.0  # for the installation, and for each run
+
+    @property
+    def slug(self) -> str:
+        """The name as that of a directory."""
+        return "-".join("".join(char if char.isalnum() else " " for char in self.name.lower()).split())

@@ -56,14 +56,14 @@ def run_all(chosen: Iterable[str], plan: Plan) -> list[Result]:
             if missing:
                 plan.say(f"{program.name}: left out, this machine has no {', '.join(missing)}")
                 continue
-            results += _run(program, Step(name, place, plan.installed / _slug(program)), plan)
+            results += _run(program, Step(name, place, plan.installed / program.slug), plan)
     return results
 
 
 def _run(program: Program, step: Step, plan: Plan) -> list[Result]:
     plan.say(f"{program.name}: installing")
     step.installed.mkdir(parents=True, exist_ok=True)
-    log = plan.directory / f"{_slug(program)}-install.log"
+    log = plan.directory / f"{program.slug}-install.log"
     started = time.monotonic()
     if failure := step.install(log):
         plan.say(f"{program.name}: the installation failed")
@@ -73,7 +73,7 @@ def _run(program: Program, step: Step, plan: Plan) -> list[Result]:
     results = []
     for size in [0] if program.starts_members else plan.sizes:
         plan.say(f"{program.name}: running with {_members(size) if size else 'members of its own'}")
-        results.append(_run_with(program, step, size, plan.directory / f"{_slug(program)}-{size}"))
+        results.append(_run_with(program, step, size, plan.directory / f"{program.slug}-{size}"))
         outcome = results[-1].outcome
         plan.say(f"{program.name}: {outcome.passed} passed, {len(outcome.failed)} failed")
     return results
@@ -140,8 +140,3 @@ def report(results: Sequence[Result]) -> str:
 
 def _members(size: int) -> str:
     return f"{size} member{'s' if size != 1 else ''}"
-
-
-def _slug(program: Program) -> str:
-    """Return the program's name as the name of a directory."""
-    return "-".join("".join(char if char.isalnum() else " " for char in program.name.lower()).split())

@@ -9,6 +9,7 @@ from tests.system.ecosystem.tools import GO_RESULT, SOURCES, call, pinned, run_t
 
 def _install(installed: Path) -> None:
     call("go", "test", "-c", "-o", installed / "client.test", cwd=SOURCES / "go")
+    call("go", "build", "-buildvcs=false", "-o", installed / "quiet", "./quiet", cwd=SOURCES / "go")
 
 
 def _run(installed: Path, store: Store, data: Path) -> Outcome:

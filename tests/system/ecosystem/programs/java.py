@@ -9,21 +9,21 @@ from tests.system.ecosystem.tools import SOURCES, call, pinned, run_tests
 _RESULT: Final = r"ClientTest > (?P<test>\w+)\(\) :: (?P<result>SUCCESSFUL|FAILED|SKIPPED)"
 
 
-def _class_path(installed: Path) -> str:
+def class_path(installed: Path) -> str:
     return f"{installed / 'classes'}:{installed / 'jars'}/*"
 
 
 def _install(installed: Path) -> None:
     pom = SOURCES / "java" / "pom.xml"
     call("mvn", "-B", "-f", pom, "dependency:copy-dependencies", f"-DoutputDirectory={installed / 'jars'}")
-    test = SOURCES / "java" / "ClientTest.java"
-    call("javac", "-cp", _class_path(installed), "-d", installed / "classes", test)
+    sources = (SOURCES / "java").glob("*.java")
+    call("javac", "-cp", class_path(installed), "-d", installed / "classes", *sources)
 
 
 def _run(installed: Path, store: Store, data: Path) -> Outcome:
     launcher = ["org.junit.platform.console.ConsoleLauncher", "execute", "--select-class=ClientTest"]
     options = ["--details=testfeed", "--disable-ansi-colors"]
-    command = ["java", "-cp", _class_path(installed), *launcher, *options]
+    command = ["java", "-cp", class_path(installed), *launcher, *options]
     return run_tests(command, store, _RESULT, cwd=data)
 
 

@@ -7,7 +7,7 @@ from typing import Final
 from tests.system.ecosystem.program import Outcome, Program, Store
 from tests.system.ecosystem.tools import SOURCES, call, pinned, run_tests
 
-_FILES: Final = ("package.json", "package-lock.json", "client.test.js")
+_FILES: Final = ("package.json", "package-lock.json", "client.test.js", "quiet.js")
 _RESULT: Final = r"^(?P<result>ok|not ok) \d+ - (?P<test>.+)"
 
 

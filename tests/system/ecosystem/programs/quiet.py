@@ -1,0 +1,55 @@
+"""The quiet run, which uses the installations of the clients in each language."""
+
+import sys
+from pathlib import Path
+from typing import Final
+
+from tests.support import peers
+from tests.system.ecosystem.program import Outcome, Program, Store
+from tests.system.ecosystem.programs import go, java, node, python_etcd3, rust
+from tests.system.ecosystem.quiet.comparison import compare
+from tests.system.ecosystem.tools import SOURCES
+
+_CLIENTS: Final = {module: module.PROGRAMS[0] for module in (go, java, node, python_etcd3, rust)}
+
+
+def _install(installed: Path) -> None:
+    for client in _CLIENTS.values():
+        directory = installed.with_name(client.slug)
+        directory.mkdir(exist_ok=True)
+        client.install(directory)
+
+
+def _drivers(installed: Path) -> dict[str, list[str | Path]]:
+    home = {module: installed.with_name(client.slug) for module, client in _CLIENTS.items()}
+    driver = SOURCES / "quiet/driver.py"
+    return {
+        "Java": ["java", "-XX:TieredStopAtLevel=1", "-Xmx128m", "-cp", java.class_path(home[java]), "Quiet"],
+        "Go": [home[go] / "quiet"],
+        "Node": ["node", home[node] / "quiet.js"],
+        "Rust": [home[rust] / "target/debug/examples/quiet"],
+        "python-etcd3": [home[python_etcd3] / "bin/python", driver, "etcd3"],
+        "kvorum.client": [sys.executable, driver, "kvorum.client"],
+        "kvorum.etcd3": [sys.executable, driver, "kvorum.etcd3"],
+    }
+
+
+def _run(installed: Path, store: Store, data: Path) -> Outcome:
+    return compare(_drivers(installed), data)
+
+
+PROGRAMS: Final = (
+    Program(
+        name="quiet clients",
+        needs=[
+            "nginx",
+            peers.ETCD_3_7,
+            peers.ETCDCTL_3_7,
+            *(need for client in _CLIENTS.values() for need in client.needs),
+        ],
+        install=_install,
+        run=_run,
+        starts_members=True,
+        limit_seconds=1800,
+    ),
+)
