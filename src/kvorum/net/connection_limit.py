@@ -22,7 +22,7 @@ _CLOSED_AT_ONCE: Final = 256
 _SEARCH_PAUSE_SECONDS: Final = 0.05
 _MEMORY_CHECK_SECONDS: Final = 1.0
 
-SILENT_BYTES: Final = 2 * 1024
+SILENT_BYTES: Final = 3 * 1024
 """The memory of a connection that has no protocol yet."""
 PLAIN_BYTES: Final = 12 * 1024
 """That of an idle connection, without the requests and responses that the pools count."""

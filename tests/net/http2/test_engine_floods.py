@@ -126,6 +126,17 @@ def test_refused_and_malformed_streams_are_counted_too() -> None:
             assert stream_id < 3 * limits.RESET_CREDIT
 
 
+def test_a_client_may_cancel_all_calls_that_have_waited():
+    ids = range(1, 3 * limits.RESET_CREDIT, 2)
+    peer = Peer(max_streams=len(ids))
+    for stream_id in ids:
+        peer.open(stream_id)
+    peer.now += 1
+    for stream_id in ids:
+        peer.raw(frames.rst_stream_frame(stream_id, frames.CANCEL))
+    assert (peer.engine.terminated, peer.engine.streams) == (False, {})
+
+
 def test_a_client_that_cancels_some_calls_is_served() -> None:
     """A client that cancels many calls, but not most of them, is still served."""
     peer = Peer()

@@ -24,13 +24,13 @@ import time
 from collections.abc import Callable, Iterable
 from email.utils import formatdate
 from math import inf
-from typing import Final, Protocol, TypeAlias, final
+from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
-from kvorum.net.connection_limit import QuietConnection
 from kvorum.net.http1.connection import HttpConnection
 from kvorum.net.http1.fast_path import FastPathParser
 from kvorum.net.http1.router import Handler, Router
+from kvorum.net.http1.served import ServedConnection
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.sockets import wait_or_abort
 from kvorum.runtime.memory import ConnectionPool, MemoryBudget, Pool
@@ -42,22 +42,6 @@ HTTP1_HALF_CLOSED_SECONDS: Final = 5.0
 Gate: TypeAlias = Callable[[HttpRequest], HttpResponse | None]
 
 _SWEEP_SECONDS: Final = 1.0
-
-
-class ServedConnection(QuietConnection, Protocol):
-    """An open connection: one that reads requests, or a WebSocket that began as a request."""
-
-    def begin_shutdown(self) -> None:
-        """Close the connection, after the current answer if there is one."""
-
-    def abort(self) -> None:
-        """Drop the connection without an answer."""
-
-    def drop_body(self) -> None:
-        """Free the buffered part of a request that will not be answered."""
-
-    def sweep(self, now: float) -> bool:
-        """Drop the connection if something has taken too long. Returns whether it needs further sweeps."""
 
 
 @final

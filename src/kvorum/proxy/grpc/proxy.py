@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import ClassVar, Final, final
 
 from kvorum.base.duration import Duration
+from kvorum.base.limits import RESERVED_FILE_DESCRIPTORS
 from kvorum.base.urls import Url, parse_url
 from kvorum.client.transport.channel import MemberPool
 from kvorum.config.flags import Value
@@ -251,9 +252,11 @@ class GrpcProxy:
             keepalive_timeout=seconds("grpc-keepalive-timeout"),
         )
 
-    def _listen(self, http: HttpServer, grpc: GrpcServer, tls: ServerTls | None, url: Url) -> Listener:
+    def _listen(
+        self, http: HttpServer, grpc: GrpcServer, tls: ServerTls | None, url: Url, bound: int | None = None
+    ) -> Listener:
         """Bind a listener to a URL. Raises ListenError."""
-        listener = Listener(self._log, http1=http, http2=grpc, tls=tls)
+        listener = Listener(self._log, http1=http, http2=grpc, tls=tls, max_connections=bound)
         listener.bind([url])
         self._listeners.append(listener)
         return listener
@@ -263,7 +266,8 @@ class GrpcProxy:
         http = HttpServer(self._log)
         endpoints.install(http)
         url = parse_url(str(self._values["metrics-addr"]))
-        listener = self._listen(http, GrpcServer(), tls, url)
+        # The other port may take all descriptors but the reserve, which the connections to members need, too.
+        listener = self._listen(http, GrpcServer(), tls, url, RESERVED_FILE_DESCRIPTORS // 2)
         self._log.info("gRPC proxy listening for metrics", address=str(url))
         listener.start()
 

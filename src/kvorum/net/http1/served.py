@@ -1,0 +1,21 @@
+"""What the HTTP/1.1 server needs from its connections. The protocol has an interpreted base class."""
+
+from typing import Protocol
+
+from kvorum.net.connection_limit import QuietConnection
+
+
+class ServedConnection(QuietConnection, Protocol):
+    """An open connection: one that reads requests, or a WebSocket that began as a request."""
+
+    def begin_shutdown(self) -> None:
+        """Close the connection, after the current answer if there is one."""
+
+    def abort(self) -> None:
+        """Drop the connection without an answer."""
+
+    def drop_body(self) -> None:
+        """Free the buffered part of a request that will not be answered."""
+
+    def sweep(self, now: float) -> bool:
+        """Drop the connection if something has taken too long. Returns whether it needs further sweeps."""
