@@ -7,7 +7,10 @@ import pytest
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3lock_pb2 import LockRequest
 from tests.net.grpc.grpc_kit import RawClient, prefixed
+from tests.proxy.support import grpc_proxy
+from tests.support import process
 from tests.support.client import Client
+from tests.support.clients.streams import KeepAliveCall
 from tests.support.inside import running_inside
 from tests.support.waiting import wait_until
 
@@ -77,3 +80,26 @@ def test_suspended_watchers_of_large_values_continue(inside, client):
                 raw.pump()
                 assert not raw.closed
                 assert stream not in raw.ended
+
+
+def test_a_proxy_keeps_the_renewals_of_a_suspended_client(inside, tmp_path_factory):
+    leases = range(1, 6001)
+    body = b"".join(prefixed(pb.LeaseKeepAliveRequest(ID=lease).SerializeToString()) for lease in leases)
+    with (
+        grpc_proxy(process.kvorum(), tmp_path_factory.mktemp("proxy"), inside.endpoint) as address,
+        RawClient(int(address.rpartition(":")[2])) as raw,
+        Client(address, SECONDS) as other,
+        KeepAliveCall(other) as renewals,
+    ):
+        stream = raw.add("/etcdserverpb.Lease/LeaseKeepAlive", ended=False)
+        for at in range(0, len(body), 1000):
+            raw.h2.send_data(stream, body[at : at + 1000], end_stream=at + 1000 >= len(body))
+            raw.flush()
+            renewals.renew(10_000 + at)  # its response follows those for the suspended client
+        assert raw.finish(stream)["grpc-status"] == "0"
+        answered, rest = [], raw.bodies[stream]
+        while rest:
+            end = 5 + int.from_bytes(rest[1:5])
+            answered.append(pb.LeaseKeepAliveResponse.FromString(rest[5:end]).ID)
+            rest = rest[end:]
+        assert answered == list(leases)

@@ -33,13 +33,32 @@ METHOD: Final = "/etcdserverpb.Lease/LeaseKeepAlive"
 class _ClientStream:
     """One client's stream, with the leases for whose renewal it waits."""
 
-    __slots__ = ("answered", "call", "leases")
+    __slots__ = ("answered", "call", "leases", "unsent")
 
     def __init__(self, call: StreamCall) -> None:
         self.call: Final = call
         self.leases: Final[set[int]] = set()
         self.answered: Final = asyncio.Event()
         """Set when it waits for no more renewals."""
+        self.unsent: list[bytes] = []
+        """Responses for which the client has no room. Its further requests wait meanwhile."""
+
+    def send(self, messages: list[bytes]) -> None:
+        """Send responses now, or when the client has read the earlier ones."""
+        if self.unsent:
+            self.unsent += messages
+        elif not self.call.write_batch(messages):
+            self.unsent = messages
+            self.call.when_writable(self._send_unsent)
+
+    def _send_unsent(self) -> None:
+        messages, self.unsent = self.unsent, []
+        self.send(messages)
+
+    async def flushed(self) -> None:
+        """Wait until no responses are held back."""
+        while self.unsent:
+            await self.call.drained()
 
 
 @final
@@ -76,6 +95,7 @@ class KeepAlive:
             while (message := await call.read()) is not None:
                 lease = parsed(rpc_pb2.LeaseKeepAliveRequest, message).ID
                 del message  # it may be long, and the next request may never come
+                await stream.flushed()
                 response = self._find_recent(lease)
                 if response is not None:
                     await call.write(response.SerializeToString())
@@ -84,6 +104,7 @@ class KeepAlive:
             if stream.leases:
                 stream.answered.clear()
                 await stream.answered.wait()
+            await stream.flushed()
         finally:
             self._leader.release(call)
             for lease in stream.leases:
@@ -175,10 +196,7 @@ class KeepAlive:
         self._remember(response)
         message = response.SerializeToString()
         for stream, requests in self._take_waiting(response.ID).items():
-            for _ in range(requests):
-                if not stream.call.write_nowait(message):  # the client does not read its responses
-                    stream.call.close(RESOURCE_EXHAUSTED, "grpc: the answers to keep-alives are not read")
-                    break
+            stream.send([message] * requests)
 
 
 def _send(lease: int, stream: MemberStream) -> None:
