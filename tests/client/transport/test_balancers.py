@@ -13,6 +13,7 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.ctl.watch import ResponseWatch
 from tests.client.balancers import KINDS, balancing
 from tests.client.root import enable_root
+from tests.client.scripted import serving
 from tests.proxy.support import grpc_proxy
 from tests.support import process
 from tests.support.cluster import forming
@@ -89,6 +90,25 @@ def test_commands_outlast_a_quiet_spell_a_reload_and_a_crash(tmp_path, kvorum, k
         kvorum.kill()
         kvorum.start()
         change("restarted")
+
+
+@pytest.mark.slow
+def test_keep_alive_leaves_a_silent_stream_and_reports_a_refusal(tmp_path, capfd):
+    def answer(served, stream_id, path):
+        if stream_id == 1:
+            served.reply(stream_id, pb.LeaseKeepAliveResponse(ID=7, TTL=12), status=None)
+        else:
+            served.reply(stream_id, status="7", text="etcdserver: permission denied")
+
+    async def run():
+        async with serving(answer) as (endpoint, _):
+            with kvorumctl(
+                tmp_path / "output", "--endpoints", endpoint, "lease", "keep-alive", "7"
+            ) as command:
+                assert await asyncio.to_thread(command.wait, 60) == 2
+
+    asyncio.run(run())
+    assert "permission denied" in capfd.readouterr().err
 
 
 def test_an_idle_watch_of_kvorumctl_survives_a_compaction_and_the_loss_of_its_token(kvorum, monkeypatch):
