@@ -1,4 +1,4 @@
-"""A quiet or slow client may take any time. Its connection is closed only if the room is needed."""
+"""A quiet or slow client may take any time. Its connection is closed only to make room for others."""
 
 import socket
 from contextlib import ExitStack

@@ -14,8 +14,8 @@ from kvorum.client.expiry import Ttl, grant
 from kvorum.client.keys import Keys, key_range
 from kvorum.client.mistakes import Unfinished, warn, warn_of_all_keys, warn_of_single_key
 from kvorum.client.operations import one_of
-from kvorum.client.transport.channel import is_from_learner
 from kvorum.client.transport.deadlines import retry_seconds
+from kvorum.client.transport.ends import is_from_learner
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import auth_pb2
 from kvorum.proto import rpc_pb2 as pb

@@ -21,7 +21,7 @@ from kvorum.client import (
     PermissionDeniedError,
     UnavailableError,
 )
-from kvorum.client.transport.channel import is_from_learner
+from kvorum.client.transport.ends import is_from_learner
 from kvorum.diagnosis.inspect import NeedsKvorumError
 from kvorum.errors import CANCELLED, INTERNAL, UNKNOWN
 

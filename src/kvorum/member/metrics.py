@@ -202,6 +202,9 @@ def _bind_memory(metrics: Metrics, node: Node, parts: MemberParts) -> None:
     def by_pool(field: str) -> dict[tuple[str, ...], int]:
         return {(name,): getattr(pool, field) for name, pool in node.memory.pools.items()}
 
+    def ceilings() -> dict[tuple[str, ...], int]:
+        return {(name,): pool.ceiling() for name, pool in node.memory.pools.items()}
+
     def used() -> dict[tuple[str, ...], int]:
         """Measure the log only now, so that requests do not pay for it."""
         log, applied = parts.raft.committed_after(0), node.position.applied_index
@@ -210,7 +213,7 @@ def _bind_memory(metrics: Metrics, node: Node, parts: MemberParts) -> None:
 
     metrics.bind("kvorum_memory_budget_bytes", lambda: node.memory.total)
     metrics.bind("kvorum_memory_pool_closed_connections_total", lambda: by_pool("closed_total"))
-    metrics.bind("kvorum_memory_pool_limit_bytes", lambda: by_pool("limit"))
+    metrics.bind("kvorum_memory_pool_limit_bytes", ceilings)
     metrics.bind("kvorum_memory_pool_used_bytes", used)
 
 

@@ -89,7 +89,7 @@ class ValueKeepingPuts:
             if not quota.has_room_for(len(write.body)):
                 raise errors.ERR_NO_SPACE
             # Earlier puts may have timed out, or have filled a quota for which a compaction is due.
-            if not self._fits(write.puts) or not quota.store.backend.has_room_for(1, quota.limit_bytes):
+            if not self._fits(write.puts) or quota.is_full:
                 raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
             self._propose_now(write)
         except errors.EtcdError as error:
