@@ -60,6 +60,17 @@ def test_the_connections_with_most_streams_are_closed() -> None:
         assert server.thread.call(lambda: grpc.memory.calls.used) == 0
 
 
+def test_handlers_that_start_in_later_turns_are_counted() -> None:
+    def start_slowly(call):
+        time.sleep(0.005)  # uses up the turn
+        return wait_forever(call)
+
+    grpc = GrpcServer()
+    grpc.stream(PATH, start_slowly)
+    with serving(grpc=grpc) as server, open_streams(server, 10):
+        server.wait_until(lambda: grpc.memory.calls.used == 10 * STREAM_BYTES)
+
+
 def test_streams_that_have_ended_do_not_count() -> None:
     async def end(call: StreamCall) -> None:
         await call.write(b"")

@@ -389,6 +389,7 @@ class GrpcProtocol(CallConnection):
             if call.serve():
                 self._to_serve[call] = None
             self._will_serve = False
+            self.flush_soon()  # which counts the memory of a new handler, even if it has sent nothing
         return bool(self._to_serve)
 
     def _handler_ended(self, _task: "asyncio.Task[None]") -> None:
