@@ -17,11 +17,12 @@ from tests.support.inside import running_inside
 from tests.support.waiting import wait_until
 
 
-def call(method, message, flags=frames.END_STREAM):
+def call(method, message, flags=frames.END_STREAM, stream=1):
     fields = {":method": "POST", ":scheme": "http", ":path": f"/etcdserverpb.{method}", ":authority": "m"}
     block = frames.encode_fields([*fields.items(), ("content-type", "application/grpc")])
-    data = frames.frame(frames.DATA, flags, 1, len(message).to_bytes(5) + message)
-    return PREFACE + SETTINGS + frames.frame(frames.HEADERS, frames.END_HEADERS, 1, block) + data
+    data = frames.frame(frames.DATA, flags, stream, len(message).to_bytes(5) + message)
+    start = PREFACE + SETTINGS if stream == 1 else b""
+    return start + frames.frame(frames.HEADERS, frames.END_HEADERS, stream, block) + data
 
 
 def post(path, body):
@@ -91,20 +92,50 @@ def test_an_idle_connection_needs_no_sweep(inside, connect):
     wait_until(lambda: inside.member._ports.http.sweeper is None)
 
 
+def fill(inside, connections):
+    limit = inside.member._ports.connection_limit
+    wait_until(lambda: limit.used == connections)
+    limit.for_clients = connections
+    for _ in range(2):
+        inside.skip(10)
+    return limit
+
+
+def test_leaked_watches_do_not_displace_a_client_between_its_requests(inside, connect):
+    receive(working := connect(JSON_GET))
+    for _ in range(5):
+        receive(connect(GRPC_WATCH))
+    fill(inside, 6)
+    assert b" 503 " in read_all(connect(JSON_WATCH))
+    working.sendall(JSON_GET)
+    receive(working)
+
+
+def test_leaked_idle_connections_go_before_a_client_that_connects_early(inside, connect):
+    for _ in range(5):
+        receive(connect(JSON_GET))
+    inside.skip(10)
+    early = connect()
+    fill(inside, 6)
+    receive(connect(JSON_GET))
+    early.sendall(GRPC_GET)
+    receive(early)
+
+
 def test_a_full_member_closes_unused_then_idle_connections_but_no_watch(inside, connect):
     before = CLOSED["open_files"]
     used = []
     for request in (GRPC_WATCH, JSON_WATCH, GRPC_GET, JSON_GET):
         used.append(connect(request))
         receive(used[-1])
+        inside.skip(limits.FORGOTTEN_CONNECTION_SECONDS)
+    unused = []
+    for start in (b"", PREFACE, b"GET /"):
+        unused.append(connect(start))
+        wait_until(lambda: inside.member._ports.connection_limit.used == 4 + len(unused))
         inside.skip(10)
-    unused = [connect(start) for start in (b"", PREFACE, b"GET /")]
-    limit = inside.member._ports.connection_limit
-    wait_until(lambda: limit.used == 7)
-    limit.for_clients = 7
-    for _ in range(2):
-        inside.skip(10)
-    for victims in (unused, used[2:3], used[3:]):
+    limit = fill(inside, 7)
+    for victims in (unused[:2], used[2:3], used[3:], unused[2:]):  # one of seven is no flood
         for _ in victims:
             receive(connect(GRPC_WATCH))
         for victim in victims:
@@ -134,7 +165,7 @@ def test_stalled_requests_give_their_memory_to_new_ones(inside, connect):
     start = (
         call("KV/Put", b"", 0)[:-5] + (40_000).to_bytes(5) + frames.frame(frames.DATA, 0, 1, bytes(10_000))
     )
-    oldest = connect(start)
+    oldest = connect(start + call("Watch/Watch", b"", 0, stream=3))
     wait_until(lambda: pool.used >= 10_000)
     connect(start)
     wait_until(lambda: pool.used >= 20_000)

@@ -91,6 +91,8 @@ UNUSED_CONNECTION_SECONDS: Final = 0.2
 ACCEPT_PAUSE_SECONDS, so that a client behind a flood of them is not refused."""
 QUIET_CONNECTION_SECONDS: Final = 3.0
 """The same for a connection that has had a request. A busy client is not closed between two of them."""
+FORGOTTEN_CONNECTION_SECONDS: Final = 300.0
+"""The same while few connections are quiet, so that those are not the cause of the shortage."""
 QUIET_CONNECTIONS_BYTES: Final = 1024 * 1024 * 1024
 """The memory for the quiet connections of a proxy, which has no budget (etcd: no bound)."""
 CERTIFICATE_WARNING_DAYS: Final = 21

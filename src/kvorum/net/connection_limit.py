@@ -19,6 +19,8 @@ _LEAST_PEER_SHARE: Final = 16
 _CLOSED_SHARES: Final = 64
 """One search closes this part of all connections, so that not every new connection needs a search."""
 _CLOSED_AT_ONCE: Final = 256
+_CROWD_SHARE: Final = 1 / 4
+"""A kind of connection with this share of all is a cause of the shortage."""
 _SEARCH_PAUSE_SECONDS: Final = 0.05
 _MEMORY_CHECK_SECONDS: Final = 1.0
 
@@ -49,20 +51,31 @@ class QuietConnection(Protocol):
 _Quiet: TypeAlias = list[tuple[float, QuietConnection]]
 
 
-def by_age(connections: Iterable[QuietConnection]) -> _Quiet:
+def _by_age(connections: Iterable[QuietConnection]) -> _Quiet:
     """Return the quiet connections with their times, the oldest first."""
     return sorted(
         ((since, one) for one in connections if (since := one.quiet_since()) < inf), key=itemgetter(0)
     )
 
 
-def _victims(quiet: _Quiet, now: float, *, is_urgent: bool) -> list[QuietConnection]:
-    """Return the connections to close next. A flood of unused ones must not displace the others."""
+def _victims(quiet: _Quiet, total: int, now: float, *, is_urgent: bool) -> list[QuietConnection]:
+    """Return the quiet connections to close next, when ``total`` connections compete for room.
+
+    The kind that causes the shortage pays for it. Otherwise, a flood of unused connections or a leak of
+    watches would displace the clients that only pause between their requests.
+    """
+    crowd = total * _CROWD_SHARE
     unused = [(since, one) for since, one in quiet if not one.is_used()]
-    found = [one for since, one in unused if now - since >= limits.UNUSED_CONNECTION_SECONDS]
-    if not found and (is_urgent or not unused):
-        found = [one for since, one in quiet if now - since >= limits.QUIET_CONNECTION_SECONDS]
-    return found[:_CLOSED_AT_ONCE]
+    if len(unused) >= crowd:
+        found = [one for since, one in unused if now - since >= limits.UNUSED_CONNECTION_SECONDS]
+        if found or not is_urgent:
+            return found[:_CLOSED_AT_ONCE]
+    return [
+        one
+        for since, one in quiet
+        if now - since >= limits.QUIET_CONNECTION_SECONDS
+        and (len(quiet) >= crowd or not one.is_used() or now - since >= limits.FORGOTTEN_CONNECTION_SECONDS)
+    ][:_CLOSED_AT_ONCE]
 
 
 def raise_descriptor_limit() -> None:
@@ -136,7 +149,7 @@ class ConnectionLimit:
         now = asyncio.get_running_loop().time()
         if now < self._search_at:
             return False
-        victims = _victims(self._quiet(), now, is_urgent=is_urgent)
+        victims = _victims(self._quiet(), self.used, now, is_urgent=is_urgent)
         for connection in victims[: 1 + self.used // _CLOSED_SHARES]:
             count_closed("open_files")
             connection.evict()
@@ -156,7 +169,7 @@ class ConnectionLimit:
         excess = sum(one.idle_bytes() for _, one in quiet) - self._quiet_bytes
         if excess <= 0:
             return
-        victims = _victims(quiet, asyncio.get_running_loop().time(), is_urgent=True)
+        victims = _victims(quiet, len(quiet), asyncio.get_running_loop().time(), is_urgent=True)
         for connection in victims:
             excess -= connection.idle_bytes()
             count_closed("memory")
@@ -166,4 +179,4 @@ class ConnectionLimit:
         self.check_memory_soon(_SEARCH_PAUSE_SECONDS if victims else _MEMORY_CHECK_SECONDS)
 
     def _quiet(self) -> _Quiet:
-        return by_age(one for source in self._sources for one in source())
+        return _by_age(one for source in self._sources for one in source())

@@ -37,6 +37,7 @@ ACCEPTS_AT_ONCE: Final = 64
 """Connections accepted for one event of a socket, so that a burst of new ones does not delay others."""
 CONNECTIONS_WITHOUT_HELLO: Final = 4096
 """Connections of a TLS port whose ClientHello is incomplete. Beyond it the oldest one is closed."""
+_WARNING_SECONDS: Final = 60.0
 _OVERFLOW_PAUSE_SECONDS: Final = 0.02
 """Pause while the overflow has no room. Its connections end within milliseconds, and probes wait."""
 
@@ -162,6 +163,7 @@ class Listener:
         self.is_accepting = False
         self._is_diverted = False
         self._accept_timer: asyncio.TimerHandle | None = None
+        self._warn_at = 0.0
         self._accepted = 0
         self._accept_failures = 0
 
@@ -324,6 +326,11 @@ class Listener:
             self._full_since = now
         is_urgent = now - self._full_since >= limits.UNUSED_CONNECTION_SECONDS
         if self._connecting or self._bound.make_room(is_urgent=is_urgent):
+            if not self._connecting and now >= self._warn_at:
+                self._warn_at = now + _WARNING_SECONDS
+                self._logger.warn(
+                    "too many open files; closing quiet connections", limit=self._bound.for_clients
+                )
             return  # the socket is still readable in the next turn
         self._bound.on_full()
         if self._overflow is None or now - self._full_since < limits.CONNECTION_WAIT_SECONDS:

@@ -358,6 +358,13 @@ class GrpcProtocol(CallConnection):
         """Return what the transport knows (``peercert``, ``ssl_object``...), or None."""
         return None if self._transport is None else self._transport.get_extra_info(name)
 
+    def give_grants(self) -> None:
+        """Open the windows that fit. The time for which the client has waited for them is not its silence."""
+        before = self.granted
+        super().give_grants()
+        if self.granted > before:
+            self._last_read = self._clock()
+
     def flush_soon(self) -> None:
         """Schedule a flush at the end of this turn of the loop."""
         if not self.flush_pending:
@@ -512,16 +519,20 @@ class GrpcProtocol(CallConnection):
             self._transport.abort()
             self._engine.unshare_all()
 
-    def quiet_since(self) -> float:
-        """Return since when the server has only waited for the client, or infinity."""
+    def silent_since(self) -> float:
+        """Return since when the client has sent nothing although it could, or infinity."""
         if not self.has_socket or self._transport is None or self._transport.is_closing():
             return NO_DEADLINE
         if (self.grants and not self.granted) or self._scheduled or self.flush_pending:
             return NO_DEADLINE
+        return self._last_read
+
+    def quiet_since(self) -> float:
+        """Return since when the server has only waited for the client, or infinity."""
         for stream in self._engine.streams.values():
             if not isinstance(stream, UnaryCall) or stream.phase == RUNNING:
                 return NO_DEADLINE
-        return max(self._last_read, self._last_write)
+        return max(self.silent_since(), self._last_write)
 
     def is_used(self) -> bool:
         """Return whether the client has sent a request."""
@@ -612,14 +623,15 @@ class GrpcProtocol(CallConnection):
                 following = deadline
         self._next_deadline = following
 
+    def _sends_pings(self) -> bool:
+        """Return whether keepalive is on. As in etcd, a TLS port that also serves HTTP leaves it to TCP."""
+        options = self._server.options
+        return options.keepalive_interval > 0 and options.keepalive_timeout > 0 and self.open_http is None
+
     def _alive(self, now: float) -> bool:
         """Return whether the client is still alive, and send a keepalive ping if one is due."""
         options = self._server.options
-        if (
-            not self._engine.seen_settings
-            or options.keepalive_interval <= 0
-            or options.keepalive_timeout <= 0
-        ):
+        if not self._engine.seen_settings or not self._sends_pings():
             return True
         if self._unhandled and not self._engine.stop_reading:  # its answer may be behind these bytes
             self._last_read = now
@@ -634,7 +646,7 @@ class GrpcProtocol(CallConnection):
     def _alive_at(self) -> float:
         """Return when ``_alive`` has to be called again."""
         options = self._server.options
-        if options.keepalive_interval <= 0 or options.keepalive_timeout <= 0:
+        if not self._sends_pings():
             return NO_DEADLINE
         if not self._engine.seen_settings:
             return self._clock() + options.keepalive_interval

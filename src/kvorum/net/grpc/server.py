@@ -10,7 +10,6 @@ from collections.abc import Callable
 from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
-from kvorum.net.connection_limit import by_age
 from kvorum.net.grpc.call_counters import BIDI_STREAM, UNARY, MethodCounters, RpcCounters
 from kvorum.net.grpc.connection import CallConnection, StreamHandler, UnaryHandler
 from kvorum.net.grpc.messages import StatusError, unreadable_message
@@ -133,12 +132,15 @@ class GrpcServer:
             self._all_closed.set()
 
     def close_stalled_requests(self, now: float) -> None:
-        """Close the oldest quiet connections with unfinished requests, while those crowd out new ones."""
+        """Close the connections whose requests have stalled for longest, while those crowd out new ones."""
         if not self.windows.is_short_of_memory or now < self._search_at:
             return
         self._search_at = now + _SEARCH_PAUSE_SECONDS
-        for since, connection in by_age(one for one in self.connections if one.held):
-            if now - since < limits.QUIET_CONNECTION_SECONDS or not self.windows.is_short_of_memory:
+        for connection in sorted(
+            (one for one in self.connections if one.held), key=GrpcProtocol.silent_since
+        ):
+            is_stalled = now - connection.silent_since() >= limits.QUIET_CONNECTION_SECONDS
+            if not is_stalled or not self.windows.is_short_of_memory:
                 return
             self.memory.grpc_requests.count_closed()
             connection.evict()
