@@ -111,7 +111,7 @@ def test_keep_alive_leaves_a_silent_stream_and_reports_a_refusal(tmp_path, capfd
     assert "permission denied" in capfd.readouterr().err
 
 
-def test_an_idle_watch_of_kvorumctl_survives_a_compaction_and_the_loss_of_its_token(kvorum, monkeypatch):
+def test_an_idle_watch_of_kvorumctl_survives_the_loss_of_its_token(kvorum, monkeypatch):
     async def run():
         async with (
             asyncio.timeout(60),
@@ -124,7 +124,6 @@ def test_an_idle_watch_of_kvorumctl_survives_a_compaction_and_the_loss_of_its_to
                 await client.put("other", "")
             await asyncio.to_thread(wait_until, lambda: watch.revision == 4)
             with Client(kvorum.endpoint, user="root", password="secret") as root:
-                root.compact(4)
                 root.users.change_password("root", "secret")
                 watch._call.cancel()
                 root.put("app/key", "later")

@@ -18,7 +18,6 @@ from kvorum.client.portal import Portal
 from kvorum.client.security import Tls, context_of
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.connection import ConnectionOptions
-from kvorum.client.transport.ends import may_resume
 from kvorum.client.transport.session import ClientSession, ClientSettings, decode
 from kvorum.errors import CANCELLED, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED
 from kvorum.net import forward_proxy
@@ -219,12 +218,12 @@ class Client:
     def responses(self, watch: "ResponseWatch") -> Iterator[pb.WatchResponse]:
         """Yield the responses until the member cancels the watch. The last one says why. Raises CallError."""
         try:
-            self.run(self._login())  # a refused login has its own exit code
+            while not (response := self.run(watch.next_response())).canceled:
+                yield response
         except CallError as error:
-            if not may_resume(error.status, error.details):
-                raise
-        while not (response := self.run(watch.next_response())).canceled:
-            yield response
+            if self._session._token is None:  # the login has failed
+                error.code = EXIT_BAD_CONNECTION
+            raise
         yield response
 
     def unreachable(self) -> str:

@@ -5,11 +5,11 @@ from collections.abc import Sequence
 from typing import Final, final
 
 from kvorum.base.golang import MAX_INT64
-from kvorum.client.errors import EtcdError
+from kvorum.client.errors import EtcdError, FutureRevisionError
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.ends import is_from_learner, may_resume
 from kvorum.client.transport.session import ClientSession
-from kvorum.client.watch import _ALL_WATCHES, AsyncWatch, Event, _Answer, _event
+from kvorum.client.watch import _ALL_WATCHES, _RESTORED, AsyncWatch, Event, _Answer, _event
 from kvorum.proto import rpc_pb2 as pb
 
 _RETRY_SECONDS: Final = 0.2
@@ -17,7 +17,11 @@ _RETRY_SECONDS: Final = 0.2
 
 @final
 class ResponseWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
-    """A watch that returns whole responses. Like etcdctl, it waits for its first member without a limit."""
+    """A watch that returns whole responses. Like etcdctl, it waits for its first member without a limit.
+
+    It resumes after the last response that it has returned, never after progress that it has asked for by
+    itself. A restored cluster may have reused those revisions, and no check reveals that in every case.
+    """
 
     def __init__(self, session: ClientSession, request: pb.WatchCreateRequest, seconds: float) -> None:
         super().__init__(
@@ -25,7 +29,6 @@ class ResponseWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
             max_bytes=session._settings.max_message_bytes, timeout_seconds=seconds,
         )  # fmt: skip
         self._create.CopyFrom(request)
-        self._create.progress_notify = True
         self._next = request.start_revision
         self._shows_notifications: Final = request.progress_notify
         self._asked = 0
@@ -49,7 +52,18 @@ class ResponseWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
         self.request_progress()
 
     async def _first_revision(self) -> int:
+        self._reached = min(self._reached, self._next - 1)  # a restore of a later revision loses no event
+        try:
+            await super()._first_revision()
+        except FutureRevisionError as error:
+            raise FutureRevisionError(error.code, _RESTORED) from None
         return min(self._next, MAX_INT64)  # a broken member may send any number
+
+    def _note_progress(self, revision: int) -> None:
+        super()._note_progress(revision)
+        if self._asked and self._confirmed:
+            self._next = max(self._next, self._confirmed + 1)
+        self._confirmed = 0
 
     def _error_of(self, cancellation: pb.WatchResponse) -> EtcdError:
         self._response = cancellation
