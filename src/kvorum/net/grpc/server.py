@@ -136,13 +136,13 @@ class GrpcServer:
         if not self.windows.is_short_of_memory or now < self._search_at:
             return
         self._search_at = now + _SEARCH_PAUSE_SECONDS
-        for connection in sorted(
-            (one for one in self.connections if one.held), key=GrpcProtocol.silent_since
-        ):
+        pool = self.memory.grpc_requests
+        holders = [one for one in self.connections if one.held]
+        for connection in sorted(holders, key=GrpcProtocol.silent_since):
             is_stalled = now - connection.silent_since() >= limits.QUIET_CONNECTION_SECONDS
-            if not is_stalled or not self.windows.is_short_of_memory:
+            if not is_stalled or pool.used <= pool.limit * 3 // 8:  # a quarter is then free for open windows
                 return
-            self.memory.grpc_requests.count_closed()
+            pool.count_closed()
             connection.evict()
 
     def _active_streams(self) -> int:
