@@ -67,7 +67,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has a high fsync latency on its write-ahead log."
+          summary: "{{ $labels.instance }} has a high fsync latency on its write-ahead log: its disk is slow, or it is short of CPU."
 
       - alert: KvorumApplyBacklog
         expr: |

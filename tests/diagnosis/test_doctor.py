@@ -267,10 +267,10 @@ def test_totals_of_etcd_are_no_finding_but_their_growth_is():
 
 def test_a_slow_sync_is_forgotten_after_a_minute():
     times, seen = [0.0], []
-    syncs = SlowSyncs(seen.append, lambda: times[-1])
+    syncs = SlowSyncs(seen.append, lambda: times[-1], lambda: None)
     syncs.observe(0.001)
     syncs.observe(0.3)
-    assert (syncs.recent(), seen) == ([0.3], [0.001, 0.3])
+    assert ([sync.seconds for sync in syncs.recent()], seen) == ([0.3], [0.001, 0.3])
     times.append(61.0)
     assert syncs.recent() == []
 

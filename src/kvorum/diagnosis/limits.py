@@ -83,6 +83,8 @@ SLOW_DISK_SECONDS: Final = 0.5
 """Slow syncs are a finding if they take so long together. They need action if that is their mean."""
 SLOW_DISK_SHARE: Final = 0.1
 """They also need action if they fill this share of the time."""
+SYNC_CAUSE_SHARE: Final = 0.5
+"""The disk or the CPU is named alone only if it explains this share of the time of the slow syncs."""
 CONFIRM_LINK_SECONDS: Final = 2.0
 """A link must stay broken for this long. Members report their links to each other somewhat more often."""
 FREQUENT_ELECTIONS: Final = 4

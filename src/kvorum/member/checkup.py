@@ -17,7 +17,7 @@ from kvorum.net.tls.expiry.monitor import ExpiryMonitor
 from kvorum.net.tls.info import TlsInfo
 from kvorum.proto import checkup_pb2 as pb
 from kvorum.server.node import Node
-from kvorum.server.observe.slow_syncs import SlowSyncs
+from kvorum.server.observe.slow_syncs import SlowSyncs, causes_of
 from kvorum.storage.v2.store import V2Store
 from kvorum.storage.v2.tables import EVENT_TABLE, NODE_TABLE
 from kvorum.storage.wal.writer import WalWriter
@@ -98,15 +98,18 @@ class CheckupService:
     def _numbers(self) -> pb.VitalsResponse:
         node, config, slow = self._node, self._config, self._syncs.recent()
         now = node.timers.time()
+        of_cpu, of_disk = causes_of(slow, node.ready.timeline.stalls)
         compacted = node.background_jobs.compaction_times.last_ended or self._started
         response = pb.VitalsResponse(
-            last_field=33,
+            last_field=35,
             quota_bytes=config.quota_bytes,
             quota_used_bytes=node.store.backend.quota_used_bytes,
             compact_revision=node.store.compact_revision,
             uncompacted_seconds=0 if config.compaction_retention() else now - compacted,
             slow_syncs=len(slow),
-            slow_sync_seconds=sum(slow),
+            slow_sync_seconds=sum(sync.seconds for sync in slow),
+            slow_sync_cpu_seconds=of_cpu,
+            slow_sync_disk_seconds=of_disk,
             stalled_seconds=self._writer.stalled_seconds(),
             elections=sum(now - at <= RECENT_ELECTION_SECONDS for at in node.position.elections),
         )

@@ -50,6 +50,7 @@ from kvorum.net.grpc.reflection import ReflectionService
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.tls.identity import common_name
+from kvorum.runtime.system.cpu_wait import waited_for_cpu
 from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision, Periodic
 from kvorum.server.near_quota.compactor import QuotaCompactor
 from kvorum.server.observe.raft_trace import RaftTracer
@@ -101,7 +102,7 @@ class RunningMember:
         versions.check_not_older(parts.cluster.version)
         self._background: Final = ThreadPoolExecutor(1, "kvorum-background")
         add("background thread", stop=self._background.shutdown)
-        self._syncs = SlowSyncs(parts.disk_metrics.fsync_seconds.observe, loop.time)
+        self._syncs = SlowSyncs(parts.disk_metrics.fsync_seconds.observe, loop.time, waited_for_cpu)
         self._writer = WalWriter(parts.wal, loop, observe_write=parts.disk_metrics.write_seconds.observe)
         add("log writer", stop=self._writer.close)
         tls, open_store = starting.security.to_peers, opening.bootstrap.open_store

@@ -66,6 +66,7 @@ class Stalls:
                     heartbeat_interval=Duration(round(self.options.heartbeat_seconds * SECOND)),
                     expected_duration=Duration(round(expected * SECOND)),
                     exceeded_duration=Duration(round(late * SECOND)),
+                    advice="a lack of CPU has the same effect: check the CPU limit and the load, too",
                 )
 
     def check_disk(self) -> None:

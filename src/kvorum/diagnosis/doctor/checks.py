@@ -7,11 +7,10 @@ import shlex
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple, final
 
-from kvorum.base.limits import RECENT_ELECTION_SECONDS, SLOW_SYNC_SECONDS
+from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
 from kvorum.diagnosis.doctor.findings import (
-    Level,
     Trouble,
     endpoints_of,
     name_of,
@@ -24,6 +23,7 @@ from kvorum.diagnosis.doctor.network import link_findings, without_last_resort, 
 from kvorum.diagnosis.doctor.quota import history_findings, large_other_data, lease_findings, quota_findings
 from kvorum.diagnosis.doctor.self_repair import repair_findings
 from kvorum.diagnosis.doctor.settings import settings_findings
+from kvorum.diagnosis.doctor.syncs import sync_trouble
 from kvorum.diagnosis.other_data import OtherData
 from kvorum.diagnosis.shell import Shell
 from kvorum.diagnosis.survivor import better_way
@@ -162,7 +162,7 @@ class _Cluster:
         members = self._facts.members
         yield from quota_findings(members, self._shell)
         for one in members:
-            yield from self._disk(one)
+            yield from self._syncs(one)
             yield from self._lag(one)
             yield from (
                 trouble_of(one, problem) for problem in one.problems if problem.kind not in _JUDGED_HERE
@@ -193,12 +193,12 @@ class _Cluster:
                 [self._ctl("endpoint", "status", endpoint=endpoints_of(self._facts.members))],
             )
 
-    def _disk(self, one: MemberFacts) -> Iterator[Trouble]:
-        if not (trouble := _disk_trouble(one)):
+    def _syncs(self, one: MemberFacts) -> Iterator[Trouble]:
+        if not (trouble := sync_trouble(one)):
             return
-        advice = "Stop other users of its disk, or give its log a faster disk (--wal-dir)."
+        advice = trouble.advice
         commands = []
-        others = [other for other in self._membership.following if not _disk_trouble(other)]
+        others = [other for other in self._membership.following if not sync_trouble(other)]
         if one is self._membership.leader and others:
             best = min(others, key=lambda other: other.behind_entries)
             advice += f" Until then, let {name_of(best)} lead:"
@@ -206,10 +206,7 @@ class _Cluster:
         elif one.is_kvorum:
             advice += " To see the requests that it delays:"
             commands = [self._ctl("slow")]
-        level, verb, evidence = trouble
-        yield Trouble(
-            level, "disk", name_of(one), f"The disk of {name_of(one)} {verb}", evidence, advice, commands
-        )
+        yield trouble._replace(advice=advice, commands=commands)
 
     def _elections(self) -> Iterator[Trouble]:
         most = max(self._facts.members, key=lambda one: one.elections)
@@ -222,7 +219,7 @@ class _Cluster:
                 "The leader changes often",
                 f"{name_of(most)} has seen {most.elections} elections"
                 f" in the last {RECENT_ELECTION_SECONDS / 60:g} minutes.",
-                "Check for slow disks, overload and lost packets. On a slow network, raise "
+                "Check for slow disks, a lack of CPU and lost packets. On a slow network, raise "
                 "--election-timeout.",
                 [self._ctl("slow"), self._ctl("top", "--once")] if most.is_kvorum else [],
             )
@@ -319,21 +316,6 @@ def _lost_audit_lines(one: MemberFacts) -> Iterator[Trouble]:
             "Writing works again. The member's log has the cause; give the file a disk of its own.",
             [],
         )
-
-
-def _disk_trouble(one: MemberFacts) -> tuple[Level, str, str] | None:
-    """Return the level, the end of the summary and the evidence, if a member's disk is a finding."""
-    window, slow, seconds, stalled = one.disk
-    if stalled >= limits.STALLED_SECONDS:
-        return "action", "stalls", f"A sync of its log has been running for {stalled:.1f} s."
-    if not slow or seconds < limits.SLOW_DISK_SECONDS or (slow < limits.SLOW_SYNCS and seconds < window / 2):
-        return None
-    is_urgent = seconds / slow >= limits.SLOW_DISK_SECONDS or seconds >= limits.SLOW_DISK_SHARE * window
-    evidence = (
-        f"In the last {window:g} s, {slow} of its log's syncs took over {SLOW_SYNC_SECONDS * 1000:g} ms:"
-        f" {seconds / slow * 1000:.0f} ms on average. A good disk needs less than 10 ms."
-    )
-    return "action" if is_urgent else "warning", "is slow", evidence
 
 
 def _certificates(certificates: Sequence[CertificateExpiry], member: str, now: float) -> Iterator[Trouble]:

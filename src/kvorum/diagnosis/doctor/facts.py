@@ -61,6 +61,9 @@ class RecentSyncs(NamedTuple):
     slow: int = 0
     slow_seconds: float = 0.0
     stalled_seconds: float = 0.0
+    cpu_seconds: float = 0.0
+    disk_seconds: float = 0.0
+    """The parts of ``slow_seconds`` with a known cause. etcd and earlier releases report neither."""
 
 
 @final
@@ -281,7 +284,12 @@ async def _add_vitals(client: AsyncClient, facts: MemberFacts, status: Status, t
 
 def _add_kvorums(facts: MemberFacts, status: Status, vitals: VitalsResponse) -> None:
     facts.disk = RecentSyncs(
-        RECENT_SYNC_SECONDS, vitals.slow_syncs, vitals.slow_sync_seconds, vitals.stalled_seconds
+        RECENT_SYNC_SECONDS,
+        vitals.slow_syncs,
+        vitals.slow_sync_seconds,
+        vitals.stalled_seconds,
+        vitals.slow_sync_cpu_seconds,
+        vitals.slow_sync_disk_seconds,
     )
     facts.elections, facts.problems = vitals.elections, list(vitals.problems)
     facts.repair = vitals.repair if vitals.HasField("repair") else None
