@@ -30,6 +30,8 @@ create() {
   version=$($python -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null) ||
     fail "Kvorum needs Python 3.11 or newer, but $python does not run: ${remedy/a newer one/Python}"
   $python -c "$is_supported" || fail "Kvorum needs Python 3.11 or newer, but $python is $version: $remedy"
+  $python -c 'import sys; sys.exit(sys.maxsize < 1 << 32)' ||
+    fail "A member needs a 64-bit system, but $python has 32 bits. For kvorumctl and the client alone, use \`pip install .\`."
   $python -c 'import ensurepip, venv' 2>/dev/null ||
     fail "$python lacks venv: install it (on Debian and Ubuntu, \`apt install python$version-venv\`), and run make again."
   rm -rf "$directory"/{bin/python*,lib/python*,.run,.dev}

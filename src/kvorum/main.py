@@ -25,7 +25,7 @@ from kvorum.config.settings import UNSET_ADVERTISE_CLIENT_URLS, Config, ConfigEr
 from kvorum.config.sources import load
 from kvorum.runtime import garbage
 from kvorum.runtime.system.build import build_kind
-from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
+from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, AddressSpaceError, require_64_bits
 from kvorum.runtime.system.process_name import drop_interpreter_from_command_line
 from kvorum.runtime.system.signals import handle_signals_like_go
 from kvorum.runtime.system.standard_streams import open_standard_streams
@@ -99,6 +99,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     except FlagError as error:
         sys.stderr.write(f"{without_credentials(str(error))}\n")
         return EXIT_USAGE
+    except AddressSpaceError as error:
+        sys.stderr.write(f"kvorum: {error}\n")
+        return EXIT_FAILURE
 
 
 def _help_arguments(topic: list[str]) -> list[str]:
@@ -112,6 +115,7 @@ def _help_arguments(topic: list[str]) -> list[str]:
 
 
 def _run_demo(arguments: list[str]) -> int:
+    require_64_bits()
     with suppress(KeyboardInterrupt):  # Ctrl-C may come during the imports
         from kvorum.demo import command  # imported late for a fast --help
 
@@ -189,6 +193,7 @@ def _start_ephemeral(arguments: list[str], early: Logger) -> int:
     from kvorum.member.process import ephemeral
     from kvorum.member.process.fork_client import FOLLOWS_PEERS
 
+    require_64_bits()
     follows_peers = bool(os.environ.pop(FOLLOWS_PEERS, ""))
     arguments = ephemeral.prepare(arguments, os.environ)
     return _start(arguments, early, ephemeral.print_address, follows_peers=follows_peers)
@@ -204,6 +209,8 @@ def _start(
     """Start a member. ``ready`` is called when it serves clients."""
     try:
         config = replace(_load(arguments, early), follows_peers=follows_peers)
+        if config.proxy == "off" and not os.path.isdir(Path(config.data_dir) / "proxy"):
+            require_64_bits()
         log = config.open_log()
     except ShadowedVariableError as error:
         early.fatal(str(error), {"environment-variable": error.variable})
@@ -271,6 +278,7 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
         from kvorum.proxy.http import run as run_proxy
 
         return run_proxy(config, log)
+    require_64_bits()  # --proxy has no effect on the directory of a member
     with garbage.paused():  # imports leave little garbage, and collections take a tenth of their time
         from kvorum.member.process.lifecycle import run
 

@@ -4,7 +4,7 @@ import sys
 from collections.abc import Sequence
 
 from kvorum.client import AsyncClient, Client, Tls
-from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
+from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, require_64_bits
 
 
 class Served:
@@ -13,6 +13,7 @@ class Served:
     def __init__(self) -> None:
         if sys.platform == "win32":
             raise RuntimeError(NOT_ON_WINDOWS)
+        require_64_bits()
         self._clients: list[Client] = []
 
     @property

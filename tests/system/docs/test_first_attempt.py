@@ -19,6 +19,7 @@ ROOT = Path(__file__).parents[3]
     [
         ("sys.version_info = (3, 9, 2)", "is 3.9: install a newer one"),
         ("sys.modules['ensurepip'] = None", "lacks venv: install it"),
+        ("sys.maxsize = 2**31 - 1", "needs a 64-bit system"),
         ("sys.exit(127)", "does not run: install Python"),
     ],
 )

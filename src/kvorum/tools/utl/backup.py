@@ -32,6 +32,7 @@ from kvorum.member.migrate import new_cluster
 from kvorum.member.start.joining import JoinError, initial_members
 from kvorum.runtime.helpers import process
 from kvorum.runtime.system.file_sync import sync_path
+from kvorum.runtime.system.platforms import require_64_bits
 from kvorum.storage import layout
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.keyvalue import key_of
@@ -86,6 +87,7 @@ def as_bbolt(path: Path, folder: Path | None = None) -> Iterator[Path]:
     if not is_lmdb_file(str(path)):
         yield path
         return
+    require_64_bits()
     with tempfile.NamedTemporaryFile(prefix="kvorumutl-", dir=folder) as file:
         arguments = ["none", *map(str, (path, INITIAL_MAP_BYTES, 0, 0, file.fileno()))]
         done = asyncio.run(process.run("kvorum.storage.snapshot.export_bbolt", arguments, [file.fileno()]))

@@ -13,6 +13,7 @@ from kvorum.archive.errors import ArchiveError
 from kvorum.base.golang import human_bytes, json_text
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
 from kvorum.member.migrate.member_folders import TakeoverError
+from kvorum.runtime.system.platforms import AddressSpaceError, require_64_bits
 from kvorum.storage import layout
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
@@ -45,6 +46,7 @@ Words = Sequence[str]
 Params = Mapping[str, Any]
 
 _TROUBLE: Final = (
+    AddressSpaceError,
     ArchiveError,
     DataDirError,
     BackupError,
@@ -69,6 +71,8 @@ def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int 
     level = WARN if command.run is _repair else INFO  # the notes would be about its temporary files
     restore = capture_standard_logging(Logger([FdOutput(2)], level=level, format=CONSOLE))
     try:
+        if command.run in (_verify, _repair, _defrag, _convert, _backup, _restore, _archive_restore):
+            require_64_bits()  # before they write anything; the others fail if they open a database
         return command.run(line.words, params)
     except CompactedError:
         raise CtlError(EXIT_ERROR, _COMPACTED) from None

@@ -16,6 +16,7 @@ import lmdb
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import MAX_BACKEND_TABLES
 from kvorum.runtime.system.disk_space import disk_space
+from kvorum.runtime.system.platforms import require_64_bits
 
 _SUPPORTED_RELEASES: Final = ((0, 9), (1, 0))
 _SMALL_MAP_BYTES: Final = 1024 * 1024
@@ -37,7 +38,9 @@ def open_file(
     Raises:
         lmdb.Error: the file cannot be opened, or the release of LMDB is unknown. Kvorum reads and writes the
             meta pages by itself, so it must not guess at another layout.
+        AddressSpaceError: Python has 32 bits.
     """
+    require_64_bits()
     if lmdb.version()[:2] not in _SUPPORTED_RELEASES:
         raise lmdb.Error(
             f"the Python package lmdb uses LMDB {'.'.join(map(str, lmdb.version()))}, but this release of"

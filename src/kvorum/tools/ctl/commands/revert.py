@@ -17,7 +17,7 @@ from kvorum.config.flags import BOOL, INT, LIST, STRING, Flag
 from kvorum.diagnosis import times
 from kvorum.errors import ERR_COMPACTED, ERR_FUTURE_REV
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
+from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, AddressSpaceError
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.commands.keys import Params, Words
@@ -116,7 +116,7 @@ def _revision_at(session: Session, text: str) -> int:
 
     try:
         time_ms = parse_time(text)
-    except ArchiveError as error:
+    except (AddressSpaceError, ArchiveError) as error:
         raise CtlError(EXIT_BAD_ARGUMENTS, str(error)) from None
     client = session.client
     endpoints = [one.endpoint for one in client.locate() if one.endpoint]
