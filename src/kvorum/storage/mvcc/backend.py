@@ -81,7 +81,8 @@ SCHEDULED_COMPACT: Final = b"scheduledCompactRev"
 FINISHED_COMPACT: Final = b"finishedCompactRev"
 
 CHANGE_OVERHEAD_BYTES: Final = 8192
-"""How much a change adds to the open transaction besides its data, roughly: LMDB copies whole pages."""
+"""How much a change adds to the open transaction besides its data, roughly: LMDB copies whole pages.
+``Backend.change_bytes`` is higher for a file with larger pages."""
 _BATCH_BYTES: Final = 1024 * 1024
 """Target size of a batch of records: copying it takes less than a millisecond."""
 _UNMEASURED_RECORDS: Final = 8
@@ -164,7 +165,7 @@ class Table:
             self._records.put(backend.txn, key, value)
         except lmdb.Error as error:
             raise backend.fail("write", error) from error
-        backend.note_changes(1, len(key) + len(value) + (0 if is_adjacent else CHANGE_OVERHEAD_BYTES))
+        backend.note_changes(1, len(key) + len(value) + (0 if is_adjacent else backend.change_bytes))
 
     def delete(self, key: bytes) -> bool:
         """Remove a key; return False if it did not exist."""
@@ -175,7 +176,7 @@ class Table:
             deleted = self._records.delete(backend.txn, key)
         except lmdb.Error as error:
             raise backend.fail("delete", error) from error
-        backend.note_changes(1, CHANGE_OVERHEAD_BYTES)
+        backend.note_changes(1, backend.change_bytes)
         return deleted
 
     def iterate(self, start: bytes = b"", end: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
@@ -272,6 +273,7 @@ class Backend:
         "_record",
         "_synced",
         "before_commit",
+        "change_bytes",
         "changed",
         "commit_seconds",
         "commits",
@@ -375,6 +377,7 @@ class Backend:
     def _begin(self) -> None:
         info = self._env.info()
         self.size = (info["last_pgno"] + 1) * self._page_bytes
+        self.change_bytes: int = max(CHANGE_OVERHEAD_BYTES, self._page_bytes)
         self._in_use = 0
         self._measured = -1, 0
         """``pending`` when ``size_in_use`` was computed in this transaction, and the result."""
@@ -607,7 +610,7 @@ class Backend:
 
     def _records_of(self, name: bytes) -> TableRecords:
         if name not in self.file.tables:
-            self.note_changes(1, 2 * CHANGE_OVERHEAD_BYTES)
+            self.note_changes(1, 2 * self.change_bytes)
         try:
             return self.file.create(name, self._env, self.txn)
         except lmdb.Error as error:

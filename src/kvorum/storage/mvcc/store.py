@@ -41,7 +41,6 @@ from kvorum.base.limits import (
 from kvorum.base.steps import interruptible
 from kvorum.runtime import failpoint, garbage
 from kvorum.storage.mvcc.backend import (
-    CHANGE_OVERHEAD_BYTES,
     CONF_STATE,
     CONSISTENT_INDEX,
     FINISHED_COMPACT,
@@ -594,7 +593,7 @@ class Store:
         """Count revisions that a compaction has deleted from the open transaction."""
         self.compacted_revisions += count
         self.compaction_work += count
-        self.backend.note_changes(count, count * CHANGE_OVERHEAD_BYTES)
+        self.backend.note_changes(count, count * self.backend.change_bytes)
 
     def hold_compactions(self) -> None:
         """Keep compactions waiting until ``release_compactions``, for a defragmentation."""

@@ -9,7 +9,6 @@ The checksums tell their tables. Some of these leaves are free, and have outdate
 - Another table is taken only as a whole, if its digest proves it.
 """
 
-import mmap
 from array import array
 from bisect import bisect_right
 from collections import defaultdict
@@ -21,7 +20,17 @@ from typing import final
 
 from kvorum.storage.mvcc.backend import CONSISTENT_INDEX, KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.checksum import checksum_in, seal, unseal
-from kvorum.storage.mvcc.lmdb.pages import META_PAGES, NO_PAGE, MetaPage, PageError, PageFile, PageTree
+from kvorum.storage.mvcc.lmdb.pages import (
+    META_BYTES,
+    META_PAGES,
+    NO_PAGE,
+    PAGE_SIZES,
+    MetaPage,
+    PageError,
+    PageFile,
+    PageTree,
+    parse_meta,
+)
 from kvorum.storage.mvcc.revision import main_of
 from kvorum.tools.utl.repair.database import TABLES, Salvaged
 
@@ -33,7 +42,7 @@ class Leaves:
     def __init__(self, path: Path) -> None:
         self._file = PageFile(str(path))
         self.pages: defaultdict[bytes, array[int]] = defaultdict(lambda: array("Q"))
-        for page_bytes, header_bytes in product(sorted({4096, mmap.PAGESIZE}), (24, 16)):
+        for page_bytes, header_bytes in product(self._page_sizes(), (24, 16)):
             tree = PageTree(page_bytes, 0, 0, 0, 0, 0, 0, NO_PAGE)
             self._file.use(MetaPage(NO_PAGE, header_bytes, 0, path.stat().st_size // page_bytes, tree, tree))
             for number in range(META_PAGES, self._file.pages):
@@ -45,6 +54,13 @@ class Leaves:
                     self.pages[table].append(number)
             if self.pages:
                 return
+
+    def _page_sizes(self) -> list[int]:
+        """Return the page sizes of all machines, beginning with the one that the file names."""
+        with suppress(PageError):
+            if meta := parse_meta(self._file.read(0, META_BYTES), 0):
+                return [meta.free.page_bytes, *(size for size in PAGE_SIZES if size != meta.free.page_bytes)]
+        return list(PAGE_SIZES)
 
     def _stored(self, number: int) -> Iterator[tuple[bytes, bytes]]:
         large: list[tuple[int, int, int]] = []
