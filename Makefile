@@ -14,7 +14,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help run demo install wheels \
 	dev peers check docs reference proto lock screenshot clean \
 	test test-long test-release coverage mutations test-compiled test-guides test-portable test-lowest test-types test-browser \
-	test-debian test-newest test-pythons test-stress \
+	test-arm64 test-debian test-newest test-pythons test-stress \
 	slow sim differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-network test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
 
@@ -240,7 +240,7 @@ mutations: dist/mutations-tools $(VENV)/.dev ## plant 100 bugs in a copy of the 
 
 slow: dist/examples $(VENV)/.run $(VENV)/.dev ## the slow tests, and property tests with all their examples
 	KVORUM_TEST_ALL_EXAMPLES=1 $(PYTEST) -n 3 \
-		$(call marked,(slow or hypothesis) and not (guide or helm or kubernetes or network))
+		$(call marked,(slow or hypothesis) and not (arm64 or guide or helm or kubernetes or network))
 
 # SEED is the first of $(1) seeds. test-release draws a new one.
 seeds = --seeds $$(($(SEED) + 0))..$$(($(SEED) + $(1) - 1))
@@ -285,6 +285,13 @@ test-hosts: dist/kubernetes $(VENV)/.dev ## deploy/ under real systemd and a rea
 
 test-network: $(VENV)/.run $(VENV)/.dev ## clusters with TLS in network namespaces, with slow links and dropped packets (needs make peers)
 	CI=true $(PYTEST) -n 2 -m network $(ARGS)
+
+dist/arm64/python: scripts/arm64_python.sh requirements/run.lock $(MOVED) | $(VENV)/.run
+	rm -rf $(@D)
+	scripts/arm64_python.sh $(BIN)/python $(@D)
+
+test-arm64: dist/arm64/python $(VENV)/.dev ## an emulated ARM64 member among native ones, and the files of both (needs qemu-user on Debian)
+	CI=true $(BIN)/python -m pytest -m arm64 tests/system/machines
 
 # Python for Windows, with the packages that the client and the console need.
 dist/windows: | $(VENV)/.run

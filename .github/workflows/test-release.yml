@@ -18,7 +18,7 @@ jobs:
         stages:
           - docs test-types test-compiled test-debian test-newest test-pythons test-windows test-browser test-guides
           - test-long test-stress differential soak power-cuts damage
-          - test-network test-kubernetes test-helm ecosystem
+          - test-arm64 test-network test-kubernetes test-helm ecosystem
           - slow
           - test-hosts
           - sim
@@ -39,7 +39,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - uses: dtolnay/rust-toolchain@stable
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update && apt-get install -y buildah debootstrap maven postgresql qemu-system-x86 qemu-utils wine
+      - run: apt-get update && apt-get install -y buildah debootstrap maven postgresql qemu-system-x86 qemu-user qemu-utils wine
       - run: ls -d /usr/lib/postgresql/*/bin >>"$GITHUB_PATH"
       - run: make test-release ARGS='--only peers ${{ matrix.stages }}'
       - if: always()
