@@ -11,10 +11,10 @@ SOURCE := pyproject.toml scripts/compile_modules.py scripts/compiled_modules.txt
 # The development tools are installed without bytecode, so Python must be allowed to cache what it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help run demo install wheels \
+.PHONY: help run demo install deb wheels \
 	dev peers check docs reference proto lock screenshot clean \
 	test test-long test-release coverage mutations test-compiled test-guides test-portable test-lowest test-types test-browser \
-	test-arm64 test-debian test-newest test-pythons test-stress \
+	test-arm64 test-deb test-debian test-newest test-pythons test-stress \
 	slow sim differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-network test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
 
@@ -47,6 +47,9 @@ demo: $(VENV)/.run ## a cluster of three in the terminal, whose members you can 
 
 install: $(VENV)/.run ## install kvorum into installed/bin, compiled if possible; INTO=/opt/kvorum chooses the directory
 	scripts/install.sh $(INTO)
+
+deb: ## write a package for this release of Debian or Ubuntu and this architecture to dist
+	scripts/deb.sh
 
 # The package for this machine, with machine code of the modules that scripts/compiled_modules.txt lists.
 dist/compiled: $(SOURCE) requirements/compile.lock | $(VENV)/.run
@@ -282,6 +285,9 @@ test-helm: dist/kubernetes $(VENV)/.dev ## the Helm chart with a real API server
 
 test-hosts: dist/kubernetes $(VENV)/.dev ## deploy/ under real systemd and a real kubelet, in a QEMU guest (needs root on Debian, micromamba and make peers)
 	PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m tests.system.hosts $(ARGS)
+
+test-deb: deb $(VENV)/.dev ## install, upgrade and remove the package in containers (needs root on Debian 12, debootstrap and lintian)
+	$(BIN)/python -m pytest --timeout=3600 tests/system/hosts/test_package.py $(ARGS)
 
 test-network: $(VENV)/.run $(VENV)/.dev ## clusters with TLS in network namespaces, with slow links and dropped packets (needs make peers)
 	CI=true $(PYTEST) -n 2 -m network $(ARGS)

@@ -37,9 +37,33 @@ jobs:
           name: interpreted
           path: dist/*.whl
 
+  # A package fits only the release on which it was built.
+  deb:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        system: ["debian:12", "debian:13", "ubuntu:24.04"]
+    runs-on: ${{ matrix.runner }}
+    container: ${{ matrix.system }}
+    timeout-minutes: 60
+    env:
+      DEBIAN_FRONTEND: noninteractive
+    steps:
+      - run: apt-get update && apt-get install -y build-essential debhelper git python3-dev python3-venv
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the version counts the commits
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: make deb
+      - run: apt-get install -y ./dist/kvorum_*.deb && /usr/lib/kvorum/bin/python3 -m kvorum.sim --seeds 0..4
+      - uses: actions/upload-artifact@v4
+        with:
+          name: deb-${{ strategy.job-index }}
+          path: dist/*.deb
+
   draft:
     if: github.event_name == 'push'
-    needs: [compiled, interpreted]
+    needs: [compiled, interpreted, deb]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
@@ -51,6 +75,6 @@ jobs:
           merge-multiple: true
       - name: Check that the tag names the version of the packages
         run: ls "dist/kvorum-${GITHUB_REF_NAME#v}-py3-none-any.whl"
-      - run: gh release create "$GITHUB_REF_NAME" dist/*.whl --repo "$GITHUB_REPOSITORY" --draft --verify-tag --notes "See CHANGELOG.md."
+      - run: gh release create "$GITHUB_REF_NAME" dist/*.whl dist/*.deb --repo "$GITHUB_REPOSITORY" --draft --verify-tag --notes "See CHANGELOG.md."
         env:
           GH_TOKEN: ${{ github.token }}

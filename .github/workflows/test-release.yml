@@ -40,6 +40,7 @@ jobs:
       - uses: dtolnay/rust-toolchain@stable
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update && apt-get install -y buildah debootstrap maven postgresql qemu-system-x86 qemu-user qemu-utils wine
+      - run: apt-get install -y build-essential debhelper lintian python3-dev python3-venv
       - run: ls -d /usr/lib/postgresql/*/bin >>"$GITHUB_PATH"
       - run: make test-release ARGS='--only peers ${{ matrix.stages }}'
       - if: always()

@@ -46,6 +46,7 @@ STAGES = (
     Stage("power-cuts", needs=("root", "/dev/fuse", "/dev/loop-control", "mkfs.ext4")),
     Stage("damage"),
     Stage("test-arm64", needs=("qemu-aarch64", "apt-get")),
+    Stage("test-deb", needs=("root", "cc", "debootstrap", "dh", "lintian")),
     Stage("test-network", needs=(*_PEERS, "nft", "tc")),
     Stage("test-kubernetes", needs=_CONDA),
     Stage("test-helm", needs=(*_CONDA, "root", peers.HELM)),

@@ -42,7 +42,8 @@ RUN: Final = {
     **dict.fromkeys(GUIDES),  # tests/system/operating/test_docs.py
 }
 """The documents whose commands tests run, with their headings (None: all of them)."""
-WITH_SCRIPTS = ("README.md", "CONTRIBUTING.md", "docs/reference/recovery.md")  # the last: test_encryption.py
+WITH_SCRIPTS = ("README.md", "CONTRIBUTING.md", "docs/reference/recovery.md", "docs/operating/install.md")
+"""``test_encryption.py`` and ``test_package.py`` run the last two."""
 
 
 def test_each_command_of_a_document_is_run_somewhere() -> None:

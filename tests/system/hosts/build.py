@@ -19,6 +19,7 @@ GATEWAY = "10.0.0.254"
 
 FILES = Path(__file__).with_name("files")
 _SOURCE = ("Makefile", "pyproject.toml", "README.md", "LICENSE", "requirements", "scripts", "src")
+_PACKAGING = ("deploy/debian", "deploy/systemd")
 _FOR_DOWNLOADS = ("/etc/resolv.conf", "/etc/pip.conf", "/etc/ssl/certs/ca-certificates.crt")
 
 
@@ -40,8 +41,17 @@ def _inside(root, script):
 def _copy_root(name, target):
     """Copy a root directory, and let it download packages as this machine does."""
     _run("cp", "-aT", CACHE / name, target)
+    _copy_download_settings(target)
+
+
+def _copy_download_settings(target):
     for path in filter(os.path.exists, _FOR_DOWNLOADS):
         _run("install", "-Dm644", path, f"{target}{path}")
+
+
+def _copy_source(root):
+    (root / "root/kvorum").mkdir()
+    _run("cp", "--parents", *_tracked(*_SOURCE, *_PACKAGING), root / "root/kvorum", cwd=ROOT)
 
 
 def _pack(root):
@@ -75,8 +85,8 @@ def guest(target):
         echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/quick
         apt-get update
         apt-get install -y --no-install-recommends systemd-sysv dbus linux-image-cloud-amd64 zstd procps \
-          openssh-server iproute2 curl jq openssl nfs-kernel-server prometheus gcc make python3-dev \
-          python3-venv docker.io containerd containernetworking-plugins
+          openssh-server iproute2 curl jq openssl nfs-kernel-server prometheus build-essential debhelper \
+          python3-dev python3-venv docker.io containerd containernetworking-plugins
         apt-get clean
         systemctl enable systemd-networkd
         systemctl disable nfs-server prometheus docker docker.socket containerd
@@ -88,13 +98,35 @@ def guest(target):
 
 
 def host(target):
-    """The disk of the production guide's hosts, with Kvorum installed on Debian's Python as it says."""
+    """The disk of the production guide's hosts, with the package built as it says."""
     root = target / "root"
     _copy_root("guest", root)
-    (root / "root/kvorum").mkdir()
-    _run("cp", "--parents", *_tracked(*_SOURCE), root / "root/kvorum", cwd=ROOT)
-    _inside(root, "cd ~/kvorum; make install INTO=/opt/kvorum")
+    _copy_source(root)
+    _inside(root, "cd ~/kvorum; make deb")
     _pack(root)
+
+
+def bare(target):
+    """Debian with only systemd. What the tests of the package may install is in apt's cache."""
+    _copy_root("debian", target)
+    script = """
+        echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/quick
+        echo 'APT::Install-Recommends "false";' >/etc/apt/apt.conf.d/bare
+        apt-get update
+        apt-get install -y systemd
+        apt-get install -y --download-only python3 python3-protobuf etcd-server etcd-client needrestart
+        rm /etc/systemd/system/timers.target.wants/*
+    """
+    _inside(target, script)
+
+
+def installed(target):
+    """The bare Debian after ``make install``."""
+    _copy_root("bare", target)
+    _copy_source(target)
+    _inside(target, "apt-get install -y make python3-venv")
+    _copy_download_settings(target)  # ca-certificates has replaced one
+    _inside(target, "cd ~/kvorum; make install INTO=/opt/kvorum")
 
 
 def base(target):
@@ -161,7 +193,9 @@ def coredns(target):
 _INPUTS = {
     debian: ((), ()),
     guest: ((debian,), ()),
-    host: ((guest,), (*_SOURCE, FILES, __file__)),
+    host: ((guest,), (*_SOURCE, *_PACKAGING, FILES, __file__)),
+    bare: ((debian,), ()),
+    installed: ((bare,), (*_SOURCE, "deploy/systemd")),
     base: ((debian,), ("deploy/Dockerfile",)),
     image: ((base,), (*_SOURCE, ".dockerignore", "deploy/entrypoint.sh", "deploy/healthcheck")),
     node: ((guest, image), (FILES, __file__)),

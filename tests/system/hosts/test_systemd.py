@@ -23,7 +23,7 @@ from tests.system.hosts.recorder import recording, retried
 
 GUIDE = "docs/operating/production.md"
 ENDPOINTS = [f"https://10.0.0.{number}:2379" for number in (1, 2, 3)]
-DRILL = "/opt/kvorum/bin/kvorumutl archive verify --restore /mnt/backup/kvorum"
+DRILL = "/usr/bin/kvorumutl archive verify --restore /mnt/backup/kvorum"
 READY = "curl -sf http://localhost:2381/readyz"
 
 
@@ -35,7 +35,7 @@ def hosts(tmp_path_factory):
         hosts[3].write("/etc/exports", "/srv 10.0.0.0/24(rw,no_root_squash,no_subtree_check)\n")
         hosts[3].run("systemctl start nfs-server")
         for host in hosts:
-            for path in (*DEPLOY.glob("systemd/*"), *DEPLOY.glob("monitoring/*.yml")):
+            for path in DEPLOY.glob("monitoring/*.yml"):
                 host.write(f"~/kvorum/{path.relative_to(ROOT)}", path.read_text())
         for host in hosts[:3]:
             host.write("/etc/fstab", "host4:/srv /mnt/backup nfs defaults 0 0\n")
@@ -90,9 +90,9 @@ def test_the_unit_of_the_grpc_proxy(hosts, tmp_path):
     host, url = hosts[3], f"http://{GATEWAY}:2379"
     with Member(kvorum(), tmp_path / "data", flags=[f"--listen-client-urls={url}"]):
         host.write("/etc/kvorum/grpc-proxy.env", f"ENDPOINTS={url}\n")
-        host.run("cp ~/kvorum/deploy/systemd/kvorum-grpc-proxy.service /etc/systemd/system")
+        host.run("apt-get install -y ~/kvorum/dist/kvorum_*.deb")
         host.run("systemctl enable --now kvorum-grpc-proxy")
-        assert host.run("/opt/kvorum/bin/kvorumctl put colour green") == "OK"
+        assert host.run("kvorumctl put colour green") == "OK"
         host.run("systemctl stop kvorum-grpc-proxy && ! systemctl is-failed kvorum-grpc-proxy")
 
 

@@ -1,11 +1,11 @@
 """Runs a guide on the hosts that it describes. ``tests/system/operating/test_docs.py`` finds the guides.
 
 The hosts are host1 to host4 (10.0.0.1 to 10.0.0.4). Each has its own file system, in which Kvorum is
-installed in /opt/kvorum with the user ``kvorum`` and the unit ``kvorum``. /mnt/backup is a shared file
+installed in /opt/kvorum with the user ``kvorum`` and its two units. /mnt/backup is a shared file
 system, and anyone may write there. The reader is root, and has one shell on each host, which begins in
 /root. The repository's ``deploy`` directory is in ~/kvorum. ``etcdctl`` and ``etcdutl`` are etcd 3.7's.
 
-``systemctl``, ``journalctl``, ``ssh``, ``scp`` and ``useradd`` are stand-ins (``commands.py``). If the
+``systemctl``, ``journalctl``, ``ssh``, ``scp`` and ``apt-get`` are stand-ins (``commands.py``). If the
 tests run as root, a service really runs as its user, so a file that it needs must be readable by that user.
 
 **Commands** are in ``console`` blocks, each followed by its output, in which ``...`` matches any text::
@@ -20,7 +20,7 @@ shows its output. Its standard input is empty.
 **Comments** begin a line, and take effect where they stand. HOSTS is written as in a prompt::
 
     <!-- given hosts -->                  starts nothing. A page needs some "given" to be found
-    <!-- given bare hosts -->             the same, without the user, the unit and /etc/kvorum
+    <!-- given bare hosts -->             the same, without the user, the units and /etc/kvorum
     <!-- given cluster NAME=value ... --> starts Kvorum on host1 to host3 without TLS, with the settings in
                                           /etc/kvorum/kvorum.env, and sets ETCDCTL_ENDPOINTS in each shell
     <!-- given member NAME=value ... -->  the same on host1 alone

@@ -1,4 +1,4 @@
-"""Stand-ins for the commands of a host that would need systemd, sshd or real accounts.
+"""Stand-ins for the commands of a host that would need systemd, sshd or a compiled package.
 
 The first argument names the command. The root directory of each host is in /run/hosts.
 """
@@ -12,7 +12,7 @@ import time
 import zlib
 from pathlib import Path
 
-NAMES = ("systemctl", "journalctl", "ssh", "scp", "useradd")
+NAMES = ("systemctl", "journalctl", "ssh", "scp", "apt-get")
 _LONG = {"-s": "--signal", "-u": "--unit", "-n": "--lines", "-o": "--output", "-g": "--grep", "-q": "--quiet"}
 _WITH_VALUE = ("--signal", "--unit", "--lines", "--output", "--grep", "--since")
 
@@ -89,13 +89,16 @@ def scp(arguments):
     os.execvp("cp", ["cp", *words])
 
 
-def useradd(arguments):
-    """Add a user and its group, with the same ID on each host. Without root, the only ID available is 0."""
-    name = arguments[-1]
-    if f"\n{name}:" in Path("/etc/passwd").read_text():
-        sys.exit(f"useradd: user '{name}' already exists")
+def apt_get(arguments):
+    """Add the user, units and directories of Kvorum's package. Without root, the only ID available is 0."""
+    _, (verb, package) = _parse(arguments, ("-y",))
+    if verb != "install" or "/" not in package or not Path(package).is_file():
+        sys.exit(f"The stand-in cannot {verb} {package}.")
     has_ids = Path("/proc/self/uid_map").read_text().split()[2] != "1"
-    add_user(Path("/"), name, has_ids)
+    add_user(Path("/"), "kvorum", has_ids)
+    for unit in Path.home().glob("kvorum/deploy/systemd/*"):
+        Path("/etc/systemd/system", unit.name).write_text(unit.read_text())
+    os.execvp("install", ["install", "-d", "-m750", "-gkvorum", "/etc/kvorum", "/etc/kvorum/tls"])
 
 
 def add_user(root, name, has_ids):
@@ -109,4 +112,4 @@ if __name__ == "__main__":
     import signal
 
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
-    sys.exit(globals()[sys.argv[1]](sys.argv[2:]))
+    sys.exit(globals()[sys.argv[1].replace("-", "_")](sys.argv[2:]))

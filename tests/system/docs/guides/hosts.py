@@ -88,6 +88,7 @@ class Host:
         for name, words in programs.items():
             self.write(name, f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n').chmod(0o755)
         shutil.copytree(ROOT / "deploy", self.root / "root/kvorum/deploy")
+        self.write("root/kvorum/dist/kvorum_0_all.deb", "")
 
     def _open_shell(self, network):
         (theirs, self._input), (self._statuses, printed) = os.pipe(), os.pipe()

@@ -76,6 +76,7 @@ def command_of(settings, environment):
         script += [f"mount --rbind {path} {path}" for path in writable if Path(path).exists()]
         script.append("mount -o remount,bind,ro /")
     (line,) = settings["ExecStart"]
+    line = line.replace("/usr/bin/kvorum", "/opt/kvorum/bin/kvorum")  # /usr is that of this machine
     words = [re.sub(r"\$\{(\w+)\}", lambda m: environment.get(m[1], ""), word) for word in shlex.split(line)]
     if user.pw_uid:
         words = ["setpriv", f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups", *words]

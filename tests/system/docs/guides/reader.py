@@ -63,7 +63,8 @@ def follow(name: str, text: str, directory: Path) -> None:
         network.run("mount", "-t", "tmpfs", "nfs", directory / "backup")
         hosts = {name: Host(network, name) for name in (*_THREE, "host4")}
         for host in () if "<!-- given bare hosts -->" in text else hosts.values():
-            host.install("kvorum", (ROOT / "deploy/systemd/kvorum.service").read_text())
+            for unit in ROOT.glob("deploy/systemd/*.service"):
+                host.install(unit.stem, unit.read_text())
             (host.root / "etc/kvorum").mkdir()
         follow_on(hosts, name, text)
 
