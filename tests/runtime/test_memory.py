@@ -10,7 +10,7 @@ from grpc import insecure_channel
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3election_pb2 import LeaderRequest
-from kvorum.runtime.memory import SHARES, ConnectionPool, MemoryBudget
+from kvorum.runtime.memory import SHARES, ConnectionPool, MemoryBudget, default_budget
 from kvorum.runtime.system.memory_limit import memory_limit
 from kvorum.server.reads.long_reads import LongReads
 from tests.net.grpc.grpc_kit import RawClient, prefixed
@@ -42,6 +42,11 @@ def test_the_limit_is_that_of_the_cgroup_or_the_machine(tmp_path, groups, files,
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
     assert memory_limit(tmp_path) == (expected or machine)
+
+
+def test_the_default_budget_leaves_room_for_the_program():
+    budgets = {limit: default_budget(limit * MIB) // MIB for limit in (96, 128, 256, 320, 4096)}
+    assert budgets == {96: 24, 128: 32, 256: 117, 320: 160, 4096: 2048}
 
 
 def test_the_shares_add_up_to_the_budget():

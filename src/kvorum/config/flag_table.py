@@ -73,7 +73,7 @@ def _member() -> list[Flag]:
         Flag("rate-limits", STRING, "",
              "File with rate limits for clients, which is reloaded when it changes (Kvorum only).", group),
         Flag("memory-budget-bytes", UINT, "0",
-             "Memory for buffers and queues (0: half of the cgroup's or machine's memory; Kvorum only).",
+             "Memory for buffers and queues (0: up to half of the cgroup's or host's memory; Kvorum only).",
              group),
         Flag("max-concurrent-streams", UINT32, "4294967295",
              "Maximum concurrent requests on one connection.", group),

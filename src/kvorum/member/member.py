@@ -19,7 +19,7 @@ from kvorum.member.services import Services
 from kvorum.member.start.bootstrap import BootstrapError, MemberParts
 from kvorum.member.start.opening import Opening
 from kvorum.member.starting import StartingMember
-from kvorum.runtime.memory import MemoryBudget
+from kvorum.runtime.memory import MemoryBudget, default_budget
 from kvorum.runtime.system.memory_limit import memory_limit
 from kvorum.server.passwords import PasswordHasher, checked_cost
 from kvorum.storage.damage import DamageError
@@ -46,7 +46,7 @@ class Member:
         """Done when this member was removed from its cluster. The owner must then call ``stop``."""
         self._services: Final = Services(log)
         self._grace_seconds = 0.0
-        budget_bytes = config.memory_budget_bytes or memory_limit() // 2
+        budget_bytes = config.memory_budget_bytes or default_budget(memory_limit())
         memory = MemoryBudget(budget_bytes, config.max_request_bytes)
         for name, pool in memory.pools.items():
             pool.on_closed = partial(log.warn, _POOL_IS_FULL, pool=name, limit_bytes=pool.limit)

@@ -61,6 +61,8 @@ SHARES: Final = {
 }
 
 _BORROWERS: Final = ("calls", "waiting_calls", "responses", "proposals", "reads", "watchers", "watch_events")
+_PROGRAM_BYTES: Final = 80 << 20
+"""An idle member with TLS and an archive, and the child process of a background job."""
 _NOTHING: Final = 0, 0
 
 
@@ -267,6 +269,15 @@ class MemoryBudget:
                 if pool.used > pool.limit:
                     unlent -= pool.used - pool.limit
         return max(0, min(most, unused, unlent))
+
+
+def default_budget(memory_bytes: int) -> int:
+    """Return the budget for a process that may use so much memory.
+
+    That is half of it, unless buffers of 1.5 times the budget would leave too little for the program itself.
+    """
+    fitting = (memory_bytes - _PROGRAM_BYTES) * 2 // 3
+    return min(memory_bytes // 2, max(fitting, memory_bytes // 4))
 
 
 def long_bytes(size: int) -> int:
