@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.member.start.bootstrap import Bootstrap
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.config import RaftConfig
@@ -177,6 +178,25 @@ def test_large_entries_from_before_a_restart_cause_a_snapshot(
             client.delete(bytes(600_000))
             if is_restarted:
                 wait_until(lambda: any((tmp_path / "member" / "snap").glob("*.snap")), "a snapshot")
+
+
+def test_a_start_leaves_out_the_applied_entries_that_exceed_the_budget(tmp_path, monkeypatch):
+    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
+        for number in range(10):
+            client.put(b"key", bytes([number]) * 300_000)
+    limit_pool(monkeypatch, "raft_log", 700_000)
+    first_indexes, begin = [], Bootstrap.begin
+
+    def observed(*arguments):
+        parts = begin(*arguments)
+        first_indexes.append(parts.raft.first_index)
+        return parts
+
+    monkeypatch.setattr(Bootstrap, "begin", observed)
+    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
+        assert first_indexes[0] > 7
+        assert client.get(b"key") == bytes([9]) * 300_000
+        assert client.put(b"key", b"").header.revision == 12
 
 
 def test_a_slow_follower_gets_large_entries_and_no_snapshot(

@@ -357,7 +357,7 @@ class Archiver:
             after = Mark(base := self._backlog.before_newest(), names.NO_DIGEST)
         else:
             after, base = tip.end.mark, tip.base
-        taken = self._backlog.take(after.entry, limits.ARCHIVE_FILE_BYTES)
+        taken = self._backlog.take(after.entry, self._file_bytes())
         if taken is None:
             return False
         pieces, end = taken
@@ -386,6 +386,10 @@ class Archiver:
         tag = self._surroundings.random_hex(2)
         return names.new_timeline(self._node.cluster.id, self._clock.read().steady_ms, tag)
 
+    def _file_bytes(self) -> int:
+        """Return the size of a full file. The four copies of an upload get a quarter of the memory budget."""
+        return min(limits.ARCHIVE_FILE_BYTES, self._node.memory.total // 16)
+
     async def _upload_snapshot(self, files: TimelineFiles) -> None:
         with self._backlog.recording() as states:
             exported = await self._source.open_with_v2()
@@ -397,7 +401,7 @@ class Archiver:
             snapshot = FullSnapshot(position, self._surroundings.random_hex(4))
             self._own_times.uploading_snapshot(position)
             await self._record_steps()
-            size = await snapshots.upload(files, exported, snapshot, self._beside)
+            size = await snapshots.upload(files, exported, snapshot, self._beside, self._file_bytes())
         self._bytes_total += size
         self._log.info("archived a full snapshot", revision=position.revision, size_bytes=size)
 

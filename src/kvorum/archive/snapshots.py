@@ -38,13 +38,17 @@ class Description(NamedTuple):
 
 
 async def upload(
-    files: TimelineFiles, exported: ExportedSnapshot, snapshot: FullSnapshot, beside_loop: BesideLoop
+    files: TimelineFiles,
+    exported: ExportedSnapshot,
+    snapshot: FullSnapshot,
+    beside_loop: BesideLoop,
+    block_bytes: int = limits.ARCHIVE_FILE_BYTES,
 ) -> int:
     """Write a snapshot, one block at a time. Returns the size of its files. Raises ArchiveError."""
     assert not exported.is_direct, "a restore reads only bbolt files"
     count = size = 0
     try:
-        async for pieces in _blocks(exported):
+        async for pieces in _blocks(exported, block_bytes):
             count += 1
             size += await _write_block(beside_loop, partial(files.write, snapshot.block(count - 1), pieces))
     except ArchiveError:
@@ -60,15 +64,15 @@ async def upload(
     return size + await _write_block(beside_loop, partial(files.write, snapshot.name, [body]))
 
 
-async def _blocks(exported: ExportedSnapshot) -> AsyncIterator[list[bytes]]:
+async def _blocks(exported: ExportedSnapshot, block_bytes: int) -> AsyncIterator[list[bytes]]:
     v2 = exported.snapshot.data
-    for at in range(0, len(v2), limits.ARCHIVE_FILE_BYTES):
-        yield [v2[at : at + limits.ARCHIVE_FILE_BYTES]]
+    for at in range(0, len(v2), block_bytes):
+        yield [v2[at : at + block_bytes]]
     pieces, size = [], 0
     async for piece in exported.pieces():
         pieces.append(piece)
         size += len(piece)
-        if size >= limits.ARCHIVE_FILE_BYTES:
+        if size >= block_bytes:
             yield pieces
             pieces, size = [], 0
         await asyncio.sleep(0)  # the pieces come from a file, and never wait

@@ -204,7 +204,7 @@ class _Parts:
         )
 
     def _snapshots(self, config: Config, last_index: int) -> Snapshots:
-        log_bytes = self._options.memory.raft_log.limit
+        memory = self._options.memory
         return Snapshots(
             raft=self._raft,
             store=self._store,
@@ -212,7 +212,12 @@ class _Parts:
             last_index=last_index,
             in_background=self._host.save_in_background,
             write_marker=self.ready.write_marker,
-            options=SnapshotOptions(config.snapshot_count, config.snapshot_catchup_entries, log_bytes),
+            options=SnapshotOptions(
+                config.snapshot_count,
+                config.snapshot_catchup_entries,
+                memory.raft_log.limit,
+                memory.total // 2,
+            ),
             log=self._log,
             in_flight=self._host.is_sending_snapshot,
         )

@@ -228,7 +228,7 @@ class _ConsoleProcess:
                 self._url = url  # requests wait in the socket's queue while the process starts
                 arguments = [str(descriptor), endpoint.address, *self._arguments]
                 child = await stack.enter_async_context(
-                    process.start("kvorum.member.console_process", arguments, [descriptor])
+                    process.start_now("kvorum.member.console_process", arguments, [descriptor])
                 )
                 while text := await child.stderr.read(limits.FAULT_BYTES):
                     self._log.warn("the console reports a fault", error=text.decode(errors="replace").strip())

@@ -19,6 +19,7 @@ from kvorum.member.services import Services
 from kvorum.member.start.bootstrap import BootstrapError, MemberParts
 from kvorum.member.start.opening import Opening
 from kvorum.member.starting import StartingMember
+from kvorum.runtime.helpers.process import limit_jobs
 from kvorum.runtime.memory import MemoryBudget, default_budget
 from kvorum.runtime.system.memory_limit import memory_limit
 from kvorum.server.passwords import PasswordHasher, checked_cost
@@ -72,6 +73,7 @@ class Member:
             FlagError: a flag has an invalid value.
             Exception: any other reason; ``process/lifecycle.py`` reports it.
         """
+        limit_jobs(self._ports.grpc.memory.total)
         starting = StartingMember(self.config, self.log, self._services, self._ports)
         self.config = starting.config
         opening = self._opening = Opening(starting, self.fail, self._stay_out)

@@ -294,7 +294,7 @@ def test_entries_of_any_size_are_read() -> None:
     wal.close()
     log = reopen(disk)
     log.wal.close()
-    assert log.entries == [*entries, large, entry(6), entry(7)]
+    assert list(log.entries) == [*entries, large, entry(6), entry(7)]
     torn = create(again := MemoryDisk())
     torn.close()
     again.set_content(last_path(again), disk.content(path)[: 11 << 20])

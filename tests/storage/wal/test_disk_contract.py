@@ -40,7 +40,7 @@ def test_a_file_grows_with_zeros_and_shrinks_only_by_truncation(disk, tmp_path):
         (disk.preallocate, (6,), b"\0\0ab\0\0"),
         (disk.preallocate, (3,), b"\0\0ab\0\0"),
         (disk.write_durable, (b"cd", 5), b"\0\0ab\0cd"),
-        (disk.rewrite, (b"e",), b"e\0ab\0cd"),
+        (disk.rewrite, (b"e", 0), b"e\0ab\0cd"),
         (disk.truncate, (3,), b"e\0a"),
     ):
         call(handle, *arguments)

@@ -4,7 +4,7 @@ import errno
 import fcntl
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -36,7 +36,7 @@ class MemberLog(NamedTuple):
     metadata: Metadata
     state: HardState
     snapshot: Snapshot
-    entries: list[Entry]
+    entries: Sequence[Entry]
 
     @property
     def last_index(self) -> int:

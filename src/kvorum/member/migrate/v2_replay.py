@@ -32,8 +32,6 @@ from kvorum.raft.types import (
     CONF_CHANGE_ADD_NODE,
     CONF_CHANGE_REMOVE_NODE,
     CONF_CHANGE_UPDATE_NODE,
-    ENTRY_CONF_CHANGE,
-    ENTRY_CONF_CHANGE_V2,
     Entry,
     Snapshot,
 )
@@ -44,6 +42,7 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.import_members import MEMBERS, REMOVED, adopt_members
 from kvorum.storage.v2.store import V2Store
 from kvorum.storage.v2.tables import cluster_directories
+from kvorum.storage.wal.entries import changes_among
 from kvorum.telemetry.logging import hex_id
 
 _INVALID_ENTRY: Final = (
@@ -109,13 +108,13 @@ class _Replay:
 
     def run(self, entries: Sequence[Entry]) -> None:
         """Apply the entries, and store the resulting term and configuration."""
-        changes = deque(entry for entry in entries if entry.type in (ENTRY_CONF_CHANGE, ENTRY_CONF_CHANGE_V2))
+        changes = deque(changes_among(entries))
         for entry in entries:
             if entry.index > self._store.consistent_index:
                 break
             self._term = entry.term
             try:
-                if changes and entry is changes[0]:
+                if changes and entry.index == changes[0].index:
                     self._change(changes.popleft(), changes)
                 elif entry.data:
                     self._request(entry.data)

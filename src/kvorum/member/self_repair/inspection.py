@@ -157,9 +157,10 @@ def describe_remains(process: PeerStatus, config: Config, records: RepairRecords
 
 def _read_log(config: Config, records: RepairRecords, start: WalSnapshot | None) -> LogReader:
     """Read a log up to its first damage."""
-    reader, disk = LogReader(start), records.disk
+    reader, disk = LogReader(start, disk=records.disk), records.disk
     with suppress(*_UNREADABLE):
         found = segments.select_segments(disk, str(config.wal_path), None if start is None else start.index)
         for segment in found:
-            reader.feed(segment.path, segments.read_segment(disk, segment), is_last=segment is found[-1])
+            with segments.open_content(disk, segment.path) as content:
+                reader.feed(segment.path, content, is_last=segment is found[-1])
     return reader

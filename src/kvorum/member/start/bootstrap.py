@@ -16,7 +16,7 @@ from typing import Final, final
 
 from google.protobuf.message import DecodeError
 
-from kvorum.base.limits import WAL_SEGMENT_BYTES
+from kvorum.base.limits import RAFT_MAX_INFLIGHT_BYTES, WAL_SEGMENT_BYTES
 from kvorum.cluster import request_ids
 from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.cluster.peer.gate import PeerGate
@@ -31,8 +31,9 @@ from kvorum.raft.codec import decode_conf_state
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.log import LogLostError
 from kvorum.raft.rawnode import RawNode
-from kvorum.raft.types import EMPTY_SNAPSHOT, ConfState, Snapshot
+from kvorum.raft.types import EMPTY_SNAPSHOT, ConfState, Snapshot, SnapshotMetadata
 from kvorum.runtime import failpoint
+from kvorum.runtime.memory import MemoryBudget
 from kvorum.server.checks.log_check import OTHER_CLUSTER, find_mismatch
 from kvorum.server.checks.log_note import LogNote, place_of, read_note, update_note
 from kvorum.storage.damage import REMEDY, RESTORE_REMEDY, DamageError
@@ -44,6 +45,7 @@ from kvorum.storage.snapshot.migration import migrate
 from kvorum.storage.snapshot.snap_file import SaveDurations, Snapshotter
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import Disk, OsDisk
+from kvorum.storage.wal.entries import count_dropped
 from kvorum.storage.wal.errors import (
     CorruptWalError,
     SnapshotMismatchError,
@@ -89,6 +91,20 @@ def has_snapshots(config: Config, disk: Disk) -> bool:
 
 def _without_remedy(fault: str) -> str:
     return fault.removesuffix(f"; {REMEDY}")
+
+
+def _compacted(
+    start: SnapshotMetadata, recovered: Recovered, applied: int, conf_state: ConfState
+) -> tuple[SnapshotMetadata, Recovered]:
+    """Return where Raft's log begins, and that log. It lacks the applied entries that exceed the budget.
+
+    A follower that needs them gets a snapshot, as after ``Snapshots._truncate_log``.
+    """
+    entries = recovered.entries
+    count = min(count_dropped(entries), applied - start.index)
+    if not count or (last := entries[count - 1]).term == 1:  # a snapshot of the first term means a restore
+        return start, recovered._replace(entries=entries[:])
+    return SnapshotMetadata(conf_state, last.index, last.term), recovered._replace(entries=entries[count:])
 
 
 _MISFITS: Final = (
@@ -187,8 +203,15 @@ class Bootstrap:
     """Opens a data directory. Call ``begin`` once."""
 
     def __init__(
-        self, config: Config, log: Logger, *, clock: Callable[[], float], machine: Machine | None = None
+        self,
+        config: Config,
+        log: Logger,
+        *,
+        clock: Callable[[], float],
+        machine: Machine | None = None,
+        memory: MemoryBudget | None = None,
     ) -> None:
+        self._memory: Final = memory or MemoryBudget()
         self._config: Final = config
         self._log: Final = log
         self._clock: Final = clock
@@ -284,6 +307,8 @@ class Bootstrap:
             random=self._machine.random,
             election_ticks=self._config.election_ticks,
             pre_vote=self._config.pre_vote,
+            # The leader buffers this much for a follower that hangs.
+            max_inflight_bytes=min(RAFT_MAX_INFLIGHT_BYTES, self._memory.total // 4),
             trace=log.info,
             error=log.error,
             warn=log.warn,
@@ -424,6 +449,7 @@ class Bootstrap:
                 return self._repeat_first_start(metadata, recovered.wal, store, lock)
             conf_state = decode_conf_state(store.conf_state) if store.conf_state else ConfState()
             cluster = self._cluster(metadata.ClusterID, metadata.NodeID, store)
+            start, recovered = _compacted(snapshot.metadata, recovered, store.consistent_index, conf_state)
             if self._config.force_new_cluster:
                 local = MemberInfo(metadata.NodeID, tuple(map(str, self._config.advertise_peer_urls)))
                 recovered = force_new_cluster.remove_other_members(
@@ -437,7 +463,7 @@ class Bootstrap:
                 )
             raft = RawNode(
                 self._raft_config(metadata.NodeID),
-                snapshot=Snapshot(metadata=snapshot.metadata),  # a file of etcd also has the v2 tree
+                snapshot=Snapshot(metadata=start),  # a file of etcd also has the v2 tree
                 hard_state=recovered.state,
                 entries=recovered.entries,
                 applied=store.consistent_index,
@@ -451,7 +477,6 @@ class Bootstrap:
             "restarting local member", metadata.NodeID, metadata.ClusterID, commit_index=raft.commit
         )
         cluster.report_recovered()
-        index = snapshot.metadata.index
         return MemberParts(
             metadata.NodeID,
             cluster,
@@ -460,7 +485,7 @@ class Bootstrap:
             store,
             self._snapshotter,
             lock,
-            index,
+            snapshot.metadata.index,
             self._disk_metrics,
         )
 
@@ -512,6 +537,7 @@ class Bootstrap:
             segment_bytes=self._machine.segment_bytes,
             unsafe_no_fsync=self._config.unsafe_no_fsync,
             expected=Expected(self._machine.segment_bytes, self._note.end, lacks_database),
+            kept_bytes=self._memory.raft_log.limit,
         )
 
     def _check_consistency(

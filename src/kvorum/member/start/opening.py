@@ -99,7 +99,8 @@ class Opening:
         )
 
     def _begin(self, config: Config, joined: JoinedCluster | None) -> MemberParts:
-        self.bootstrap = Bootstrap(config, self._log, clock=asyncio.get_running_loop().time)
+        clock, memory = asyncio.get_running_loop().time, self.starting.ports.grpc.memory
+        self.bootstrap = Bootstrap(config, self._log, clock=clock, memory=memory)
         self.had_data = self.bootstrap.has_data
         if self.had_data:
             resolve_cluster.log_ignored(config, self._log)

@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple, final
@@ -17,6 +17,9 @@ from kvorum.runtime.system import kept_files
 
 _PIPE_BYTES: Final = 1024 * 1024
 """The buffer of a pipe, where the system lets us choose. With 64 KiB, both sides would mostly wait."""
+_BUDGET_BYTES_PER_JOB: Final = 64 * 1024 * 1024
+"""Each such part of the memory budget allows one job at a time. A job's process has about 20 MiB."""
+_turns: Final[dict[asyncio.AbstractEventLoop, asyncio.Semaphore]] = {}
 
 
 class ProcessResult(NamedTuple):
@@ -74,7 +77,26 @@ async def result_of(process: ChildProcess) -> ProcessResult:
     return ProcessResult(code, line, rest, lines[-1] if lines else f"the process ended with {code}")
 
 
-def start(
+def limit_jobs(budget_bytes: int) -> None:
+    """Limit the processes that the member of this loop runs at once.
+
+    The smallest budget allows two, so that a scrub or a slow receiver does not hold up all other jobs.
+    """
+    _turns.clear()  # a member that joins anew has a new loop
+    _turns[asyncio.get_running_loop()] = asyncio.Semaphore(max(2, budget_bytes // _BUDGET_BYTES_PER_JOB))
+
+
+@asynccontextmanager
+async def start(
+    module: str, arguments: Sequence[str], pass_fds: Sequence[int]
+) -> AsyncIterator[ChildProcess]:
+    """Do the same as ``start_now`` when ``limit_jobs`` allows it. The block must not start another job."""
+    turn = _turns.get(asyncio.get_running_loop())
+    async with turn or nullcontext(), start_now(module, arguments, pass_fds) as process:
+        yield process
+
+
+def start_now(
     module: str, arguments: Sequence[str], pass_fds: Sequence[int]
 ) -> AbstractAsyncContextManager[ChildProcess]:
     """Run a module of the running release, at most until the end of the block. Raises OSError."""

@@ -24,8 +24,8 @@ def find_mismatch(store: Store, member_id: int, start: SnapshotMetadata, entries
     applied, last = store.consistent_index, entries[-1].index if entries else start.index
     if not start.index <= applied <= last:
         return f"its log index is {applied}, but the log covers {start.index} to {last}"
-    term = next((entry.term for entry in entries if entry.index == applied), store.term)
-    if applied > start.index and term != store.term:
+    term = entries[applied - last - 1].term if applied > start.index else store.term
+    if term != store.term:
         return f"its log index is {applied} in term {store.term}, but the log has that entry in term {term}"
     if _was_member(member_id, start, entries, applied):
         cluster = Cluster(0, member_id, store)

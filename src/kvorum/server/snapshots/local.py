@@ -16,6 +16,7 @@ the quota, so large ones could fill the memory and the disk. The limit is higher
 Source: etcd ``server/etcdserver/server.go`` (triggerSnapshot, snapshot).
 """
 
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
@@ -82,6 +83,8 @@ class SnapshotOptions:
     catchup_entries: int = 5_000
     log_bytes: int = SHARES["raft_log"].max_bytes
     """A snapshot is due when new entries fill half of this. The other half is for those kept after it."""
+    catch_up_bytes: int = sys.maxsize
+    """The most that is kept for a follower that catches up, or receives a snapshot."""
 
 
 @final
@@ -268,7 +271,7 @@ class Snapshots:
 
     def _catch_up_bytes(self) -> int:
         """Return how much of the log a follower may need. With more, a snapshot is cheaper."""
-        return max(4 * self._half_bytes, self._store.backend.size)
+        return min(max(4 * self._half_bytes, self._store.backend.size), self._options.catch_up_bytes)
 
     def _last_to_drop_in_flight(self, index: int) -> int:
         """Keep the whole log for the receiver of a snapshot, unless another snapshot would be cheaper."""

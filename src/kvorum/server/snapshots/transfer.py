@@ -333,6 +333,7 @@ class SnapshotSource:
         async with AsyncExitStack() as running:
             with _reader_attempts(self._store) as attempts:
                 for _ in attempts:
+                    await running.aclose()  # the attempt before gives up its turn
                     starting = process.start(module, [v2_form, *await _committed(self._store)], ())
                     child = await running.enter_async_context(starting)
                     if (line := await child.stdout.readline()) or await child.wait() != DATABASE_REPLACED:

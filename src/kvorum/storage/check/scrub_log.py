@@ -16,7 +16,7 @@ from kvorum.storage.wal.disk import Disk
 from kvorum.storage.wal.errors import CorruptWalError, TornTailError
 from kvorum.storage.wal.reader import LogReader
 from kvorum.storage.wal.record import ENTRY_TYPE
-from kvorum.storage.wal.segments import Segment, parse_segment_name, read_segment
+from kvorum.storage.wal.segments import Segment, open_content, parse_segment_name
 
 _READS: Final = 4
 _SLICE_RECORDS: Final = 1000
@@ -82,24 +82,24 @@ class _Scan:
 
     def _read(self, segment: Segment, reader: LogReader, is_last: bool) -> LogReader | None:
         """Check a segment. Returns the reader if the next segment can continue its CRC."""
+        assert not self.paths or self.paths[-1] < segment.path, "the CRC continues in the order of the log"
+        self._last_entry = b""
         try:
-            content = read_segment(self._disk, segment)
+            with open_content(self._disk, segment.path) as content:
+                reader.feed(segment.path, content, is_last=is_last)
         except FileNotFoundError:
             return None  # it was purged
         except OSError as error:
             self._unreadable(segment.path, error)
             return None
-        assert not self.paths or self.paths[-1] < segment.path, "the CRC continues in the order of the log"
-        self.paths.append(segment.path)
-        self._last_entry = b""
-        try:
-            reader.feed(segment.path, content, is_last=is_last)
         except TornTailError:
             pass
         except CorruptWalError as error:
             place = f"{error.reason} at byte offset {error.offset}"
             self.faults.append(f"the log segment {segment.path} is damaged: {place}")
+            self.paths.append(segment.path)
             return None
+        self.paths.append(segment.path)
         if is_last:
             self._check_end(segment, reader)
         elif not reader.offset:

@@ -15,13 +15,13 @@ can look like a torn write. Then acknowledged records would be cut off. So Kvoru
   entries and their hard state, or a snapshot marker), the damaged record had been synced before them.
 """
 
-import re
 from typing import Final, final
 
 from crc32c import crc32c
 
 from kvorum.proto.wire import read_varint, varint
 from kvorum.raft.codec import CodecError
+from kvorum.storage.wal.content import SegmentContent, content_of
 from kvorum.storage.wal.record import (
     CRC_TYPE,
     ENTRY_TYPE,
@@ -36,6 +36,8 @@ from kvorum.storage.wal.record import (
 
 SECTOR_BYTES: Final = 512
 """The smallest unit that a disk writes atomically (etcd ``minSectorSize``)."""
+_HEAD_BYTES: Final = 32
+"""The most that a frame can have before its data: the length field, four bytes and two varints."""
 _SHORT_LENGTH_ENDS: Final = [LENGTH.pack(flags)[2:] for flags in LENGTH_FLAGS]
 """By the padding, the last six bytes of the length field of a record below 64 KiB."""
 
@@ -59,10 +61,10 @@ class SegmentDecoder:
     first segment read begins with a CRC that cannot be checked.
     """
 
-    __slots__ = ("chained", "crc", "data", "is_last", "offset", "segment", "start", "type")
+    __slots__ = ("_zero_from", "chained", "crc", "data", "is_last", "offset", "segment", "start", "type")
 
-    def __init__(self, segment: bytes, crc: int, *, chained: bool, is_last: bool) -> None:
-        self.segment: Final = segment
+    def __init__(self, segment: SegmentContent | bytes, crc: int, *, chained: bool, is_last: bool) -> None:
+        self.segment: Final = content_of(segment)
         self.crc = crc
         self.chained = chained
         self.is_last: Final = is_last
@@ -70,6 +72,7 @@ class SegmentDecoder:
         self.start = 0
         self.type = 0
         self.data = b""
+        self._zero_from = -1
 
     def advance(self) -> bool:
         """Read the next record; return False at the end of the segment.
@@ -77,13 +80,26 @@ class SegmentDecoder:
         Raises:
             DamagedRecordError: the next bytes are not a record.
         """
+        try:
+            return self._advance()
+        except DamagedRecordError as error:
+            if error.torn or not self.is_last:
+                raise
+        # A running member may have written this record, and later ones, since the window was read.
+        self.segment.forget()
+        return self._advance()
+
+    def _advance(self) -> bool:
         segment = self.segment
         at = self.offset
-        if at + 8 > len(segment):
-            if at == len(segment):
+        if at + 8 > segment.size:
+            if at == segment.size:
                 return False
-            raise self._damaged("the file ends within a length field", len(segment) + 1)
-        (field,) = LENGTH.unpack_from(segment, at)
+            raise self._damaged("the file ends within a length field", segment.size + 1)
+        window, base = segment.window, segment.base
+        if at < base or at + _HEAD_BYTES > base + len(window):
+            window, base = segment.read(at, at + _HEAD_BYTES), at
+        (field,) = LENGTH.unpack_from(window, at - base)
         if field == 0:
             self._check_end()
             return False
@@ -93,21 +109,22 @@ class SegmentDecoder:
         end = body + size
         if field >> 56 != LENGTH_FLAGS[pad] >> 56:
             raise self._damaged("an impossible length field", body)
-        if end + pad > len(segment):
+        if end + pad > segment.size:
             raise self._damaged("the file ends within a record", end, pad)
         try:
             # 08 <type> 10 <crc> [1a <size> <data>]
-            if segment[body] != 0x08 or segment[body + 2] != 0x10:
+            cursor, stop = body - base, end - base
+            if window[cursor] != 0x08 or window[cursor + 2] != 0x10:
                 raise IndexError
-            record_type = segment[body + 1]
-            crc, cursor = read_varint(segment, body + 3)
-            if cursor == end:
+            record_type = window[cursor + 1]
+            crc, cursor = read_varint(window, cursor + 3)
+            if cursor == stop:
                 data = None
-            elif segment[cursor] == 0x1A:
-                length, cursor = read_varint(segment, cursor + 1)
-                if cursor + length != end:
+            elif window[cursor] == 0x1A:
+                length, cursor = read_varint(window, cursor + 1)
+                if cursor + length != stop:
                     raise IndexError
-                data = segment[cursor:end]
+                data = window[cursor:stop] if stop <= len(window) else segment.read(base + cursor, end)
             else:
                 raise IndexError
         except IndexError:
@@ -136,12 +153,12 @@ class SegmentDecoder:
         """Return the next record's data if it is an entry of the most common form; otherwise None.
 
         This is a fast path for ``advance``, which reads nothing if it returns None. It handles entries with a
-        CRC of five bytes and data of 128 to 16383 bytes.
+        CRC of five bytes and data of 128 to 16383 bytes, within the window.
         """
-        segment = self.segment
-        at = self.offset
+        segment, base = self.segment.window, self.segment.base
+        at = self.offset - base
         body = at + 8
-        if segment[body : body + 3] != b"\x08\x02\x10" or not self.chained:
+        if segment[body : body + 3] != b"\x08\x02\x10" or at < 0 or not self.chained:
             return None
         size = segment[at] + 256 * segment[at + 1]
         pad = -size & 7
@@ -160,15 +177,17 @@ class SegmentDecoder:
         if segment[body + 3 : body + 8] != varint(crc):
             return None
         self.crc = crc
-        self.start = at
+        self.start = self.offset
         self.type = ENTRY_TYPE
         self.data = data
-        self.offset = end + pad
+        self.offset = base + end + pad
         return data
 
     def has_garbage(self) -> bool:
         """Return whether anything other than zeros follows the end of the log."""
-        return _first_nonzero(self.segment, self.offset) >= 0
+        if self._zero_from != self.offset and self.segment.is_zero_from(self.offset):
+            self._zero_from = self.offset
+        return self._zero_from != self.offset
 
     def _check_end(self) -> None:
         """Check that a zero length field ends the log, and is not a flipped bit or a lost sector."""
@@ -176,7 +195,7 @@ class SegmentDecoder:
             return  # the next segment's CRC record shows whether anything is missing
         at = self.offset
         sector_end = (at // SECTOR_BYTES + 1) * SECTOR_BYTES
-        if any(self.segment[at:sector_end]):
+        if any(self.segment.read(at, sector_end)):
             raise DamagedRecordError(at, "a length field was lost", torn=False)
         if self.has_garbage() and synced_after(self.segment, at + FRAME_BYTES):
             raise DamagedRecordError(at, "records are missing", torn=False)
@@ -189,7 +208,7 @@ class SegmentDecoder:
         later = end if second_end == end else self.offset + FRAME_BYTES
         torn = (
             self.is_last
-            and (end + pad > len(segment) or _first_nonzero(segment, end - 1) < 0 or self._lost_sector(end))
+            and (end + pad > segment.size or segment.is_zero_from(end - 1) or self._lost_sector(end))
             and not (second_end != end and self._is_complete(data_at, second_end))
             and not synced_after(segment, later)
         )
@@ -203,10 +222,10 @@ class SegmentDecoder:
         segment = self.segment
         body = self.offset + FRAME_BYTES
         try:
-            if segment[body] == 0x08 and segment[body + 2] == 0x10:
-                _, cursor = read_varint(segment, body + 3)
-                if segment[cursor] == 0x1A:
-                    length, cursor = read_varint(segment, cursor + 1)
+            if segment.byte(body) == 0x08 and segment.byte(body + 2) == 0x10:
+                _, cursor = segment.varint(body + 3)
+                if segment.byte(cursor) == 0x1A:
+                    length, cursor = segment.varint(cursor + 1)
                     return cursor, cursor + length
         except IndexError:
             pass
@@ -214,24 +233,21 @@ class SegmentDecoder:
 
     def _is_complete(self, start: int, end: int) -> bool:
         """Return whether the CRC of the damaged record matches its data in ``segment[start:end]``."""
-        if not 0 <= end <= len(self.segment):
+        if not 0 <= end <= self.segment.size:
             return False
-        crc, _ = read_varint(self.segment, self.offset + FRAME_BYTES + 3)
-        return crc32c(self.segment[start:end], self.crc) == crc
+        crc, _ = self.segment.varint(self.offset + FRAME_BYTES + 3)
+        return self.segment.crc(start, end, self.crc) == crc
 
     def _lost_sector(self, end: int) -> bool:
         """Return whether a whole sector of the frame at ``offset`` was never written."""
         first = self.offset // SECTOR_BYTES * SECTOR_BYTES
         return any(
-            not any(self.segment[at : at + SECTOR_BYTES])
-            for at in range(first, min(end, len(self.segment)), SECTOR_BYTES)
+            not any(self.segment.read(at, at + SECTOR_BYTES))
+            for at in range(first, min(end, self.segment.size), SECTOR_BYTES)
         )
 
 
-_FIRST_FIELDS: Final = re.compile(b"\x08[%c-%c]\x10" % (METADATA_TYPE, SNAPSHOT_TYPE))
-
-
-def synced_after(segment: bytes, start: int) -> bool:
+def synced_after(segment: SegmentContent | bytes, start: int) -> bool:
     """Return whether records from ``start`` on prove that all data before them was synced earlier.
 
     Every batch with entries, a snapshot marker, a new term or a vote is synced before the next is written,
@@ -240,16 +256,16 @@ def synced_after(segment: bytes, start: int) -> bool:
     vote. There is one exception: the marker of a snapshot from the leader is in one batch with a hard state
     that commits only the snapshot.
     """
-    for found in _FIRST_FIELDS.finditer(segment, start):
-        at = found.start() - FRAME_BYTES
-        if at >= start and not at & 7:
-            proof, start = _walk_chain(segment, at)
-            if proof:
-                return True
+    content = content_of(segment)
+    while (at := content.find_frame(start)) >= 0:
+        proof, end = _walk_chain(content, at)
+        if proof:
+            return True
+        start = max(end, at + 1)
     return False
 
 
-def _walk_chain(segment: bytes, at: int) -> tuple[bool, int]:
+def _walk_chain(segment: SegmentContent, at: int) -> tuple[bool, int]:
     """Follow intact records from ``at``; return whether they prove a sync, and where they end.
 
     The first record's CRC cannot be checked, so that record alone proves nothing.
@@ -298,47 +314,30 @@ def _commits_more(state: bytes, marker: bytes) -> bool:
         return True
 
 
-def _parse_frame(segment: bytes, at: int) -> tuple[int, int, bytes, int] | None:
+def _parse_frame(segment: SegmentContent, at: int) -> tuple[int, int, bytes, int] | None:
     """Return type, CRC, data and end of the frame at ``at``; None if the bytes do not look like a frame."""
-    if at + 16 > len(segment):
+    if at + 16 > segment.size:
         return None
-    (field,) = LENGTH.unpack_from(segment, at)
+    (field,) = LENGTH.unpack(segment.read(at, at + FRAME_BYTES))
     size = field & 0xFFFFFFFFFFFFFF
     pad = -size & 7
     body = at + 8
     end = body + size
-    if size < 5 or field >> 56 != LENGTH_FLAGS[pad] >> 56 or end + pad > len(segment):
+    if size < 5 or field >> 56 != LENGTH_FLAGS[pad] >> 56 or end + pad > segment.size:
         return None
     if (
-        segment[body] != 0x08
-        or not METADATA_TYPE <= segment[body + 1] <= SNAPSHOT_TYPE
-        or segment[body + 2] != 0x10
+        segment.byte(body) != 0x08
+        or not METADATA_TYPE <= segment.byte(body + 1) <= SNAPSHOT_TYPE
+        or segment.byte(body + 2) != 0x10
     ):
         return None
     try:
-        crc, cursor = read_varint(segment, body + 3)
+        crc, cursor = segment.varint(body + 3)
         if cursor == end:
-            return segment[body + 1], crc, b"", end + pad
-        length, data_at = read_varint(segment, cursor + 1)
+            return segment.byte(body + 1), crc, b"", end + pad
+        length, data_at = segment.varint(cursor + 1)
     except IndexError:
         return None
-    if segment[cursor] != 0x1A or data_at + length != end:
+    if segment.byte(cursor) != 0x1A or data_at + length != end:
         return None
-    return segment[body + 1], crc, segment[data_at:end], end + pad
-
-
-_ZEROS: Final = bytes(1 << 16)
-
-
-def _first_nonzero(segment: bytes, at: int) -> int:
-    """Return the first offset from ``at`` on that is not zero, -1 if there is none.
-
-    It compares whole blocks, because tails are long.
-    """
-    size = len(_ZEROS)
-    for start in range(at, len(segment), size):
-        zeros = _ZEROS if start + size <= len(segment) else bytes(len(segment) - start)
-        if not segment.startswith(zeros, start):
-            block = segment[start : start + size]
-            return start + len(block) - len(block.lstrip(b"\0"))
-    return -1
+    return segment.byte(body + 1), crc, segment.read(data_at, end), end + pad

@@ -37,6 +37,8 @@ PRIVATE_DIR_MODE: Final = 0o700
 _RWF_DSYNC: Final[int] = getattr(os, "RWF_DSYNC", 0)
 _OFD_SETLK: Final[int] = getattr(fcntl, "F_OFD_SETLK", -1)
 _UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
+REWRITE_BYTES: Final = 2 * 1024 * 1024
+"""A file is rewritten in aligned parts of this size. Linux drops only whole folios, which may be as large."""
 
 
 def lock_like_etcd(handle: int, *, exclusive: bool) -> None:
@@ -90,8 +92,8 @@ class Disk(Protocol):
         """Write all of ``data`` at ``offset``, durably. Other unsynced data of the file may stay unsynced."""
         ...
 
-    def rewrite(self, handle: int, data: bytes) -> None:
-        """Write the start of a file again, so that the next sync covers it even if an earlier one failed."""
+    def rewrite(self, handle: int, data: bytes, offset: int) -> None:
+        """Write a part of a file again, so that the next sync covers it even if an earlier one failed."""
         ...
 
     def fdatasync(self, handle: int) -> None:
@@ -215,10 +217,10 @@ class OsDisk:
         self.pwrite(handle, data, offset)
         self.fdatasync(handle)
 
-    def rewrite(self, handle: int, data: bytes) -> None:
+    def rewrite(self, handle: int, data: bytes, offset: int) -> None:
         """See :class:`Disk`."""
-        drop_cache(handle)
-        self.pwrite(handle, data, 0)
+        drop_cache(handle, offset, REWRITE_BYTES)
+        self.pwrite(handle, data, offset)
 
     def fdatasync(self, handle: int) -> None:
         """See :class:`Disk`."""

@@ -246,9 +246,9 @@ class MemoryDisk:
         self.pwrite(handle, data, offset)
         self._handles[handle].sync_range(offset, offset + len(data))
 
-    def rewrite(self, handle: int, data: bytes) -> None:
+    def rewrite(self, handle: int, data: bytes, offset: int) -> None:
         """See :class:`~kvorum.storage.wal.disk.Disk`."""
-        self.pwrite(handle, data, 0)
+        self.pwrite(handle, data, offset)
 
     def fdatasync(self, handle: int) -> None:
         """See :class:`~kvorum.storage.wal.disk.Disk`."""

@@ -1,4 +1,4 @@
-"""Collects metadata, hard state, entries and markers from the records of a log. Sans-IO.
+"""Collects metadata, hard state, entries and markers from the records of a log.
 
 A record's CRC does not cover its type, so the contents of the records are checked against each other. A log
 is rejected if
@@ -12,7 +12,7 @@ tail is dropped after another leader has overruled it (Raft Figure 7; etcd ``wal
 to entries before the start. A snapshot from the leader replaces the whole log.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import repeat
 from typing import Final, final
 
@@ -20,8 +20,11 @@ from kvorum.base.limits import MAX_PLAUSIBLE_TERM
 from kvorum.base.steps import interruptible
 from kvorum.proto import record_pb2
 from kvorum.raft.codec import CodecError, decode_conf_state, decode_entry
-from kvorum.raft.types import Entry, HardState
+from kvorum.raft.types import ENTRY_NORMAL, Entry, HardState
+from kvorum.storage.wal.content import SegmentContent
 from kvorum.storage.wal.decoder import DamagedRecordError, SegmentDecoder
+from kvorum.storage.wal.disk import Disk
+from kvorum.storage.wal.entries import Run, StoredEntries
 from kvorum.storage.wal.errors import CorruptWalError, SnapshotMismatchError, TornTailError
 from kvorum.storage.wal.record import (
     CRC_TYPE,
@@ -32,6 +35,13 @@ from kvorum.storage.wal.record import (
     WalSnapshot,
     decode_state,
 )
+
+KEPT_BYTES: Final = 4 * 1024 * 1024
+"""The memory for the newest entries, unless the caller has a budget. Most callers need only the last few."""
+_RUN_BYTES: Final = 256 * 1024
+"""Entries of about this size are dropped, and read again, together."""
+_ENTRY_BYTES: Final = 128
+"""The memory of an entry apart from its data."""
 
 
 def decode_marker(data: bytes) -> WalSnapshot:
@@ -63,12 +73,20 @@ class LogReader:
     """
 
     __slots__ = (
+        "_bytes",
         "_chained",
+        "_changes",
         "_decodes_entries",
+        "_disk",
+        "_dropped",
+        "_first_kept_run",
+        "_kept",
+        "_kept_bytes",
         "_on_record",
+        "_run_end",
+        "_runs",
         "_start_term",
         "crc",
-        "entries",
         "last_index",
         "markers",
         "matched",
@@ -80,14 +98,32 @@ class LogReader:
     )
 
     def __init__(
-        self, start: WalSnapshot | None, on_record: Callable[[str, int, int, bytes], None] | None = None
+        self,
+        start: WalSnapshot | None,
+        on_record: Callable[[str, int, int, bytes], None] | None = None,
+        *,
+        disk: Disk | None = None,
+        kept_bytes: int = KEPT_BYTES,
     ) -> None:
-        """``on_record(path, offset, type, data)`` receives each valid record, for tools that print a log."""
+        """``on_record(path, offset, type, data)`` receives each valid record, for tools that print a log.
+
+        With the ``disk`` of the segments, only the newest entries stay in memory, about ``kept_bytes``.
+        """
         self.start: Final = start or WalSnapshot()
         self._decodes_entries: Final = start is not None
         self.metadata: bytes | None = None
         self.state = HardState()
-        self.entries: list[Entry] = []
+        self._disk: Final = disk
+        self._kept_bytes: Final = kept_bytes
+        self._kept: Final[list[Entry]] = []
+        self._changes: Final[list[Entry]] = []
+        self._runs: Final[list[Run]] = []
+        self._dropped = 0
+        self._first_kept_run = 0
+        self._bytes = 0
+        """The memory that all entries would take, including replaced ones."""
+        self._run_end = 0
+        """The value of ``_bytes`` from which an entry begins a new run."""
         self.markers: list[WalSnapshot] = []
         self.matched = False
         self.last_index = self.start.index
@@ -105,7 +141,14 @@ class LogReader:
         """
         self._on_record: Final = on_record
 
-    def feed(self, path: str, segment: bytes, *, is_last: bool) -> None:
+    @property
+    def entries(self) -> Sequence[Entry]:
+        """The entries after the start. The result is valid until the next ``feed``."""
+        if self._disk is None or not self._dropped:
+            return self._kept
+        return StoredEntries(self._disk, self._runs, self._dropped, self._kept, self._changes)
+
+    def feed(self, path: str, segment: SegmentContent | bytes, *, is_last: bool) -> None:
         """Read one segment.
 
         Raises:
@@ -114,15 +157,17 @@ class LogReader:
             SnapshotMismatchError: the start's index has another term in this log.
         """
         decoder = SegmentDecoder(segment, self.crc, chained=self._chained, is_last=is_last)
+        self._run_end = 0
         has_head = False  # a segment gets its name only when its metadata is durable
         try:
             for _ in interruptible(repeat(None)):
+                crc = decoder.crc
                 if decoder.next_entry() is None and not decoder.advance():
                     break
                 kind = decoder.type
                 if kind == ENTRY_TYPE:
                     if self._decodes_entries:
-                        self._take_entry(decode_entry(decoder.data))
+                        self._take_entry(decode_entry(decoder.data), path, decoder.start, crc)
                 elif kind == STATE_TYPE:
                     self._take_state(decode_state(decoder.data))
                 elif kind == SNAPSHOT_TYPE:
@@ -160,29 +205,58 @@ class LogReader:
             raise CorruptWalError(path, self.offset, "no metadata record")
         if not self._decodes_entries:
             return
-        held = self.entries[-1].index if self.entries else self.start.index
-        if self.state.commit > max(held, self.start.index):
+        held = self.start.index + self._dropped + len(self._kept)
+        if self.state.commit > held:
             raise CorruptWalError(
                 path, self.offset, f"entries are missing (committed {self.state.commit}, last is {held})"
             )
 
-    def _take_entry(self, entry: Entry) -> None:
+    def _take_entry(self, entry: Entry, path: str, offset: int, crc: int) -> None:
         if not 0 < entry.term < MAX_PLAUSIBLE_TERM:
             raise CodecError(f"entry {entry.index} with an impossible term {entry.term}")
         position = entry.index - self.start.index - 1
         if position >= 0:
-            entries = self.entries
-            if position > len(entries):
+            count = self._dropped + len(self._kept)
+            if position > count:
                 raise CodecError(f"entries are missing before index {entry.index}")
-            if position < len(entries):
-                if entry.index <= self.state.commit and entry.term != entries[position].term:
+            if position < count:
+                if entry.index <= self.state.commit and entry.term != self.entries[position].term:
                     raise CodecError(f"committed entry {entry.index} is replaced")
-                del entries[position:]
-            entries.append(entry)
+                self._truncate(position)
+            if self._bytes >= self._run_end:
+                self._begin_run(Run(position, self._bytes, path, offset, crc))
+            self._bytes += len(entry.data) + _ENTRY_BYTES
+            self._kept.append(entry)
+            if entry.type != ENTRY_NORMAL:
+                self._changes.append(entry)
         else:
             self._start_term = entry.term if position == -1 else 0
-            self.entries.clear()  # they belong to a tail that this entry, or an earlier one, has replaced
+            if self._runs:  # they are a tail that this entry, or an earlier one, has replaced
+                self._truncate(0)
         self.last_index = entry.index
+
+    def _begin_run(self, run: Run) -> None:
+        """Add a run, and drop the entries of the oldest ones that do not fit."""
+        runs = self._runs
+        runs.append(run)
+        self._run_end = self._bytes + min(_RUN_BYTES, self._kept_bytes)
+        if self._disk is not None:
+            while self._bytes - runs[self._first_kept_run].bytes_before > self._kept_bytes:
+                self._first_kept_run += 1
+            dropped = runs[self._first_kept_run].position
+            del self._kept[: dropped - self._dropped]
+            self._dropped = dropped
+
+    def _truncate(self, count: int) -> None:
+        """Forget all entries but the first ``count``."""
+        while self._runs and self._runs[-1].position >= count:
+            self._runs.pop()
+        while self._changes and self._changes[-1].index > self.start.index + count:
+            self._changes.pop()
+        self._first_kept_run = min(self._first_kept_run, len(self._runs))
+        self._dropped = min(self._dropped, count)
+        del self._kept[count - self._dropped :]
+        self._run_end = 0
 
     def _take_state(self, state: HardState) -> None:
         if not self.state.term <= state.term < MAX_PLAUSIBLE_TERM or (
@@ -199,7 +273,7 @@ class LogReader:
                     f"not {self.start.term}"
                 )
             if not self.matched and self._start_term not in (0, marker.term):
-                self.entries.clear()  # a snapshot from the leader has replaced the log
+                self._truncate(0)  # a snapshot from the leader has replaced the log
             self.matched = True
         self.markers.append(marker)
         self.last_index = max(self.last_index, marker.index)

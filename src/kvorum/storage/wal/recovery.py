@@ -6,7 +6,7 @@ A torn tail is cut off once, and the original is kept as ``<segment>.broken`` (e
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -17,7 +17,7 @@ from kvorum.storage.wal import segments as segment_files
 from kvorum.storage.wal.disk import Disk, OsDisk
 from kvorum.storage.wal.errors import SnapshotNotFoundError, TornTailError, WalError
 from kvorum.storage.wal.expected import NOTHING_EXPECTED, Expected
-from kvorum.storage.wal.reader import LogReader
+from kvorum.storage.wal.reader import KEPT_BYTES, LogReader
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.segments import Segment
 from kvorum.storage.wal.wal import Wal, warn_of_cut
@@ -32,7 +32,7 @@ class Recovered(NamedTuple):
     wal: Wal
     metadata: bytes
     state: HardState
-    entries: list[Entry]
+    entries: Sequence[Entry]
 
 
 def recover(
@@ -44,6 +44,7 @@ def recover(
     unsafe_no_fsync: bool = False,
     clock: Callable[[], float] = time.perf_counter,
     expected: Expected = NOTHING_EXPECTED,
+    kept_bytes: int = KEPT_BYTES,
 ) -> Recovered:
     """Open and read a log; repair a torn tail once.
 
@@ -63,7 +64,7 @@ def recover(
             clock=clock,
         )
         try:
-            metadata, state, entries = wal.read_all(expected)
+            metadata, state, entries = wal.read_all(expected, kept_bytes)
         except TornTailError as error:
             wal.close()
             if repaired:
@@ -150,12 +151,11 @@ def read_log(
     """
     disk = disk or OsDisk()
     segments = segment_files.select_segments(disk, directory, start.index if start is not None else None)
-    reader = LogReader(start, on_record)
+    reader = LogReader(start, on_record, disk=disk)
     try:
         for segment in segments:
-            reader.feed(
-                segment.path, segment_files.read_segment(disk, segment), is_last=segment is segments[-1]
-            )
+            with segment_files.open_content(disk, segment.path) as content:
+                reader.feed(segment.path, content, is_last=segment is segments[-1])
     except TornTailError as error:
         _LOGGER.info("the log ends in a torn record", extra={"path": error.path, "offset": error.offset})
     return reader

@@ -11,11 +11,15 @@ import logging
 import os
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Final, final
+
+from crc32c import crc32c
 
 from kvorum.runtime import failpoint
 from kvorum.storage.damage import REMEDY, reading
+from kvorum.storage.wal.content import SegmentContent
 from kvorum.storage.wal.disk import Disk, OsDisk
 from kvorum.storage.wal.errors import MissingSegmentError, WalLockedError, WalNotFoundError
 
@@ -167,14 +171,36 @@ def create_first(disk: Disk, directory: str, head: bytes, segment_bytes: int) ->
     return segment
 
 
-def read_segment(disk: Disk, segment: Segment) -> bytes:
-    """Return the whole segment, read through its handle if it is open."""
-    handle = segment.handle if segment.handle >= 0 else disk.open(segment.path)
+def changed_error(path: str, offset: int) -> OSError:
+    """Return the error for bytes that differ between two reads, as they may after a failed sync."""
+    return OSError(f"wal: a second read of {path} gives other bytes after offset {offset}; check the disk")
+
+
+@contextmanager
+def open_content(disk: Disk, path: str, locked: int = -1) -> Iterator[SegmentContent]:
+    """Give the content of a segment. Its methods raise OSError if the disk fails.
+
+    ``locked`` is the segment's handle, if the caller has locked it. The content is then valid as long as the
+    handle, and each read is checked to give the same bytes as the first.
+    """
+    handle = locked if locked >= 0 else disk.open(path)
+    checksums: dict[int, int] = {}
+
+    def fetch(start: int, end: int) -> bytes:
+        with reading(path):
+            block = disk.pread(handle, end - start, start)
+        if locked >= 0:
+            checksum = crc32c(block)
+            if checksums.setdefault(start, checksum) != checksum or len(block) < end - start:
+                raise changed_error(path, start)
+        return block.ljust(end - start, b"\0")  # a running member cuts the zeros off a complete segment
+
     try:
-        with reading(segment.path):
-            return disk.pread(handle, disk.size(handle), 0)
+        with reading(path):
+            size = disk.size(handle)
+        yield SegmentContent(size, fetch)
     finally:
-        if segment.handle < 0:
+        if locked < 0:
             disk.close(handle)
 
 

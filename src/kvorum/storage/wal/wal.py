@@ -35,10 +35,11 @@ from kvorum.raft.types import Entry, HardState
 from kvorum.runtime import failpoint
 from kvorum.storage.own_directory import is_replaced
 from kvorum.storage.wal import segments as segment_files
-from kvorum.storage.wal.disk import Disk, OsDisk
+from kvorum.storage.wal.content import SegmentContent
+from kvorum.storage.wal.disk import REWRITE_BYTES, Disk, OsDisk
 from kvorum.storage.wal.errors import SnapshotNotFoundError, TornTailError, WalExistsError, WalFailedError
 from kvorum.storage.wal.expected import NOTHING_EXPECTED, Expected, LogEnd
-from kvorum.storage.wal.reader import LogReader
+from kvorum.storage.wal.reader import KEPT_BYTES, LogReader
 from kvorum.storage.wal.record import WalSnapshot, encode_batch, encode_head, encode_marker
 from kvorum.storage.wal.segments import Segment, segment_name
 
@@ -239,11 +240,13 @@ class Wal:
             clock=time.perf_counter,
         )
 
-    def read_all(self, expected: Expected = NOTHING_EXPECTED) -> tuple[bytes, HardState, list[Entry]]:
+    def read_all(
+        self, expected: Expected = NOTHING_EXPECTED, kept_bytes: int = KEPT_BYTES
+    ) -> tuple[bytes, HardState, Sequence[Entry]]:
         """Read everything after the start; return metadata, hard state and entries.
 
         Entries after the hard state's commit index may still be replaced. If the log was opened for writing,
-        it is then ready for ``prepare``.
+        it is then ready for ``prepare``. Only the newest entries are in memory, about ``kept_bytes``.
 
         Raises:
             TornTailError: the last write was interrupted; see :func:`kvorum.storage.wal.recovery.repair`.
@@ -253,17 +256,17 @@ class Wal:
             OSError: the disk failed.
         """
         assert self._reading, "a log is read once, after it was opened"
-        reader = LogReader(self._start)
+        reader = LogReader(self._start, disk=self._disk, kept_bytes=kept_bytes)
         tail = self._segments[-1]
         for segment in self._segments:
-            data = segment_files.read_segment(self._disk, segment)
-            try:
-                reader.feed(segment.path, data, is_last=segment is tail)
-            except TornTailError:
-                expected.check(reader, tail, len(data), True)
-                if self._writable:
-                    raise
-        expected.check(reader, tail, len(data), False)
+            with segment_files.open_content(self._disk, segment.path, segment.handle) as content:
+                try:
+                    reader.feed(segment.path, content, is_last=segment is tail)
+                except TornTailError:
+                    expected.check(reader, tail, content.size, True)
+                    if self._writable:
+                        raise
+        expected.check(reader, tail, content.size, False)
         reader.finish(tail.path)
         if not reader.matched:
             raise SnapshotNotFoundError(
@@ -279,11 +282,11 @@ class Wal:
         self._offset = self._written = reader.offset
         self._last_index = reader.last_index
         if self._writable:
-            self._rewrite_tail(tail, data)
-            self._clear_tail(tail, len(data), reader.tail_is_dirty)
+            self._rewrite_tail(tail, content)
+            self._clear_tail(tail, content.size, reader.tail_is_dirty)
         return metadata, reader.state, reader.entries
 
-    def _rewrite_tail(self, tail: Segment, data: bytes) -> None:
+    def _rewrite_tail(self, tail: Segment, content: SegmentContent) -> None:
         """Write the last segment again as it was read, so that the sync of ``_clear_tail`` covers all of it.
 
         After a failed sync, Linux keeps the unwritten pages in its cache and marks them clean, so they can be
@@ -291,7 +294,8 @@ class Wal:
         segments have none, because a segment is cut only after a successful sync.
         """
         if not self._unsafe_no_fsync:
-            self._disk.rewrite(tail.handle, data[: self._offset])
+            for at in range(0, self._offset, REWRITE_BYTES):
+                self._disk.rewrite(tail.handle, content.read(at, min(at + REWRITE_BYTES, self._offset)), at)
 
     def _clear_tail(self, tail: Segment, size: int, is_dirty: bool) -> None:
         """Zero everything after the end of the log, and sync the log.

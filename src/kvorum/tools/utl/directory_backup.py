@@ -122,14 +122,14 @@ def _position_of(database: Path) -> SnapshotPosition:
 def _entries_after(position: SnapshotPosition, log: MemberLog) -> list[Entry]:
     """Return the entries that a database lacks. Raises BackupError if the log does not have its last one."""
     start = log.snapshot.metadata
-    known = {(start.index, start.term), *((entry.index, entry.term) for entry in log.entries)}
-    if (position.index, position.term) not in known:
+    count = position.index - start.index
+    last = log.entries[count - 1] if 0 < count <= len(log.entries) else start
+    if (position.index, position.term) != (last.index, last.term):
         raise BackupError(
             f"the database does not belong to the log, which lacks its entry {position.index} of term"
             f" {position.term}: check --wal-dir"
         )
-    entries = log.entries[position.index - start.index :]
-    return keep_vote(entries, log.state.commit, log.metadata.NodeID)
+    return keep_vote(log.entries[count:], log.state.commit, log.metadata.NodeID)
 
 
 def _copy_beside_member(path: str, copy: Path) -> None:

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple, final
 
 import lmdb
 
-from kvorum.base.limits import INITIAL_MAP_BYTES, MAP_HEADROOM_BYTES, MAX_COMMIT_BYTES
+from kvorum.base.limits import INITIAL_MAP_BYTES, MAP_HEADROOM_BYTES
 from kvorum.base.steps import finish
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage.mvcc.backend import (
@@ -45,6 +45,8 @@ from kvorum.storage.own_directory import check_not_replaced
 
 BULK_COMMIT_RECORDS: Final = 100_000
 """Records between two commits of a new database. LMDB keeps the pages of a write transaction in memory."""
+_BULK_COMMIT_BYTES: Final = 1024 * 1024
+"""Bytes of values between two such commits."""
 BULK_SYNC_BYTES: Final = 64 * 1024 * 1024
 """After a new database has grown by this, a thread syncs it. So the disk works while more records come, and
 the last sync is short."""
@@ -296,7 +298,7 @@ def _for_one_commit(
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yield ``first``, and as many of the others as one commit may have."""
     yield first
-    left = MAX_COMMIT_BYTES - len(first[1])
+    left = _BULK_COMMIT_BYTES - len(first[1])
     for _ in range(BULK_COMMIT_RECORDS - 1):
         record = next(others, None) if left > 0 else None
         if record is None:

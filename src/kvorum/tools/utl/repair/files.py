@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from kvorum.storage.damage import is_bad_sector
+from kvorum.storage.wal.content import SegmentContent
 from kvorum.storage.wal.disk import lock_like_etcd
 from kvorum.storage.wal.errors import WalLockedError
 from kvorum.storage.wal.segments import LOCK_NAME
@@ -55,12 +56,12 @@ def _try_lock(handle: int) -> bool:
     return True
 
 
-def chunks_of(path: Path, unreadable: list[int]) -> Iterator[bytes]:
+def chunks_of(path: Path, unreadable: list[int], first: int = 0, limit: int | None = None) -> Iterator[bytes]:
     """Yield a file's content, with zeros for blocks that the disk cannot read. Notes their offsets."""
     with path.open("rb", buffering=0) as file:
         handle = file.fileno()
-        size = os.fstat(handle).st_size
-        for start in range(0, size, _CHUNK_BYTES):
+        size = os.fstat(handle).st_size if limit is None else limit
+        for start in range(first, size, _CHUNK_BYTES):
             end = min(size, start + _CHUNK_BYTES)
             chunk = _read(handle, start, end)
             if chunk is not None:
@@ -72,6 +73,13 @@ def chunks_of(path: Path, unreadable: list[int]) -> Iterator[bytes]:
                 if block is None:
                     unreadable.append(at)
                 yield block or bytes(stop - at)
+
+
+def readable_content(path: Path, unreadable: list[int]) -> SegmentContent:
+    """Return a segment as ``chunks_of`` reads it."""
+    return SegmentContent(
+        path.stat().st_size, lambda start, end: b"".join(chunks_of(path, unreadable, start, end))
+    )
 
 
 def _read(handle: int, start: int, end: int) -> bytes | None:

@@ -8,7 +8,6 @@ An entry that is lost in the middle shows as a gap between indexes. At the end o
 index that tells how many are lost, and ``is_end_in_doubt`` says so.
 """
 
-import re
 from array import array
 from bisect import bisect_left
 from collections.abc import Iterator
@@ -19,9 +18,9 @@ from typing import Final, NamedTuple, final
 from crc32c import crc32c
 
 from kvorum.base.limits import MAX_PLAUSIBLE_TERM, WAL_SEGMENT_BYTES
-from kvorum.proto.wire import read_varint
 from kvorum.raft.codec import CodecError, decode_entry
 from kvorum.raft.types import ENTRY_CONF_CHANGE_V2, ENTRY_NORMAL, Entry, HardState
+from kvorum.storage.wal.content import SegmentContent, content_of
 from kvorum.storage.wal.decoder import DamagedRecordError, SegmentDecoder
 from kvorum.storage.wal.errors import CorruptWalError
 from kvorum.storage.wal.expected import LogEnd, hides_end
@@ -38,10 +37,8 @@ from kvorum.storage.wal.record import (
     decode_state,
 )
 from kvorum.storage.wal.segments import parse_segment_name
-from kvorum.tools.utl.repair.files import chunks_of
+from kvorum.tools.utl.repair.files import readable_content
 
-_RECORD_START: Final = re.compile(b"\x08[%c-%c]\x10" % (METADATA_TYPE, SNAPSHOT_TYPE))
-_NOT_ZERO: Final = re.compile(b"[^\0]")
 _SIZE_MASK: Final = (1 << 56) - 1
 
 
@@ -55,17 +52,17 @@ class _Record(NamedTuple):
     """Where the next frame begins."""
 
 
-def _record_at(segment: bytes, frame: int) -> _Record | None:
+def _record_at(segment: SegmentContent, frame: int) -> _Record | None:
     """Parse a record without its frame's length and its tags, so that damage to those loses nothing."""
     try:
-        kind = segment[frame + FRAME_BYTES + 1]
-        crc, at = read_varint(segment, frame + FRAME_BYTES + 3)
-        size, at = (0, at) if kind == CRC_TYPE and not frame else read_varint(segment, at + 1)
+        kind = segment.byte(frame + FRAME_BYTES + 1)
+        crc, at = segment.varint(frame + FRAME_BYTES + 3)
+        size, at = (0, at) if kind == CRC_TYPE and not frame else segment.varint(at + 1)
     except IndexError:
         return None
-    if at + size > len(segment) or crc >> 32 or (frame and not size):
+    if at + size > segment.size or crc >> 32 or (frame and not size):
         return None
-    return _Record(kind, crc, segment[at : at + size], (at + size + 7) & ~7)
+    return _Record(kind, crc, segment.read(at, at + size), (at + size + 7) & ~7)
 
 
 def _follows(record: _Record | None, crc: int) -> bool:
@@ -100,12 +97,13 @@ class SalvagedLog:
         self._places: Final = array("Q")
         """The number of the segment in the upper half, and the offset of the frame in the lower one."""
         self._crcs: Final = array("I")
-        self._loaded: tuple[int, bytes] = (-1, b"")
+        self._loaded = -1, content_of(b"")
         end = 0
         for number, path in enumerate(segments):
             unreadable: list[int] = []
-            self._loaded = number, b"".join(chunks_of(path, unreadable))
+            self._loaded = number, readable_content(path, unreadable)
             end = self._scan(self._loaded[1], is_last=number == len(segments) - 1)
+            self._loaded[1].crc(end, self._loaded[1].size, 0)  # finds the unreadable blocks of the rest
             if not end or any(offset >= end - 4096 for offset in unreadable):
                 self.is_end_in_doubt = True
         self.last_index = max(self.last_index, self.state.commit)
@@ -113,7 +111,7 @@ class SalvagedLog:
         sequence = (parse_segment_name(segments[-1].name) or (0,))[0] if segments else -1
         if self.metadata == noted.metadata and (sequence, end) < (noted.sequence, noted.offset):
             self.is_end_in_doubt = True
-        if segments and hides_end(len(self._loaded[1]), end) and noted != (self.metadata, sequence, end):
+        if segments and hides_end(self._loaded[1].size, end) and noted != (self.metadata, sequence, end):
             self.is_end_in_doubt = True
 
     # --- what it has ----------------------------------------------------------------------------------------
@@ -151,7 +149,7 @@ class SalvagedLog:
         for at in range(bisect_left(self._indexes, first), end):
             number, frame = divmod(self._places[at], 1 << 32)
             if self._loaded[0] != number:
-                self._loaded = number, b"".join(chunks_of(self._segments[number], []))
+                self._loaded = number, readable_content(self._segments[number], [])
             record = _record_at(self._loaded[1], frame)
             if record is None or crc32c(record.data) != self._crcs[at]:
                 raise CorruptWalError(str(self._segments[number]), frame, "a second read gives other bytes")
@@ -159,7 +157,7 @@ class SalvagedLog:
 
     # --- reading --------------------------------------------------------------------------------------------
 
-    def _scan(self, segment: bytes, *, is_last: bool) -> int:
+    def _scan(self, segment: SegmentContent, *, is_last: bool) -> int:
         """Take the records of a segment. Returns where the last one ends."""
         decoder = SegmentDecoder(segment, 0, chained=False, is_last=is_last)
         while True:
@@ -172,7 +170,7 @@ class SalvagedLog:
             except DamagedRecordError as error:
                 if error.torn:  # as for a member: the write was interrupted, and so was not acknowledged
                     self.has_torn_end = True
-                    self.is_end_in_doubt |= len(segment) < WAL_SEGMENT_BYTES  # no crash shortens the file
+                    self.is_end_in_doubt |= segment.size < WAL_SEGMENT_BYTES  # no crash shortens the file
                     return decoder.offset
             found = self._step_over(segment, decoder.offset, decoder.crc) or self._search(segment, decoder)
             if found is None:
@@ -180,7 +178,7 @@ class SalvagedLog:
             decoder.offset, decoder.crc = found
             decoder.chained = True
 
-    def _step_over(self, segment: bytes, frame: int, crc: int) -> tuple[int, int] | None:
+    def _step_over(self, segment: SegmentContent, frame: int, crc: int) -> tuple[int, int] | None:
         """Handle damage within one frame. Returns the offset and the CRC after it."""
         record = _record_at(segment, frame)
         if record is not None and frame:
@@ -190,26 +188,26 @@ class SalvagedLog:
                 return record.end, computed
         body = frame + FRAME_BYTES
         try:
-            kind, stored = segment[body + 1], read_varint(segment, body + 3)[0]
+            kind, stored = segment.byte(body + 1), segment.varint(body + 3)[0]
         except IndexError:
             return None
-        end = (body + (LENGTH.unpack_from(segment, frame)[0] & _SIZE_MASK) + 7) & ~7
+        end = (body + (LENGTH.unpack(segment.read(frame, body))[0] & _SIZE_MASK) + 7) & ~7
         if stored >> 32 or not METADATA_TYPE <= kind <= SNAPSHOT_TYPE:
             return None
         is_whole = record is not None and record.end == end and any(record.data[-1:])
-        is_final = is_whole and not _NOT_ZERO.search(segment, end)
+        is_final = is_whole and segment.is_zero_from(end)
         if not is_final and not _follows(_record_at(segment, end), stored):
             return None
         if kind == ENTRY_TYPE:
             self.last_index += 1
         return end, stored
 
-    def _search(self, segment: bytes, decoder: SegmentDecoder) -> tuple[int, int] | None:
+    def _search(self, segment: SegmentContent, decoder: SegmentDecoder) -> tuple[int, int] | None:
         """Find two chained records after a destroyed region. Returns the offset and CRC between them."""
         self.is_end_in_doubt = True
-        for found in _RECORD_START.finditer(segment, decoder.offset + FRAME_BYTES + 1):
-            frame = found.start() - FRAME_BYTES
-            if frame & 7 or (first := _record_at(segment, frame)) is None:
+        frame = decoder.offset
+        while (frame := segment.find_frame(frame + 1)) >= 0:
+            if (first := _record_at(segment, frame)) is None:
                 continue
             if _follows(_record_at(segment, first.end), first.crc):
                 return first.end, first.crc
