@@ -29,7 +29,7 @@ if [[ -e .git ]]; then
   revision=$(digits "$time").$(git rev-list --count HEAD).g$(git rev-parse HEAD | cut -c -8)
   if [[ $(git status --porcelain -- "${sources[@]}") ]]; then
     time=$(date +%s)
-    revision+=.$(digits "$time")
+    revision=${revision%.g*}.local$time
   fi
 else # the files of an archive have the time of its commit
   time=$(find "${sources[@]}" -type f ! -name '*.pyc' -printf '%Ts\n' | sort -n | tail -1)

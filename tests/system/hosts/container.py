@@ -16,7 +16,7 @@ _BOOT = """
     mount --bind . .; cd "$PWD"
     mount -t proc proc proc; mount --bind -o ro proc/sys proc/sys
     mount -t sysfs -o ro sysfs sys; mount -t cgroup2 cgroup2 sys/fs/cgroup
-    mount -t tmpfs -o mode=755 dev dev; cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom dev
+    mount -t tmpfs -o mode=755 dev dev; cp -a /dev/null /dev/zero /dev/full /dev/*random /dev/tty dev
     mkdir dev/pts; mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts; ln -s pts/ptmx dev/ptmx
     pivot_root . mnt; umount --lazy /mnt; mount --make-rshared /
     exec setpriv --bounding-set=-sys_time,-sys_module,-sys_rawio,-syslog,-audit_control /lib/systemd/systemd
@@ -30,6 +30,7 @@ class Container(ExitStack):
         super().__init__()
         self.root = root
         subprocess.run(["cp", "-aT", template, root], check=True)
+        (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
         mounts = subprocess.check_output(["findmnt", "-nlo", "TARGET", "-t", "cgroup2"], text=True)
         own = Path("/proc/self/cgroup").read_text().rpartition("0::")[2].strip()
         group = Path(tempfile.mkdtemp(prefix="kvorum-", dir=mounts.split()[0] + own))
