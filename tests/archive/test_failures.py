@@ -73,6 +73,11 @@ def a_later_moment():
     return time_text(moment)
 
 
+def candidates(refusal):
+    first, last = re.search(r"revision (\d+) to (\d+)", refusal).groups()
+    return range(int(first), int(last) + 1)
+
+
 def wait_recorded(endpoint):
     """Wait until a member has a row for the key's last change. Until then, its latest time is the present."""
 
@@ -84,9 +89,7 @@ def wait_recorded(endpoint):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("error_seconds", [-8 * HOUR, 400 * 24 * HOUR])
-def test_a_short_error_of_the_clock_changes_no_later_restore_and_expires_nothing(
-    error_seconds, tmp_path, kvorumutl
-):
+def test_a_short_error_of_the_clock_leaves_candidates_and_expires_nothing(error_seconds, tmp_path, kvorumutl):
     folder = tmp_path / "archive"
     flags = {"archive_max_lag": "250ms", "archive_snapshot_interval": "1ms"}
     with embed.Member(archive_url=folder.as_uri(), **flags) as member, member.client() as client:
@@ -104,11 +107,12 @@ def test_a_short_error_of_the_clock_changes_no_later_restore_and_expires_nothing
         moment = a_later_moment()
         put(5)
         reverted = kvorumctl("--endpoints", member.endpoint, "revert", "", "--to-time", moment, "--dry-run")
-        assert b"compared with revision 4." in reverted.stdout, reverted.stderr
+        assert 4 in candidates(reverted.stderr.decode())
     timeline = wait_archived(folder, 5)
     assert {2, 3, 4, 5} <= {each.position.revision for each in timeline.snapshots}
     assert timeline.end.time_ms <= time.time() * 1000
-    assert restored_hash(kvorumutl, folder, tmp_path / "new", "--to-time", moment)[0] == 4
+    refused = kvorumutl("archive", "restore", folder, "--data-dir", tmp_path / "new", "--to-time", moment)
+    assert 4 in candidates(refused.stderr)
 
 
 @pytest.mark.slow
@@ -160,16 +164,16 @@ def test_the_times_of_an_earlier_release_are_searched_in_the_batches(tmp_path):
         moments.find(timeline, Target(time_ms=1000 * (9 * HOUR + 125)))
 
 
-@pytest.mark.slow
-def test_a_clock_that_is_wrong_at_the_start_and_corrected_while_idle_leaves_candidates(
-    tmp_path, connect, kvorumutl, request
+@pytest.mark.parametrize("is_down", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_a_correction_of_the_clock_leaves_candidates_for_the_times_of_earlier_runs(
+    is_down, tmp_path, connect, kvorumutl, request
 ):
     folder, behind = tmp_path / "archive", tmp_path / "behind"
     (tmp_path / "sitecustomize.py").write_text(
         "import os, time\n"
         f"time.time_ns = lambda real=time.time_ns: real() - os.stat({str(behind)!r}).st_size * 10**9\n"
     )
-    behind.write_bytes(bytes(2 * HOUR))
+    behind.write_bytes(bytes(HOUR))
     member = process.Member(
         process.kvorum(), tmp_path / "data", flags=archiving(folder), env=with_path(tmp_path)
     )
@@ -177,21 +181,23 @@ def test_a_clock_that_is_wrong_at_the_start_and_corrected_while_idle_leaves_cand
     member.start()
     client = connect(member)
     wait_archived(folder, client.put(b"key", b"good").header.revision)
-    member.stop()
-    os.truncate(behind, HOUR)
-    member.start()
+    moment = a_later_moment()
     wait_archived(folder, client.put(b"key", b"mistake").header.revision)
-    wait_recorded(member.endpoint)
+    member.stop()
+    if not is_down:
+        member.start()
+        os.truncate(behind, 0)
+        member.wait_log("the system clock has stepped")
+        member.stop()
     os.truncate(behind, 0)
-    member.wait_log("the system clock has stepped")
-    member.restart()
+    member.start()
     wait_archived(folder, client.put(b"other", b"").header.revision)
+    wait_until(lambda: any(folder.glob("*/blocks/*-clock-*[0-9]")), "the step is recorded")
 
-    moment = time_text(int(1000 * (time.time() - HOUR / 2)))
     refused = kvorumutl("archive", "restore", folder, "--data-dir", tmp_path / "new", "--to-time", moment)
-    assert "one from revision 2 to 3" in refused.stderr
+    assert {2, 3} <= {*candidates(refused.stderr)}
     refused = kvorumctl("--endpoints", member.endpoint, "revert", "key", "--to-time", moment, "--yes")
-    assert b"the candidates are revision 2 to" in refused.stderr
+    assert {2, 3} <= {*candidates(refused.stderr.decode())}
 
 
 @pytest.mark.slow

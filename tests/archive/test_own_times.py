@@ -1,49 +1,195 @@
-"""A step of a member's clock concerns the times that this member has uploaded, and no others."""
+"""After a step of a member's clock, a search of its uploads is right or names the candidates."""
 
-from kvorum.archive.batches import AppliedBatch, batches_in
-from kvorum.archive.names import ClockStep, Mark, Position
+import random
+import re
+
+import pytest
+
+from kvorum.archive import names, pruning
+from kvorum.archive.batches import AppliedBatch
+from kvorum.archive.catalogue import ArchivedTimeline, Target
+from kvorum.archive.errors import ArchiveError
+from kvorum.archive.files import TimelineFiles
 from kvorum.archive.own_times import OwnTimes
+from kvorum.archive.restore import moments
+from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
+from kvorum.proto.rpc_pb2 import PutRequest
 from kvorum.raft.types import Entry
+from kvorum.server.observe.clock_periods import read_note, write_note
+from kvorum.server.observe.wall_clock import WallClock
+from kvorum.sim.platform.archive_store import SimulatedStore
+from tests.support.logs import silent_log
+
+pytestmark = pytest.mark.long
+
+START = 1_700_000_000
+HOUR = 3600
+DAY = 24 * HOUR
+PUT = InternalRaftRequest(put=PutRequest(key=b"key")).SerializeToString()
 
 
-def state(entry):
-    return Position(500, entry, Mark(entry, ""))
+class Host:
+    """A member whose clock is ``error`` seconds ahead. Each entry is a revision, and has its own file."""
+
+    def __init__(self, error=0):
+        self.files = TimelineFiles(SimulatedStore(random.Random(0), lambda _: None), "timeline")
+        self.now, self.true, self.times = 0, [], None
+        self.end = names.Position(0, 0, names.Mark(0, names.NO_DIGEST))
+        self.boot(error)
+        self.write(1, 1)
+        self.snapshot()
+
+    def boot(self, error):
+        self.booted = self.now
+        self.restart(error)
+
+    def restart(self, error):
+        self.error = error
+        wall, uptime = lambda: START + self.now + self.error, lambda: self.now - self.booted
+        self.clock = WallClock(silent_log(), wall, uptime, str(self.booted))
+        self.times = OwnTimes(self.clock, self.times.note() if self.times else {}, len(self.true))
+        self.step(error)
+
+    def step(self, error):
+        self.error = error
+        self.times.follow(reading := self.clock.read(), len(self.true))
+        return reading
+
+    def write(self, count, every):
+        for _ in range(count):
+            self.now += every
+            now, index = self.step(self.error), len(self.true) + 1
+            self.true.append(self.now)
+            batch = AppliedBatch([Entry(0, index, 0, PUT)], now.earliest_ms, now.latest_ms, index)
+            end = names.Position(max(now.steady_ms, self.end.time_ms + 1), index, batch.last_mark())
+            self.times.uploading(index - 1, index)
+            self.files.write(names.ChangesFile(end, self.end.mark, 0).name, [batch.encode()])
+            self.end = end
+
+    def snapshot(self):
+        self.files.write(names.FullSnapshot(self.end, "0" * 8).name, [b""])
+
+    def timeline(self, has_bodies=True):
+        while step := self.times.unrecorded:
+            self.files.write(step.name, [b"%d %d" % step.error_ms] if has_bodies else [])
+            self.times.recorded(step)
+        return ArchivedTimeline(self.files, self.files.names())
+
+    def found(self):
+        """Search between each two revisions, check the results, and return those that are certain."""
+        timeline, certain = self.timeline(), set()
+        for revision in range(1, len(self.true)):
+            time_ms = 1000 * START + 500 * (self.true[revision - 1] + self.true[revision])
+            try:
+                first = last = moments.find(timeline, Target(time_ms=time_ms))[1].entry
+                certain.add(revision)
+            except ArchiveError as error:
+                first, last = map(int, re.search(r"one from revision (\d+) to (\d+)", str(error)).groups())
+            assert first <= revision <= last
+        return certain
 
 
-def upload(times, after, last):
-    batches = [AppliedBatch([Entry(0, at)], 500, 500, at).encode() for at in range(after + 1, last + 1)]
-    sent = b"".join(times.uploading_changes(after, state(last), batches))
-    return [(batch.earliest_ms, batch.time_ms) for batch in batches_in(sent)]
+@pytest.mark.parametrize("error", [-60, 60, -DAY, DAY, -START])
+@pytest.mark.parametrize("correction", ["step", "restart", "restart step", "step boot"])
+def test_a_late_correction_puts_the_times_since_the_boot_in_doubt(error, correction):
+    host = Host()
+    host.write(3, 100)
+    host.boot(error)
+    host.write(6, 20)
+    host.now += 2 * DAY
+    for event in correction.split():
+        getattr(host, event)(error if (event, correction) == ("restart", "restart step") else 0)
+    host.write(3, HOUR)
+    assert host.found() >= {1, 2, 11, 12}
 
 
-def test_a_member_that_has_uploaded_only_entries_from_before_its_start_or_after_the_step_records_nothing():
-    times = OwnTimes(10)
-    upload(times, 5, 10)
-    times.stepped(state(20), 100, 900)
-    assert times.unrecorded is None
-    assert (upload(times, 20, 21), times.unrecorded) == ([(500, 500)], None)
+@pytest.mark.parametrize("error", [-HOUR, -60, 60, HOUR])
+def test_a_clock_that_returns_to_its_first_time_may_be_wrong(error):
+    host = Host(error)
+    host.step(0)
+    host.step(error)
+    host.write(10, 20)
+    assert not host.found()
+    host.write(3, HOUR)
+    host.restart(0)
+    host.write(1, 20)
+    host.found()
 
 
-def test_uploads_before_and_after_the_step_are_covered():
-    times = OwnTimes(10)
-    upload(times, 15, 19)
-    times.stepped(state(20), 100, 900)
-    assert times.unrecorded == ClockStep(state(19), 15, 100, 900)
-    times.recorded.append(times.unrecorded)
-    assert times.unrecorded is None
-    assert upload(times, 19, 21) == [(100, 900), (500, 500)]
-    assert times.unrecorded == ClockStep(state(20), 15, 100, 900)
+def test_a_clock_that_is_behind_after_a_restart_is_in_doubt():
+    host = Host()
+    host.write(5, 20)
+    host.restart(-60)
+    host.write(5, 20)
+    host.found()
 
 
-def test_uploads_are_covered_although_a_snapshot_of_the_leader_has_emptied_the_backlog():
-    times = OwnTimes(10)
-    upload(times, 8, 12)
-    times.stepped(None, 100, 900)
-    assert times.unrecorded == ClockStep(state(12), 10, 100, 900)
+@pytest.mark.parametrize("error", [-4, 4])
+def test_a_small_step_after_weeks_refuses_no_time_on_which_both_clocks_agree(error):
+    host = Host(error)
+    host.write(5, 20)
+    host.write(3, 7 * DAY)
+    host.step(0)
+    host.write(3, 20)
+    assert host.found() == set(range(1, 12))
 
 
-def test_a_snapshot_makes_no_change_seem_older():
-    times = OwnTimes(10)
-    times.uploading_snapshot(state(15))
-    times.stepped(state(20), 100, 900)
-    assert times.unrecorded == ClockStep(state(15), 14, 900, 900)
+@pytest.mark.slow
+def test_many_steps_keep_the_note_small_and_the_times_true():
+    host, dice = Host(), random.Random(1)
+    for _ in range(40):
+        host.step(dice.randrange(-900, 900))
+        host.write(2, 400)
+    host.step(0)
+    host.found()
+    assert len(host.times.periods.doubtful) < 32
+
+
+def test_the_names_of_records_suffice_as_for_earlier_releases():
+    host = Host(-60)
+    host.write(5, HOUR)
+    host.step(0)
+    host.write(3, HOUR)
+    host.timeline(has_bodies=False)
+    assert host.found() == {6, 7, 8}
+
+
+def test_only_uploaded_entries_need_a_record_and_only_once():
+    host = Host()
+    host.boot(-60)
+    host.true += [1] * 9  # another member uploads these
+    host.step(0)
+    assert host.times.unrecorded is None
+    host.times.uploading(7, 12)
+    step = host.times.unrecorded
+    assert (step.after, step.position.mark.entry, step.error_ms) == (7, 10, (0, 60_000))
+    batches = [AppliedBatch([Entry(0, index)], 500, 500, index) for index in (10, 11)]
+    uploaded = host.times.with_doubt(9, [each.encode() for each in batches])
+    assert uploaded == [batches[0]._replace(time_ms=60_500).encode(), batches[1].encode()]
+    host.times.recorded(step)
+    host.restart(0)
+    host.times.uploading(12, 13)
+    assert host.times.unrecorded is None
+
+
+def test_prune_keeps_what_only_a_wrong_clock_makes_old():
+    host = Host(-30 * DAY)
+    for _ in range(3):
+        host.write(2, HOUR)
+        host.snapshot()
+    host.step(0)
+
+    def expired(after_seconds):
+        host.write(1, after_seconds)
+        return list(pruning._old_snapshots(host.timeline(), 1000 * (START + host.now), 7000 * DAY))
+
+    assert not expired(HOUR)
+    assert expired(8 * DAY)
+
+
+def test_a_damaged_note_is_empty(tmp_path):
+    path, note = tmp_path / "note", Host().times.note()
+    write_note(path, note)
+    assert read_note(path) == note
+    path.write_bytes(path.read_bytes().replace(b"17", b"18"))
+    assert read_note(path) == {}

@@ -7,6 +7,8 @@ import pytest
 
 from kvorum.base.limits import CLOCK_SETTLE_SECONDS, CLOCK_TOLERANCE_MS
 from kvorum.base.time_search import candidates_at
+from kvorum.server.observe.clock_periods import ClockPeriods
+from kvorum.server.observe.revision_times import RevisionTimes
 from kvorum.server.observe.wall_clock import WallClock
 from tests.support.logs import silent_log
 
@@ -18,40 +20,33 @@ class Machine:
     """Changes at known true times, recorded by a member whose clock is ``error`` seconds ahead."""
 
     def __init__(self):
-        self.now, self.error, self.true, self.readings = 0, 0, [], []
+        self.now, self.error, self.true, self.times = 0, 0, [], RevisionTimes()
         self.boot()
 
     def boot(self):
         self.clock = WallClock(silent_log(), lambda: START + self.now + self.error, lambda: self.now)
-        self.first, self.step = len(self.readings), None
+        self.periods = ClockPeriods(self.clock, {})
 
     def run(self, seconds, every):
         for _ in range(seconds // 5):
             self.now += 5
             reading = self.clock.read()
-            if self.clock.early_step != self.step:  # as the archive and the table of revisions do
-                low, high = self.step = self.clock.early_step
-                self.readings[self.first :] = [
-                    one._replace(earliest_ms=min(low, one.earliest_ms), latest_ms=max(high, one.latest_ms))
-                    for one in self.readings[self.first :]
-                ]
+            for period in self.periods.follow(reading, len(self.times)):
+                self.times.widen(period.after, period.last, period.earlier_ms, period.later_ms)
             if self.now % every == 0:
                 self.previous = reading
-                self.readings.append(reading)
+                self.times.add((reading.earliest_ms, reading.latest_ms, len(self.times) + 1, 0))
                 self.true.append(1000 * (START + self.now))
 
     def candidates(self, second):
-        earliest, latest = (
-            [getattr(one, end) for one in self.readings] for end in ("earliest_ms", "latest_ms")
-        )
+        earliest, latest, _, _ = zip(*self.times, strict=True)
         return candidates_at(earliest, latest, 1000 * (START + second))
 
-    def check(self, seconds, is_exact):
+    def check(self, seconds):
         for second in seconds:
             right = sum(time_ms <= 1000 * (START + second) for time_ms in self.true) - 1
             first, last = self.candidates(second)
-            assert first != last or first == right, second
-            assert first <= right <= last or not is_exact, second
+            assert first <= right <= last, second
 
 
 @pytest.mark.long
@@ -59,7 +54,7 @@ class Machine:
     ("error", "lasts"),
     [
         *product([8 * HOUR, -8 * HOUR, 100 * 365 * 24 * HOUR, -START], [5, 60, HOUR]),
-        *product([300, -300], [5, 60, 500]),  # a small error that outlasts the settling is taken as right
+        *product([300, -300], [5, 60, 500, HOUR]),
     ],
 )
 @pytest.mark.parametrize("from_boot", [False, True])
@@ -72,25 +67,40 @@ def test_a_time_is_found_or_uncertain_whatever_the_clock_did(error, lasts, from_
     machine.run(lasts, every=5)
     machine.error = 0
     machine.run(HOUR, every=20)
-    machine.check(random.Random(1).sample(range(1, machine.now, 5), 60), lasts < CLOCK_SETTLE_SECONDS)
-    machine.check(range(HOUR - 29, HOUR + 90, 5), lasts < CLOCK_SETTLE_SECONDS)
-    if not from_boot or lasts < CLOCK_SETTLE_SECONDS:
-        assert len({*machine.candidates(machine.now - 31)}) == 1, (
-            "a step that was seen leaves no lasting doubt"
-        )
+    machine.check(random.Random(1).sample(range(1, machine.now, 5), 60))
+    machine.check(range(HOUR - 29, HOUR + 90, 5))
+    assert len({*machine.candidates(machine.now - 31)}) == 1, "a clock that has settled is trusted"
 
 
 @pytest.mark.parametrize("error", [8 * HOUR, -8 * HOUR])
-def test_a_short_error_changes_no_name_and_no_later_time(error):
+def test_a_short_error_changes_no_name(error):
     machine = Machine()
     machine.run(HOUR, every=HOUR)
     machine.error = error
     machine.run(5, every=5)
     assert machine.previous.earliest_ms <= machine.true[-1] <= machine.previous.latest_ms
     assert machine.previous.steady_ms <= machine.true[-1]
-    machine.error = 0
-    machine.run(15, every=5)
-    assert machine.candidates(HOUR + 11) == (2, 2)
+
+
+def test_a_pause_between_the_readings_of_the_two_clocks_is_no_step():
+    now, pauses = [0], iter([60, 0, 0, 60, 60])
+
+    def wall():
+        now[0] += next(pauses, 0)
+        return START + now[0]
+
+    clock = WallClock(silent_log(), wall, lambda: now[0])
+    assert {*clock.read()[1:4], *clock.read()[1:4]} == {1000 * (START + 180)}
+
+
+def test_small_steps_add_up():
+    machine = Machine()
+    for error in range(-60, 1, 2):
+        machine.error = error
+        if error == -60:
+            machine.boot()
+        machine.run(20, every=20)
+    machine.check(range(10, machine.now, 20))
 
 
 def test_a_lasting_step_is_accepted():
@@ -98,7 +108,7 @@ def test_a_lasting_step_is_accepted():
     machine.run(HOUR, every=HOUR)
     machine.error = 60
     machine.run(int(CLOCK_SETTLE_SECONDS) + 10, every=5)
-    assert {*machine.previous[1:]} == {machine.true[-1] + 60_000}
+    assert {*machine.previous[1:4]} == {machine.true[-1] + 60_000}
 
 
 @pytest.mark.parametrize("pause_at", [10, 120, 1000])

@@ -47,10 +47,11 @@ from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import Entry
 from kvorum.server import requests
 from kvorum.server.node import Node
+from kvorum.server.observe.clock_periods import read_note, write_note
 from kvorum.server.observe.wall_clock import ClockReading, WallClock
 from kvorum.server.position import WRONG_DATA
 from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
-from kvorum.storage.layout import ARCHIVE_BEHIND_FILE
+from kvorum.storage.layout import ARCHIVE_BEHIND_FILE, ARCHIVE_CLOCK_FILE
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Metrics
 
@@ -105,9 +106,10 @@ class Archiver:
         self._reports: Final = FailureReports(node.problems)
         self._backlog: Final = Backlog(node.memory.archive)
         self._last_old_entry: Final = raft.last_index
-        self._created: Final = clock.read()
-        self._early_step: tuple[int, int] | None = None
-        self._own_times: Final = OwnTimes(raft.last_index)
+        self._clock_file: Final = options.timeline_file.with_name(ARCHIVE_CLOCK_FILE)
+        self._saving_clock: Final = asyncio.Lock()
+        self.own_times: Final = OwnTimes(clock, read_note(self._clock_file), raft.last_index)
+        self._created: Final = self._read_clock()
         self._saved_note = self._read_note()
         self.planner: Final = Planner(options.schedule, self._saved_note, node.timers.time())
         self._lag_note: Final = LagNote(
@@ -134,11 +136,11 @@ class Archiver:
         now = self._read_clock()
         earliest_ms, latest_ms, name_ms = 0, now.latest_ms, now.steady_ms
         if applied_index <= self._last_old_entry and (written_ms := self._options.log_written_ms):
-            latest_ms, name_ms = written_ms, min(written_ms, name_ms)
+            latest_ms, name_ms = written_ms + self.own_times.periods.behind_ms, min(written_ms, name_ms)
         elif self._is_running:
             current = self._current()
             is_late = now.monotonic - current.monotonic > _LATE_SECONDS
-            earliest_ms = min(current.earliest_ms, now.earliest_ms) if is_late else now.earliest_ms
+            earliest_ms = min(now.earliest_of(current), now.earliest_ms) if is_late else now.earliest_ms
         entries = without_refused_learners(entries, self._node.cluster)
         batch = AppliedBatch(entries, earliest_ms, latest_ms, self._node.store.revision)
         self._backlog.add(batch, self._node.timers.time(), name_ms, self._age_seconds(entries, now))
@@ -156,12 +158,21 @@ class Archiver:
         return behind if behind > _LATE_SECONDS else 0.0
 
     def _read_clock(self) -> ClockReading:
-        """Return the present, and notice a step that puts the times of this run's batches in doubt."""
-        now, step = self._clock.read(), self._clock.early_step
-        if step is not None and step != self._early_step:
-            self._early_step = step
-            self._own_times.stepped(self._backlog.newest, *step)
+        """Return the present, and notice a step that puts the times of earlier batches in doubt."""
+        now = self._clock.read()
+        self.own_times.follow(now, self._backlog.last)
         return now
+
+    async def _save_clock(self) -> None:
+        async with self._saving_clock:
+            if not self.own_times.periods.is_saved:
+                try:
+                    await self._beside(partial(write_note, self._clock_file, self.own_times.note()))
+                except asyncio.CancelledError:
+                    self.own_times.periods.is_saved = False
+                    raise
+                except (ArchiveError, OSError, RuntimeError) as error:
+                    self._log.warn("failed to save the state of the clock for the next start", error=error)
 
     def _current(self) -> ClockReading:
         return self._confirmed() or self._created
@@ -231,6 +242,8 @@ class Archiver:
             if not self._is_noting_lag and (write := self._lag_note.update(now_ms, lag_seconds)):
                 self._is_noting_lag = True
                 self._spawn(self._note_lag(write))
+            if not self.own_times.periods.is_saved and not self._saving_clock.locked():
+                self._spawn(self._save_clock())
 
     def _situation(self) -> Situation:
         node, backlog, pool = self._node, self._backlog, self._node.memory.archive
@@ -246,7 +259,7 @@ class Archiver:
             waiting_since=backlog.waiting_since,
             kept_bytes=pool.used,
             limit_bytes=pool.limit,
-            clock_step=self._own_times.unrecorded,
+            clock_step=self.own_times.unrecorded,
             repaired_at=node.v2.replaced_at,
         )
 
@@ -280,6 +293,7 @@ class Archiver:
                     await self._record_hash(self._files(timeline))
                 case RecordClockStep(timeline, step):
                     await self._record_step(self._files(timeline), step)
+                    await self._record_steps()
         except EtcdError:
             cause = ""  # there is no quorum
         except Exception as error:
@@ -361,7 +375,9 @@ class Archiver:
         if taken is None:
             return False
         pieces, end = taken
-        pieces = self._own_times.uploading_changes(after.entry, end, pieces)
+        self.own_times.uploading(after.entry, end.mark.entry)
+        await self._save_clock()
+        pieces = self.own_times.with_doubt(after.entry, pieces)
         if tip is not None:  # listings need times that increase, whatever the clocks do
             end = end._replace(time_ms=max(end.time_ms, tip.end.time_ms + 1))
         files = self._files(known.timeline if known else self._new_timeline())
@@ -399,7 +415,7 @@ class Archiver:
             if position is None:
                 raise ArchiveError("the database was copied within a batch of entries")
             snapshot = FullSnapshot(position, self._surroundings.random_hex(4))
-            self._own_times.uploading_snapshot(position)
+            self.own_times.uploading(position.mark.entry - 1, position.mark.entry)
             await self._record_steps()
             size = await snapshots.upload(files, exported, snapshot, self._beside, self._file_bytes())
         self._bytes_total += size
@@ -414,12 +430,13 @@ class Archiver:
             self.planner.hashed(self._node.timers.time(), found.position.mark.entry, found.steps)
 
     async def _record_step(self, files: TimelineFiles, step: ClockStep) -> None:
-        await self._beside(partial(files.write, step.name, []))
-        self._own_times.recorded.append(step)
+        await self._beside(partial(files.write, step.name, [b"%d " % ms for ms in step.error_ms or ()]))
+        self.own_times.recorded(step)
 
     async def _record_steps(self) -> None:
         self._read_clock()
-        while (timeline := self._own_timeline()) and (step := self._own_times.unrecorded):
+        await self._save_clock()
+        while (timeline := self._own_timeline()) and (step := self.own_times.unrecorded):
             await self._record_step(self._files(timeline), step)
 
     async def _remove_before(self, files: TimelineFiles, kept: FullSnapshot) -> None:

@@ -50,7 +50,7 @@ def widened(batch: bytes, step: ClockStep) -> bytes:
     first, count, earliest_ms, time_ms, revision = _BATCH_HEAD.unpack_from(batch)
     if first + count - 1 <= step.after or first > step.position.mark.entry:
         return batch
-    times = min(earliest_ms, step.earliest_ms), max(time_ms, step.latest_ms)
+    times = step.widen(earliest_ms, time_ms)
     return _BATCH_HEAD.pack(first, count, *times, revision) + batch[_BATCH_HEAD.size :]
 
 

@@ -99,6 +99,13 @@ class ArchivedTimeline:
         """Whether the last state can be restored."""
         return bool(self.spans and self.end and self.spans[-1].end.mark == self.end.mark)
 
+    def may_have_begun(self, time_ms: int) -> bool:
+        """Return whether the timeline had begun at a time, by its name or by a clock that was set back."""
+        steps = names.clock_steps_in(self.listed)
+        first = self.spans[0].start.mark.entry if self.spans else 0
+        is_doubtful = any(step.after < first and step.earliest_ms <= time_ms for step in steps)
+        return is_doubtful or names.has_begun(self.files.name, time_ms)
+
     def span_at(self, target: Target) -> Span | None:
         """Return the span that has a moment. If a gap divides a revision, the later span has its end."""
         if not any(target):
@@ -204,7 +211,7 @@ def choose(timelines: Sequence[ArchivedTimeline], target: Target) -> ArchivedTim
         if len(timelines) == 1
         or not any(target)
         or timeline.span_at(target)
-        or (target.time_ms and names.has_begun(timeline.files.name, target.time_ms))
+        or (target.time_ms and timeline.may_have_begun(target.time_ms))
     ]
     if len(rivals) > 1:
         listed = "".join(f"\n  {timeline.files.url}  (up to {timeline.end})" for timeline in rivals)

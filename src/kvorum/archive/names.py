@@ -2,7 +2,7 @@
 
     TIMELINE/blocks/SNAPSHOT/000000    the data of a snapshot
     TIMELINE/blocks/STATE-hash-TAG     the hash of a member's store, for a drill; it expires like a block
-    TIMELINE/blocks/STATE-clock-RANGE  an empty file that widens the times of some entries; it expires too
+    TIMELINE/blocks/STATE-clock-RANGE  a file that widens the times of some entries; it expires too
     TIMELINE/changes/HOUR/CHANGES      log entries
     TIMELINE/snapshots/SNAPSHOT        the description of a snapshot, written after its blocks
 
@@ -110,14 +110,23 @@ class HashFile(NamedTuple):
 class ClockStep(NamedTuple):
     """Says that the entries after ``after``, up to a state, may have any time in a range.
 
-    A member writes it when its clock steps soon after its start, because the files that it has uploaded
-    by then cannot be changed (``own_times.py``).
+    A member writes it when its clock steps, because the files that it has uploaded by then cannot be changed
+    (``own_times.py``). Of the state, only the index matters.
     """
 
     position: Position
     after: int
     earliest_ms: int
     latest_ms: int
+    error_ms: tuple[int, int] | None = None
+    """How much earlier and later than recorded each entry may be. This is the file's body, and is more exact
+    than the range in its name, which is all that earlier releases write and read."""
+
+    def widen(self, earliest_ms: int, latest_ms: int) -> tuple[int, int]:
+        """Return the times of one of the entries. An unknown time stays 0."""
+        if self.error_ms is None:
+            return min(earliest_ms, self.earliest_ms), max(latest_ms, self.latest_ms)
+        return max(min(earliest_ms, 1), earliest_ms - self.error_ms[0]), latest_ms + self.error_ms[1]
 
     @property
     def name(self) -> str:
@@ -164,7 +173,7 @@ def hashes_in(names: list[str]) -> list[HashFile]:
 def clock_steps_in(names: list[str]) -> list[ClockStep]:
     """Return the steps of clocks among some names."""
     found = filter(None, map(_CLOCK_STEP.fullmatch, names))
-    return [ClockStep(_position(each), *map(int, each.groups()[4:])) for each in found]
+    return [ClockStep(_position(each), int(each[5]), int(each[6]), int(each[7])) for each in found]
 
 
 def ending_before(names: list[str], index: int) -> list[str]:

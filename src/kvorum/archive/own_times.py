@@ -7,56 +7,77 @@ An upload counts from its beginning, because one that seems to fail may still ar
 from typing import Final, final
 
 from kvorum.archive.batches import widened
-from kvorum.archive.names import ClockStep, Position
+from kvorum.archive.names import NO_DIGEST, ClockStep, Mark, Position
+from kvorum.server.observe.clock_periods import ClockNote, ClockPeriods, Period
+from kvorum.server.observe.wall_clock import ClockReading, WallClock
 
 
 @final
 class OwnTimes:
-    """The uploads of one run of a member, and the last step that its clock made soon after the start."""
+    """The uploads of a member since its host's boot, and the records that they need."""
 
-    def __init__(self, last_old_entry: int) -> None:
+    def __init__(self, clock: WallClock, note: ClockNote, last_old_entry: int) -> None:
+        self.periods: Final = ClockPeriods(clock, note)
         self._last_old_entry: Final = last_old_entry
-        self._uploads: Final[dict[bool, tuple[int, Position]]] = {}
-        """For snapshots (True) and for changes: the index before the first entry, and the last state."""
-        self._step: ClockStep | None = None
-        self.recorded: Final[list[ClockStep]] = []
+        self.uploads: tuple[int, int] | None = None
+        """The index before the first uploaded entry, and that of the last. The note has only the former."""
+        if clock.boot in note and note["uploads"]:
+            self.uploads = note["uploads"][0][0], last_old_entry
+        self._needed = [Period(*row) for row in note.get("needed", [])]
+        self._unrecorded = [Period(*row) for row in note.get("unrecorded", [])]
 
-    def stepped(self, newest: Position | None, earliest_ms: int, latest_ms: int) -> None:
-        """Take a step. ``newest`` is the last state in the backlog, if that has one."""
-        newest = newest or max((end for _, end in self._uploads.values()), key=_entry_of, default=None)
-        if newest is not None:
-            self._step = ClockStep(newest, self._last_old_entry, earliest_ms, latest_ms)
+    def note(self) -> ClockNote:
+        """Return what must outlast a restart, and count it as saved."""
+        return {
+            **self.periods.note(),
+            "uploads": [[self.uploads[0]]] if self.uploads else [],
+            "needed": [list(each) for each in self._needed],
+            "unrecorded": [list(each) for each in self._unrecorded],
+        }
 
-    def uploading_changes(self, after: int, end: Position, batches: list[bytes]) -> list[bytes]:
-        """Return the batches to upload. They include the doubt, in case the step is never recorded."""
-        self._add(after, end, is_snapshot=False)
-        step = self._step
-        if step is None or after >= step.position.mark.entry:
-            return batches
-        return [widened(batch, step) for batch in batches]
+    def follow(self, now: ClockReading, last: int) -> None:
+        """Take a reading, before it gives a time to the entries after ``last``."""
+        if self.periods.follow(now, max(last, self._last_old_entry)):
+            self._plan_records()
 
-    def uploading_snapshot(self, position: Position) -> None:
-        """Take a snapshot, whose name has a time of this member."""
-        self._add(position.mark.entry - 1, position, is_snapshot=True)
+    def uploading(self, after: int, last: int) -> None:
+        """Take an upload that has times of the entries after ``after``, up to ``last``."""
+        if self.uploads is None or after < self.uploads[0]:
+            self.periods.is_saved = False
+        known = self.uploads or (after, last)
+        self.uploads = min(after, known[0]), max(last, known[1])
+        self._plan_records()
 
-    def _add(self, after: int, end: Position, *, is_snapshot: bool) -> None:
-        if end.mark.entry > self._last_old_entry:
-            first, last = self._uploads.get(is_snapshot, (after, end))
-            self._uploads[is_snapshot] = min(first, after), max(last, end, key=_entry_of)
+    def with_doubt(self, after: int, batches: list[bytes]) -> list[bytes]:
+        """Return the batches after an entry with widened times, in case the step is never recorded."""
+        for step in (_record_of(each) for each in self.periods.doubtful if each.last > after):
+            batches = [widened(batch, step) for batch in batches]
+        return batches
+
+    def _plan_records(self) -> None:
+        after, last = self.uploads or (0, 0)
+        own = (
+            each._replace(after=max(after, each.after), last=min(last, each.last))
+            for each in self.periods.doubtful
+        )
+        needed = [each for each in own if each.after < each.last]
+        for new in (each for each in needed if each not in self._needed):
+            others = [each for each in self._unrecorded if each.after < new.after or each.last > new.last]
+            self._unrecorded, self.periods.is_saved = [*others, new], False
+        self._needed = needed
 
     @property
     def unrecorded(self) -> ClockStep | None:
-        """The next record that the archive needs. Add it to ``recorded`` once it is written."""
-        if (step := self._step) is None:
-            return None
-        for is_snapshot, (after, end) in self._uploads.items():
-            own = step._replace(position=min(step.position, end, key=_entry_of), after=max(step.after, after))
-            if is_snapshot:  # its name claims no earliest time, and the changes may be another member's
-                own = own._replace(earliest_ms=own.latest_ms)
-            if own.after < own.position.mark.entry and own not in self.recorded:
-                return own
-        return None
+        """The next record that the archive needs."""
+        return _record_of(self._unrecorded[0]) if self._unrecorded else None
+
+    def recorded(self, step: ClockStep) -> None:
+        """Take a record that has been written."""
+        self._unrecorded = [each for each in self._unrecorded if _record_of(each) != step]
+        self.periods.is_saved = False
 
 
-def _entry_of(position: Position) -> int:
-    return position.mark.entry
+def _record_of(period: Period) -> ClockStep:
+    times = max(1, period.earliest_ms - period.earlier_ms), max(1, period.latest_ms + period.later_ms)
+    end = Position(times[0], 0, Mark(period.last, NO_DIGEST))
+    return ClockStep(end, period.after, *times, (period.earlier_ms, period.later_ms))

@@ -66,13 +66,16 @@ def _old_snapshots(timeline: ArchivedTimeline, now_ms: int, retention_ms: int) -
 
     The period ends with the timeline, in case this machine's clock is ahead. A snapshot is old only if all
     files before it and the one after it are too, in case a member's clock was behind. A time in the future
-    is ignored, because it would keep its file and all later ones for ever.
+    is ignored, because it would keep its file and all later ones for ever. What a step of a clock has put in
+    doubt is as young as that step.
     """
     positions = _positions(timeline)
     if not positions:
         return
     cutoff_ms = min(now_ms, positions[-1].time_ms) - retention_ms
     young = next((each.mark.entry for each in positions if cutoff_ms < each.time_ms <= now_ms), inf)
+    steps = names.clock_steps_in(timeline.listed)
+    young = min([young, *(step.after + 1 for step in steps if cutoff_ms < step.latest_ms <= now_ms)])
     old = (each.mark.entry for each in positions if each.time_ms <= cutoff_ms and each.mark.entry < young)
     last_old = max(old, default=0)
     for snapshot in timeline.snapshots:
@@ -102,6 +105,8 @@ def objections(
     if end is None:
         return []
     last_ms = max(each.time_ms for each in _positions(timeline)[-2:])
+    steps = (step for step in names.clock_steps_in(timeline.listed) if step.latest_ms <= now_ms)
+    last_ms = max([last_ms, *(step.latest_ms for step in steps)])
     later = [each for each in others if each.end is not None and each.end.time_ms > last_ms]
     newest_ms = max((each.end.time_ms for each in later if each.end is not None), default=last_ms)
     reasons = []

@@ -9,6 +9,9 @@ ahead before that place, or behind after it, by at least that much, and there ar
 - No member has seen a step: a clock was wrong from its start, or two members disagree. Nothing tells how long
   that has lasted, so all earlier changes may be older, and all later ones newer, by that much. Where the
   clock has also jumped forward, those in between may be wrong by the whole jump.
+
+If the times never go back, all ranges count as true, so a change is no older than those before it. A host
+that boots in 1970 and is corrected therefore leaves no doubt about the times before that boot.
 """
 
 from collections.abc import Iterator, MutableSequence, Sequence
@@ -34,7 +37,8 @@ def candidates_at(
     low, high = list(earliest), list(latest)
     is_overlap = False
     unseen: list[tuple[int, int, int]] = []
-    for peak, back in _steps_back(earliest, latest):
+    steps_back = list(_steps_back(earliest, latest))
+    for peak, back in steps_back:
         ms = earliest[peak] - latest[back]
         between = range(peak + 1, back)
         if not any(0 < earliest[at] <= latest[back] and latest[at] >= earliest[peak] for at in between):
@@ -49,15 +53,16 @@ def candidates_at(
         _widen_to_pauses(low, high, latest, peak, back, ms)
     places = range(len(low) - 1, -1, -1)
     first = next((at for at in places if high[at] <= time_ms), -1)
-    last = max(first, next((at for at in places if 0 < low[at] < time_ms - slack_ms), -1))
+    certainly_later = (at for at in range(first + 1, len(low)) if low[at] > time_ms)
+    end = len(low) if steps_back else next(certainly_later, len(low))
+    last = next((at for at in range(end - 1, first, -1) if 0 < low[at] < time_ms - slack_ms), first)
     while last + 1 < len(low) and low[last + 1] <= 0:
         last += 1
     if is_overlap:
         first = next(at for at, each in enumerate(high) if each > time_ms) - 1
-    elif (
-        first >= 0 and high[first] == time_ms and not unseen
-    ):  # a listed time means the change that it was listed for
-        last = first
+    elif first >= 0 and high[first] == time_ms and not unseen:
+        is_blurred = 0 < low[first] < time_ms - CLOCK_TOLERANCE_MS
+        last = last if is_blurred else first  # a listed time means the change that it was listed for
     return Candidates(first, last)
 
 

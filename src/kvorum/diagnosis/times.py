@@ -86,7 +86,9 @@ async def revision_at(client: AsyncClient, endpoints: Sequence[str], time_ms: in
     newest = max(answers.values(), key=lambda answer: (answer.revision, -answer.time_ms))
     oldest = min(answer.revision for answer in answers.values())
     if rival := max(answer.rival_revision for answer in answers.values()):
-        raise UncertainTimeError(oldest, max(rival, newest.revision), "a member's clock has gone back")
+        raise UncertainTimeError(
+            oldest, max(rival, newest.revision), "a member's clock has stepped or gone back"
+        )
     for endpoint, answer in answers.items():
         if endpoint is not None and answer.revision < newest.revision:
             span = (await spans_of(client, [endpoint], [newest.revision]))[newest.revision]
@@ -131,6 +133,6 @@ async def certain_revision_at(client: AsyncClient, endpoints: list[str], time_ms
         return revision
     last = await newest_at(MAX_INT64)
     if last != revision:
-        reason = "the members were down or behind, or their clocks had just stepped"
+        reason = "the members were down or behind, or their clocks had stepped"
         raise UncertainTimeError(revision, last, reason)
     return revision

@@ -3,12 +3,13 @@
 The checks are these. No removal takes a moment that should still be retained. After the storm, one lasting
 fault of the store shows as a problem of a member, and a full store loses its expired files. Once the store is
 repaired, all problems end and the archive restores the members' state. A search for a time finds the state of
-that time, or refuses.
+that time, or refuses with candidates that include it.
 """
 
 import asyncio
 import os
 import random
+import re
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext, suppress
@@ -61,6 +62,7 @@ class SimulatedArchive:
         self._written_ms: Final[dict[str, int]] = {}
         self._in_flight: Final[list[tuple[float, int]]] = []
         """When each member ended, and its last entry, which may count from then though applied later."""
+        self._wrong_at_start: Final[set[str]] = set()
         self._calm: Final = asyncio.Event()
         self._times: Final = [0.0]
         self._revisions: Final = [1]
@@ -73,7 +75,10 @@ class SimulatedArchive:
 
     def attach(self, member: "SimulatedMember", running: "Running") -> None:
         """Give a member its archiver, before its node starts."""
-        clock = WallClock(silent_log(), lambda: self._wall_seconds(member), running.process.time)
+        loop = self._cluster.loop
+        if self._wall_seconds(member) != START_OF_TIME + loop.now:
+            self._wrong_at_start.add(member.name)
+        clock = WallClock(silent_log(), lambda: self._wall_seconds(member), lambda: loop.now, member.name)
         confirmed: list[ClockReading | None] = [None]
         note = Path(member.machine.directory, "archive-history")
         archiver = self._archivers[member.name] = Archiver(
@@ -167,7 +172,11 @@ class SimulatedArchive:
     async def check(self, put: Callable[[], Awaitable[object]]) -> None:
         """Search for times, and check the reaction to a lasting fault. The cluster must have settled."""
         await self._calm.wait()
+        for member in self._cluster.members:  # a time server corrects the clocks at last
+            member.machine.wall_error_seconds = 0.0
+        await asyncio.sleep(SCHEDULE.max_lag_seconds)
         await self._until(self._is_up_to_date, "the archive does not recover from the storm")
+        await self._until(self._has_recorded_steps, "a step of a clock is not recorded")
         self._check_times(self._timeline())
         snapshots = self._timeline().snapshots
         self._break_store(fault := self._dice.choice(("put", "blocks", "list", "full")))
@@ -202,6 +211,9 @@ class SimulatedArchive:
         lags = [self._archivers[member.name].lag_seconds for member in self._cluster.up]
         return not self._problems() and min(lags, default=1) == 0
 
+    def _has_recorded_steps(self) -> bool:
+        return not any(self._archivers[member.name].own_times.unrecorded for member in self._cluster.up)
+
     def _timeline(self) -> ArchivedTimeline:
         archivers = (self._archivers[member.name] for member in self._cluster.up)
         note = min(archivers, key=lambda archiver: archiver.lag_seconds).planner.note
@@ -229,15 +241,20 @@ class SimulatedArchive:
             store.backend.abandon()
 
     def _check_times(self, timeline: ArchivedTimeline) -> None:
-        if self._cluster.profile.clock_steps:  # those clocks are wrong for a whole run of a member
-            return
+        gone = self._wrong_at_start - {member.name for member in self._cluster.up}
+        if any(self._archivers[name].own_times.uploads for name in gone):
+            return  # a member that was removed cannot record the correction of its clock
         first, answered = self._times[timeline.spans[0].start.mark.entry], 0
         for _ in range(_SEARCHES):
             now = self._dice.uniform(first - 5, self._cluster.loop.now)
             try:
                 _, target = moments.find(timeline, Target(time_ms=int(1000 * (START_OF_TIME + now))))
-            except ArchiveError:
-                continue
+                found = [self._revisions[target.entry]]
+                answered += 1
+            except ArchiveError as error:
+                if not (named := re.search(r"is one from revision (\d+) to (\d+)", str(error))):
+                    continue
+                found = [int(each) for each in named.groups()]
             low, high = (
                 self._revisions[max(0, bisect_right(self._times, now + margin) - 1)]
                 for margin in (-_TOLERANCE_SECONDS, _TOLERANCE_SECONDS)
@@ -246,9 +263,8 @@ class SimulatedArchive:
                 (index for at, index in self._in_flight if at <= now + _TOLERANCE_SECONDS), default=0
             )
             high = max(high, self._revisions[min(logged, len(self._revisions) - 1)])
-            if not low <= (found := self._revisions[target.entry]) <= high:
+            if found[-1] < low or found[0] > high:
                 raise ViolationError(CHECKER, f"{now:.1f} s gives revision {found}, not {low} to {high}")
-            answered += 1
         self._cluster.trace.note(f"archive: {answered} of {_SEARCHES} times were found")
 
 

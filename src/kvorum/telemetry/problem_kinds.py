@@ -39,7 +39,7 @@ KINDS: Final = {
     ),
     "archive-clock": Kind(
         "A step of the clock cannot be recorded in the archive",
-        f"Until it is, a restore to a time near the member's start may be wrong. {_RETRIES}",
+        f"Until it is, a restore to a time before the step may be wrong. {_RETRIES}",
     ),
     "archive-damage": Kind(
         "A full snapshot in the archive is damaged",

@@ -36,10 +36,11 @@ def check_upgraded(member, value=b"last"):
     assert read(member) == value
     assert names(member.data_dir.parent) <= {"data", "log"}
     assert names(member.data_dir) == {"member"}
-    saving = {"revision-times.tmp"}  # the member runs
+    saving = {"revision-clock.tmp", "revision-times.tmp"}  # the member runs
     assert names(member.data_dir / "member") - saving <= {
         "etcd-original",
         "lock",
+        "revision-clock",
         "revision-times",
         "snap",
         "wal",

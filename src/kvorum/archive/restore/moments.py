@@ -6,21 +6,22 @@ The search reads the files around the time, and all files
 whose names were raised, because only those can show that a clock has gone back.
 """
 
-from collections.abc import Iterable, Iterator
-from contextlib import closing
+from bisect import bisect_right
+from collections.abc import Iterator
+from contextlib import closing, suppress
 from typing import Final, NamedTuple, final
 
 from kvorum.archive.batches import batches_in
 from kvorum.archive.catalogue import ArchivedTimeline, Span, Target
-from kvorum.archive.errors import ArchiveError, DamagedError
-from kvorum.archive.names import ChangesFile, clock_steps_in
+from kvorum.archive.errors import ArchiveError, DamagedError, EncryptedError
+from kvorum.archive.names import ChangesFile, ClockStep, clock_steps_in
 from kvorum.archive.restore.replay import read_ahead
 from kvorum.base.time_search import candidates_at
 from kvorum.base.utc import time_text
 from kvorum.server import requests
 
-_FILES_BEFORE: Final = 16
-"""Files that are read before one that the search needs. It usually needs only the last of them."""
+_FILES_AROUND: Final = 8
+"""Files that are read on each side of one that the search needs. The number doubles with each round."""
 
 
 class _State(NamedTuple):
@@ -50,11 +51,19 @@ def find(timeline: ArchivedTimeline, target: Target) -> tuple[Span, Target]:
     later = [state for state in states[first + 1 : last + 1] if state.is_change]
     is_outside = first < 0 or any(state.file < 0 for state in later)
     is_after_end = not later and last == len(states) - 1 and target.time_ms > states[last].latest_ms
-    if by_names is None and (is_outside or is_after_end):
+    is_doubtful = any(0 < state.earliest_ms < target.time_ms for state in later) or any(
+        step.after < states[0].entry and step.earliest_ms <= target.time_ms < states[0].latest_ms
+        for step in search.steps
+    )
+    if by_names is None and ((is_outside and not is_doubtful) or is_after_end):
         raise ArchiveError(timeline.why_not(target))
     refusal = f"cannot restore {target} from {timeline.files.url}"
     if first < 0:
-        raise ArchiveError(f"{refusal}: a clock was wrong, and its first moment, {states[0]}, may be later")
+        raise ArchiveError(
+            f"{refusal}: a clock was wrong, so the state at that time is older than the archive, or one from"
+            f" revision {states[0].revision} to {states[max(last, 0)].revision}. Choose one with"
+            " --to-revision"
+        )
     found = states[first]
     for state in (found, *later[:1]):
         if damage := search.damaged.get(state.file):
@@ -86,7 +95,7 @@ class _Search:
             start = len(self._files)
             self._files.extend([*filter(None, [ends.get(span.start.mark)]), *span.changes])
             self._numbers.append(range(start, len(self._files)))
-        self._steps: Final = clock_steps_in(timeline.listed)
+        self.steps: Final = list(_steps_of(timeline))
         self._read: Final[dict[int, list[_State]]] = {}
         self.damaged: Final[dict[int, str]] = {}
 
@@ -95,32 +104,40 @@ class _Search:
         times = [each.end.time_ms for each in self._files]
         raised = [at for at in range(1, len(times)) if times[at] <= times[at - 1] + 1]
         self._load({*raised, *(at - 1 for at in raised)})
+        reach = _FILES_AROUND
         while True:
-            states = list(map(self._widened, self._states()))
+            states = self._widened(list(self._states()))
             earliest, latest = [one.earliest_ms for one in states], [one.latest_ms for one in states]
             first, last = candidates_at(earliest, latest, time_ms)
             needed = {state.file for state in states[max(first, 0) : first + 2]}
+            needed |= {state.file for state in states[max(last, 0) : last + 2]}
             needed |= {self._numbers[at].start for at in self._spans_at(states[max(first, 0)])}
-            unread = [at for at in needed if 0 <= at < len(times) and at not in self._read]
+            unread = {at for at in needed if 0 <= at < len(times) and at not in self._read}
             if not unread:
                 return states, first, last
-            self._load(range(max(0, min(unread) - _FILES_BEFORE), max(unread) + 1))
+            self._load(unread, reach)
+            reach *= 2
 
-    def _widened(self, state: _State) -> _State:
-        for position, after, earliest_ms, latest_ms in self._steps:
-            if after < state.entry <= position.mark.entry:
-                state = state._replace(
-                    earliest_ms=min(state.earliest_ms, earliest_ms), latest_ms=max(state.latest_ms, latest_ms)
-                )
-        return state
+    def _widened(self, recorded: list[_State]) -> list[_State]:
+        states, entries = list(recorded), [state.entry for state in recorded]
+        for step in self.steps:
+            for at in range(
+                bisect_right(entries, step.after), bisect_right(entries, step.position.mark.entry)
+            ):
+                (low, high), state = step.widen(*recorded[at][:2]), states[at]
+                states[at] = _State(min(low, state.earliest_ms), max(high, state.latest_ms), *state[2:])
+        return states
 
     def _spans_at(self, state: _State) -> list[int]:
         """Return the number of the span that begins with a state, if there is one."""
         spans = enumerate(self._timeline.spans)
         return [at for at, span in spans if state.file < 0 and span.start.mark.entry == state.entry]
 
-    def _load(self, numbers: Iterable[int]) -> None:
-        wanted = sorted({*numbers} - self._read.keys())
+    def _load(self, needed: set[int], reach: int = 0) -> None:
+        every = range(len(self._files))
+        wanted = sorted(
+            {one for at in needed for one in every[max(0, at - reach) : at + reach + 1]} - self._read.keys()
+        )
         with closing(
             read_ahead(self._timeline.files.read, [self._files[at].name for at in wanted])
         ) as bodies:
@@ -130,6 +147,9 @@ class _Search:
                 except DamagedError as error:
                     self.damaged[at] = str(error)
                     self._read[at] = [self._named(at)._replace(earliest_ms=0)]
+                except EncryptedError:
+                    if at in needed:  # a file that is only read ahead may have another key
+                        raise
 
     def _named(self, at: int) -> _State:
         end = self._files[at].end
@@ -138,13 +158,27 @@ class _Search:
     def _states(self) -> Iterator[_State]:
         for span, numbers in zip(self._timeline.spans, self._numbers, strict=True):
             time_ms, revision, (entry, _) = span.start
-            own = [one for at in numbers[:1] for one in self._read.get(at, ()) if one.entry == entry]
+            own = [one for at in numbers[:1] for one in self._read.get(at, ()) if one.entry >= entry]
+            # Soon after a step, the time in a snapshot's name may be too early, but not that of a batch.
+            own = [one for one in own[:1] if one.entry == entry or self.steps]
             yield _State(0, max([time_ms, *(one.latest_ms for one in own)]), entry, revision)
             for at in numbers:
                 for state in self._read.get(at) or [self._named(at)]:
                     if state.entry > entry:  # two files may have the same entries
                         entry = state.entry
                         yield state
+
+
+def _steps_of(timeline: ArchivedTimeline) -> Iterator[ClockStep]:
+    """Yield the recorded steps. For an empty or damaged file, the range in its name applies."""
+    steps = clock_steps_in(timeline.listed)
+    with closing(read_ahead(timeline.files.read, [step.name for step in steps])) as bodies:
+        for step, body in zip(steps, bodies, strict=True):
+            error_ms = None
+            with suppress(DamagedError, EncryptedError, ValueError):
+                earlier_ms, later_ms = map(int, body.result().split())
+                error_ms = earlier_ms, later_ms
+            yield step._replace(error_ms=error_ms)
 
 
 def _states_in(body: bytes, file: int) -> Iterator[_State]:

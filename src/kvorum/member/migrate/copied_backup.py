@@ -39,6 +39,8 @@ _OF_FORMER_MEMBER: Final = (
     "snap/*.snap",
     "snap/*.snap.db",
     layout.REVISION_TIMES_FILE,
+    layout.REVISION_CLOCK_FILE,
+    layout.ARCHIVE_CLOCK_FILE,
     layout.ARCHIVE_BEHIND_FILE,
     layout.ARCHIVE_TIMELINE_FILE,
     layout.ARCHIVE_EMPTY_START_FILE,

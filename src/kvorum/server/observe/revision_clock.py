@@ -7,7 +7,6 @@ see is made after the read began. So a member that was down or cut off has a lon
 
 import asyncio
 import zlib
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -16,10 +15,12 @@ from typing import Final, final
 from kvorum.errors import EtcdError
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.server.node import Node
+from kvorum.server.observe.clock_periods import ClockNote, ClockPeriods, read_note, write_note
 from kvorum.server.observe.revision_times import RevisionTimes, TimeRow, TimesFile
 from kvorum.server.observe.wall_clock import ClockReading, WallClock
 from kvorum.server.reads.linearizable import RoutineRead
 from kvorum.storage.damage import DamageError
+from kvorum.storage.layout import REVISION_CLOCK_FILE
 from kvorum.telemetry.logging import Logger
 
 _PERIOD_SECONDS: Final = 1.0
@@ -39,9 +40,9 @@ class RevisionClock:
     def __init__(self, node: Node, path: Path, log: Logger) -> None:
         self._node: Final = node
         self.wall: Final = WallClock(log)
-        self._early_step: tuple[int, int] | None = None
-        self._first_revision = 0
-        """The revision of the last row from before this start."""
+        self._last_reading = self.wall.read()
+        self._periods = ClockPeriods(self.wall, {})
+        self._note_path: Final = path.with_name(REVISION_CLOCK_FILE)
         self._file: Final = TimesFile(path, node.cluster.id, node.position.member_id)
         self._log: Final = log
         self._times = RevisionTimes()
@@ -61,8 +62,14 @@ class RevisionClock:
         """Read the file, and begin to record. The member must have applied its log."""
         times = await in_own_thread(self._file.read, _THREAD, daemon=True)
         if self._is_of_store(times):
-            self._times, self._revision, self._current_ms = times, times[-1].revision, times[-1].earliest_ms
-        self._is_running, self._first_revision = True, self._revision
+            note = await in_own_thread(partial(read_note, self._note_path), _THREAD, daemon=True)
+            self._times, self._revision = times, times[-1].revision
+            self._periods = ClockPeriods(self.wall, note)
+            self._read_clock()
+            self._current_ms = times[-1].earliest_ms
+            if self._periods.doubtful:
+                times.doubt()
+        self._is_running = True
         self._note()
         self._tick()
 
@@ -78,8 +85,8 @@ class RevisionClock:
 
     def span_of(self, revision: int) -> tuple[int, int]:
         """Return the earliest and the latest time of a revision. 0 means that a time is unknown."""
+        now = self._read_clock()
         if self._revision < revision <= self._node.store.revision:
-            now = self.wall.read()
             return min(self._current_ms, now.earliest_ms), now.latest_ms
         return self._times.span_of(revision)
 
@@ -90,7 +97,7 @@ class RevisionClock:
 
     def revision_at(self, time_ms: int) -> tuple[int, int]:
         """Return what ``RevisionTimes.find`` does. The present and the future have the current revision."""
-        now_ms, found = self.wall.read().latest_ms, self._times.find(time_ms)
+        now_ms, found = self._read_clock().latest_ms, self._times.find(time_ms)
         is_present = time_ms >= now_ms and found[1] == self._revision
         return (now_ms, self._node.store.revision) if is_present else found
 
@@ -128,30 +135,48 @@ class RevisionClock:
         if self._is_running:
             self._note()
             if error is None:
-                self._current_ms, self.confirmed = asked.earliest_ms, asked
+                self._current_ms, self.confirmed = self._last_reading.earliest_of(asked), asked
+
+    def _read_clock(self) -> ClockReading:
+        """Return the present, and widen the times that a step of the clock puts in doubt."""
+        now = self.wall.read()
+        for period in self._periods.follow(now, self._revision):
+            self._times.widen(period.after, period.last, period.earlier_ms, period.later_ms)
+            self._saved = 0
+        if self._current_ms and now.lowest < self._last_reading.lowest:
+            self._current_ms = max(1, self._current_ms + now.lowest - self._last_reading.lowest)
+        self._last_reading = now
+        return now
 
     def _note(self) -> None:
-        """Add a row if there are new revisions, and widen the rows that a step of the clock puts in doubt."""
+        """Add a row if there are new revisions."""
+        self._read_clock()
         revision = self._node.store.revision
         if revision > self._revision:
             self._times.add(TimeRow(*self.span_of(revision), revision, self._content_of(revision)))
             self._revision = revision
             if self._times.thin_out(self._node.store.compact_revision):
                 self._saved = 0
-        if (step := self.wall.early_step) is not None and step != self._early_step:
-            self._times.widen(self._first_revision, *step)
-            self._early_step, self._saved = step, 0
         self._save()
 
     def _save(self) -> None:
         is_due = self._node.timers.time() >= self._retry_at or not self._is_running
+        if not self._periods.is_saved:
+            self._saved = 0
         if is_due and self._writing is None and self._saved < len(self._times):
-            write: Callable[[RevisionTimes], None] = self._file.append if self._saved else self._file.replace
             with suppress(RuntimeError):  # the system has no thread now; the next second tries again
-                rows = self._times.copy(self._saved)
-                self._writing = in_own_thread(partial(write, rows), _THREAD, daemon=True)
+                rows, note = self._times.copy(self._saved), None if self._saved else self._periods.note()
+                self._writing = in_own_thread(partial(self._write, rows, note), _THREAD, daemon=True)
                 self._writing.add_done_callback(self._written)
                 self._saved = len(self._times)
+
+    def _write(self, rows: RevisionTimes, note: ClockNote | None) -> None:
+        """Append rows, or replace both files. A kill between the two only widens the rows once more."""
+        if note is None:
+            self._file.append(rows)
+        else:
+            self._file.replace(rows)
+            write_note(self._note_path, note)
 
     def _written(self, writing: asyncio.Future[None]) -> None:
         self._writing = None

@@ -90,15 +90,22 @@ class RevisionTimes:
             at = candidates_at(self._earliest, self._latest, time_ms).first
         return (self._latest[at], self._revisions[at]) if at >= 0 else (self._latest[0] if self else 0, 0)
 
-    def widen(self, revision: int, earliest_ms: int, latest_ms: int) -> None:
-        """Extend the times of all rows after a revision to a range."""
-        for at in range(self.rows_up_to(revision), len(self)):
-            self._earliest[at] = min(self._earliest[at], earliest_ms)
-            self._latest[at] = max(self._latest[at], latest_ms)
-            self._is_ordered = False
+    def widen(self, after: int, last: int, earlier_ms: int, later_ms: int) -> None:
+        """Extend the times of the revisions after ``after``, up to ``last``, in both directions."""
+        rows = slice(self.rows_up_to(after), bisect_left(self._revisions, last) + 1)
+        if earlier_ms:
+            moved = (ms - earlier_ms if ms > earlier_ms else min(ms, 1) for ms in self._earliest[rows])
+            self._earliest[rows] = array("q", moved)
+        if later_ms:
+            self._latest[rows] = array("q", (ms + later_ms for ms in self._latest[rows]))
+        self.doubt()
+
+    def doubt(self) -> None:
+        """Look for rivals from now on, because a clock has stepped."""
+        self._is_ordered = False
 
     def rival_of(self, time_ms: int) -> int:
-        """Return the newest revision that may also be the one at a time because a clock went back, or 0."""
+        """Return the newest revision that may also be the one at a time because a clock stepped, or 0."""
         if self._is_ordered:
             return 0
         first, last = candidates_at(self._earliest, self._latest, time_ms, limits.CLOCK_TOLERANCE_MS)

@@ -1,16 +1,15 @@
 """The wall clock for times that are stored, with a bound on its error after a step.
 
 The monotonic clock shows when the wall clock steps, but not whether the old or the new time is right. So for
-``CLOCK_SETTLE_SECONDS`` after a step, a reading is a range that covers both. The doubt ends at once if the
-clock returns to the old time, and otherwise the new time is accepted.
-
-A clock that steps soon after the start has probably been wrong since the start, because that is when a time
-server corrects it. So the times that were stored before such a step must be widened too (``early_step``).
+``CLOCK_SETTLE_SECONDS`` after a step, a reading is a range that covers both, and then the new time is
+accepted. A return to an earlier time is a step like any other, because that time may have been the wrong one.
+``clock_periods.py`` deals with the times that were stored before a step.
 """
 
 import time
 from collections.abc import Callable
 from math import inf
+from pathlib import Path
 from typing import Final, NamedTuple, final
 
 from kvorum.base import limits
@@ -25,6 +24,14 @@ class ClockReading(NamedTuple):
     latest_ms: int
     steady_ms: int
     """One time for names and schedules. It follows a step forward only when the step is accepted."""
+    offset: int
+    lowest: int
+    highest: int
+    """The clock's offset, and the range of those that may be right."""
+
+    def earliest_of(self, before: "ClockReading") -> int:
+        """Return the earliest time of a former reading, in view of the steps since then."""
+        return max(1, before.earliest_ms - max(0, before.lowest - self.lowest))
 
 
 def _wall_seconds() -> float:
@@ -37,49 +44,62 @@ def _uptime_seconds() -> float:
     return time.monotonic() if boot_clock is None else time.clock_gettime(boot_clock)
 
 
+def _boot_id() -> str:
+    """Return the name of the monotonic clock's origin. Without one, each start counts as a boot."""
+    try:
+        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    except OSError:
+        return str(time.time_ns())
+
+
 @final
 class WallClock:
-    """Reads both clocks. An *offset* is the wall time minus the monotonic time."""
+    """Reads both clocks. An *offset* is the wall time minus the monotonic time, in milliseconds.
+
+    Slewing changes the rate of both clocks, so only steps change the offset, and small ones add up.
+    """
 
     def __init__(
         self,
         log: Logger,
         wall: Callable[[], float] = _wall_seconds,
         monotonic: Callable[[], float] = _uptime_seconds,
+        boot: str = "",
     ) -> None:
         self._log: Final = log
         self._wall: Final = wall
         self._monotonic: Final = monotonic
-        self._started: Final = monotonic()
-        self._offset = self._trusted = self._lowest = self._highest = wall() - self._started
+        self.boot: Final = boot or _boot_id()
+        now, wall_ms = self._read_both()
+        self._offset = self._trusted = self._lowest = self._highest = wall_ms - int(1000 * now)
         self._doubt_ends = -inf
-        self.early_step: tuple[int, int] | None = None
-        """After such a step: the earliest time of the start, and the latest time of the step."""
+
+    def resume(self, highest: int) -> None:
+        """Doubt the clock as after a step, if it is behind an offset with which the previous run ended."""
+        if highest - self._highest > limits.CLOCK_TOLERANCE_MS:
+            self._highest, self._doubt_ends = highest, self._monotonic() + limits.CLOCK_SETTLE_SECONDS
 
     def read(self) -> ClockReading:
         """Return the present."""
-        now, wall = self._monotonic(), self._wall()
-        offset = wall - now
-        if 1000 * abs(offset - self._offset) > limits.CLOCK_TOLERANCE_MS:
-            self._step(now, offset)
-        self._offset = offset
+        now, wall_ms = self._monotonic(), int(1000 * self._wall())
+        if abs(wall_ms - 1000 * now - self._offset) > limits.CLOCK_TOLERANCE_MS:
+            now, wall_ms = self._read_both()
+            self._step(now, wall_ms - int(1000 * now))
         if now >= self._doubt_ends:
-            self._trusted = self._lowest = self._highest = offset
-            earliest_ms = latest_ms = steady_ms = int(1000 * wall)
-        else:
-            earliest_ms = int(1000 * (now + min(self._lowest, offset)))
-            latest_ms = int(1000 * (now + max(self._highest, offset)))
-            steady_ms = int(1000 * (now + min(self._trusted, offset)))
-        return ClockReading(now, max(1, earliest_ms), max(1, latest_ms), max(1, steady_ms))
+            self._trusted = self._lowest = self._highest = self._offset
+        offset, lowest, highest = self._offset, self._lowest, self._highest
+        earliest_ms, latest_ms = max(1, wall_ms + lowest - offset), max(1, wall_ms + highest - offset)
+        steady_ms = max(1, wall_ms + min(0, self._trusted - offset))
+        return ClockReading(now, earliest_ms, latest_ms, steady_ms, offset, lowest, highest)
 
-    def _step(self, now: float, offset: float) -> None:
-        self._log.warn("the system clock has stepped", seconds=round(offset - self._offset, 1))
-        has_returned = 1000 * abs(offset - self._trusted) <= limits.CLOCK_TOLERANCE_MS
-        is_early = now - self._started < limits.CLOCK_SETTLE_SECONDS
-        self._lowest, self._highest = min(self._lowest, offset), max(self._highest, offset)
-        self._doubt_ends = -inf if has_returned else now + limits.CLOCK_SETTLE_SECONDS
-        if is_early and not has_returned:
-            self.early_step = (
-                max(1, int(1000 * (self._started + self._lowest))),
-                int(1000 * (now + self._highest)),
-            )
+    def _read_both(self) -> tuple[float, int]:
+        """Return the closest of several pairs, because a pause between the two calls looks like a step."""
+        samples = [(self._monotonic(), self._wall(), self._monotonic()) for _ in range(3)]
+        now, wall, _ = min(samples, key=lambda each: each[2] - each[0])
+        return now, int(1000 * wall)
+
+    def _step(self, now: float, offset: int) -> None:
+        if abs(offset - self._offset) > limits.CLOCK_TOLERANCE_MS:
+            self._log.warn("the system clock has stepped", seconds=round((offset - self._offset) / 1000, 1))
+            self._lowest, self._highest = min(self._lowest, offset), max(self._highest, offset)
+            self._offset, self._doubt_ends = offset, now + limits.CLOCK_SETTLE_SECONDS

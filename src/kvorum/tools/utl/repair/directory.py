@@ -334,6 +334,8 @@ class Repair:
             layout.ARCHIVE_TIMELINE_FILE,
             layout.ARCHIVE_EMPTY_START_FILE,
             layout.REVISION_TIMES_FILE,
+            layout.REVISION_CLOCK_FILE,
+            layout.ARCHIVE_CLOCK_FILE,
         ):
             if (self._data.member / name).is_file():
                 copy_readable(self._data.member / name, folders.member / name)
