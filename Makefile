@@ -321,6 +321,7 @@ bench: $(VENV)/.run $(VENV)/.dev ## compare etcd 3.7 and both builds of Kvorum (
 	$(MAKE) dist/unpacked || rm -rf dist/unpacked
 	$(BIN)/python -m bench $(ARGS)
 	$(if $(ARGS),,$(BIN)/python -m bench.python_clients)
+	$(if $(ARGS),,$(BIN)/python -m bench.lifetime)
 
 bench-archive: dist/unpacked $(VENV)/.dev ## the cost of --archive-url, and the speed of a restore (needs make peers)
 	$(BIN)/python -m bench.archive
