@@ -13,7 +13,7 @@ from kvorum.storage.wal.record import ENTRY_TYPE
 from kvorum.storage.wal.segments import changed_error, open_content
 
 
-class Run(NamedTuple):
+class EntryRun(NamedTuple):
     """Where some consecutive entries begin in a segment. They end where the next run begins."""
 
     position: int
@@ -33,7 +33,7 @@ class StoredEntries(Sequence[Entry]):
     """
 
     def __init__(
-        self, disk: Disk, runs: list[Run], dropped: int, kept: list[Entry], changes: list[Entry]
+        self, disk: Disk, runs: list[EntryRun], dropped: int, kept: list[Entry], changes: list[Entry]
     ) -> None:
         self._disk: Final = disk
         self._runs: Final = runs
@@ -66,7 +66,7 @@ class StoredEntries(Sequence[Entry]):
             self._loaded, self._loaded_from = self._load(run, end - run.position), run.position
         return self._loaded[at - self._loaded_from]
 
-    def _load(self, run: Run, count: int) -> list[Entry]:
+    def _load(self, run: EntryRun, count: int) -> list[Entry]:
         entries: list[Entry] = []
         with open_content(self._disk, run.path) as content, suppress(DamagedRecordError, CodecError):
             decoder = SegmentDecoder(content, run.crc, chained=True, is_last=False)

@@ -24,7 +24,7 @@ from kvorum.raft.types import ENTRY_NORMAL, Entry, HardState
 from kvorum.storage.wal.content import SegmentContent
 from kvorum.storage.wal.decoder import DamagedRecordError, SegmentDecoder
 from kvorum.storage.wal.disk import Disk
-from kvorum.storage.wal.entries import Run, StoredEntries
+from kvorum.storage.wal.entries import EntryRun, StoredEntries
 from kvorum.storage.wal.errors import CorruptWalError, SnapshotMismatchError, TornTailError
 from kvorum.storage.wal.record import (
     CRC_TYPE,
@@ -117,7 +117,7 @@ class LogReader:
         self._kept_bytes: Final = kept_bytes
         self._kept: Final[list[Entry]] = []
         self._changes: Final[list[Entry]] = []
-        self._runs: Final[list[Run]] = []
+        self._runs: Final[list[EntryRun]] = []
         self._dropped = 0
         self._first_kept_run = 0
         self._bytes = 0
@@ -224,7 +224,7 @@ class LogReader:
                     raise CodecError(f"committed entry {entry.index} is replaced")
                 self._truncate(position)
             if self._bytes >= self._run_end:
-                self._begin_run(Run(position, self._bytes, path, offset, crc))
+                self._begin_run(EntryRun(position, self._bytes, path, offset, crc))
             self._bytes += len(entry.data) + _ENTRY_BYTES
             self._kept.append(entry)
             if entry.type != ENTRY_NORMAL:
@@ -235,7 +235,7 @@ class LogReader:
                 self._truncate(0)
         self.last_index = entry.index
 
-    def _begin_run(self, run: Run) -> None:
+    def _begin_run(self, run: EntryRun) -> None:
         """Add a run, and drop the entries of the oldest ones that do not fit."""
         runs = self._runs
         runs.append(run)
