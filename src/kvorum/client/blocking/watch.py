@@ -7,10 +7,7 @@ from typing import final
 
 from kvorum.client.errors import EtcdError
 from kvorum.client.portal import Blocking
-from kvorum.client.watch import (
-    AsyncWatch,
-    Event,
-)
+from kvorum.client.watch import AsyncWatch, Event
 
 
 @final
