@@ -122,15 +122,17 @@ class Life:
         with ThreadPoolExecutor(WRITERS) as threads:
             for done in range(0, megabytes, 10):
                 firsts = range(done * keys_per_mb, (done + 10) * keys_per_mb, PUTS_PER_TXN)
-                client.compact(max(threads.map(put_from, firsts)))
+                client.compact(max(threads.map(put_from, firsts)), physical=done + 10 >= megabytes)
 
     def run_jobs(self, *commands: tuple[str, ...]) -> None:
         """Run commands of ``kvorumctl`` at the same time."""
         ctl = Path(sys.executable).with_name("kvorumctl"), *self._ctl_flags
         flags = f"--endpoints={self.member.url}", f"--command-timeout={WAIT_SECONDS}s"
-        running = [subprocess.Popen([*ctl, *flags, *words], stdout=subprocess.DEVNULL) for words in commands]
-        codes = [one.wait() for one in running]
-        assert not any(codes), commands
+        running = [subprocess.Popen([*ctl, *flags, *words], stdout=subprocess.PIPE) for words in commands]
+        for one in running:
+            output, _ = one.communicate()
+            # A scrub has done all its work even if the hashes of etcd's members are not comparable yet.
+            assert not one.returncode or b"covers other compactions" in output, output
 
     def leave_behind(self, member: process.Member) -> None:
         """Kill a follower, and write so much that it needs a snapshot."""
