@@ -137,7 +137,7 @@ class Life:
     def leave_behind(self, member: process.Member) -> None:
         """Kill a follower, and write so much that it needs a snapshot."""
         member.kill()
-        self.write(10)
+        self.write(30)  # more than half of the budget, and etcd shortens its log only every 100 entries
 
     def live_beside_etcd(self) -> None:
         """Measure the takeover, and snapshots from and to etcd."""
@@ -159,7 +159,6 @@ class Life:
             self.start_kvorum(member)
         cluster.lead(etcd)
         self.leave_behind(member)
-        self.write(20)  # etcd shortens its log only every 100 entries
         with self.phase("receiving a snapshot from etcd"):
             self.start_kvorum(member)
             member.wait_log("imported a database snapshot")

@@ -45,8 +45,8 @@ def test_the_limit_is_that_of_the_cgroup_or_the_machine(tmp_path, groups, files,
 
 
 def test_the_default_budget_leaves_room_for_the_program():
-    budgets = {limit: default_budget(limit * MIB) // MIB for limit in (96, 128, 256, 320, 4096)}
-    assert budgets == {96: 24, 128: 32, 256: 117, 320: 160, 4096: 2048}
+    budgets = {limit: default_budget(limit * MIB) // MIB for limit in (96, 128, 256, 360, 4096)}
+    assert budgets == {96: 24, 128: 32, 256: 110, 360: 180, 4096: 2048}
 
 
 def test_the_shares_add_up_to_the_budget():

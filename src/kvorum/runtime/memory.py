@@ -61,8 +61,8 @@ SHARES: Final = {
 }
 
 _BORROWERS: Final = ("calls", "waiting_calls", "responses", "proposals", "reads", "watchers", "watch_events")
-_PROGRAM_BYTES: Final = 80 << 20
-"""An idle member with TLS and an archive, and the child process of a background job."""
+_PROGRAM_BYTES: Final = 90 << 20
+"""An idle member with TLS and an archive, and the child processes of two jobs."""
 _NOTHING: Final = 0, 0
 
 

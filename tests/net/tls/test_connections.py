@@ -430,6 +430,7 @@ def test_few_handshakes_begin_in_one_turn(server: Serving, authority: Authority)
     """Only a few handshakes begin in one turn of the loop, however many hellos arrive at once."""
     queue = server.listener._handshake_queue
     assert queue is not None
+    queue._seconds = 600  # no handshake may expire before it has begun
     most: list[int] = []
     begun = [0]
     proceed, turn = queue._proceed, 0

@@ -14,12 +14,15 @@ from typing import IO, Any, Final, NamedTuple, final
 import kvorum
 from kvorum.base import limits
 from kvorum.runtime.system import kept_files
+from kvorum.runtime.system.memory_limit import return_free_memory
 
 _PIPE_BYTES: Final = 1024 * 1024
 """The buffer of a pipe, where the system lets us choose. With 64 KiB, both sides would mostly wait."""
 _BUDGET_BYTES_PER_JOB: Final = 64 * 1024 * 1024
 """Each such part of the memory budget allows one job at a time. A job's process has about 20 MiB."""
-_turns: Final[dict[asyncio.AbstractEventLoop, asyncio.Semaphore]] = {}
+_LEAST_JOBS: Final = 2
+_turns: Final[dict[asyncio.AbstractEventLoop, tuple[asyncio.Semaphore, int]]] = {}
+"""For the loop of each member: the turns of its jobs, and their number."""
 
 
 class ProcessResult(NamedTuple):
@@ -82,8 +85,11 @@ def limit_jobs(budget_bytes: int) -> None:
 
     The smallest budget allows two, so that a scrub or a slow receiver does not hold up all other jobs.
     """
-    _turns.clear()  # a member that joins anew has a new loop
-    _turns[asyncio.get_running_loop()] = asyncio.Semaphore(max(2, budget_bytes // _BUDGET_BYTES_PER_JOB))
+    for loop in list(_turns):
+        if loop.is_closed():
+            _turns.pop(loop, None)
+    jobs = max(_LEAST_JOBS, budget_bytes // _BUDGET_BYTES_PER_JOB)
+    _turns[asyncio.get_running_loop()] = asyncio.Semaphore(jobs), jobs
 
 
 @asynccontextmanager
@@ -91,9 +97,12 @@ async def start(
     module: str, arguments: Sequence[str], pass_fds: Sequence[int]
 ) -> AsyncIterator[ChildProcess]:
     """Do the same as ``start_now`` when ``limit_jobs`` allows it. The block must not start another job."""
-    turn = _turns.get(asyncio.get_running_loop())
-    async with turn or nullcontext(), start_now(module, arguments, pass_fds) as process:
-        yield process
+    turn, jobs = _turns.get(asyncio.get_running_loop(), (None, 0))
+    async with turn or nullcontext():
+        if jobs == _LEAST_JOBS:  # a larger member has room, and its heap would take longer
+            return_free_memory()
+        async with start_now(module, arguments, pass_fds) as process:
+            yield process
 
 
 def start_now(

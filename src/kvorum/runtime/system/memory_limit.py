@@ -1,5 +1,6 @@
-"""How much memory the system allows this process."""
+"""How much memory the system allows this process, and how unused memory returns to it."""
 
+import ctypes
 import os
 from contextlib import suppress
 from pathlib import Path
@@ -20,3 +21,9 @@ def memory_limit(root: Path = Path("/")) -> int:
                 with suppress(OSError, ValueError):  # "max" means no limit
                     found.append(int((root / "sys/fs/cgroup" / controllers / folder / name).read_text()))
     return min(found)
+
+
+def return_free_memory() -> None:
+    """Give the heap's free pages to the kernel. By itself, glibc returns only those at the heap's end."""
+    with suppress(OSError, AttributeError):  # other C libraries lack the function
+        ctypes.CDLL(None).malloc_trim(ctypes.c_size_t(0))
