@@ -63,6 +63,7 @@ def snapshots_of(
     markers: list[Callable[[], None]] | None = None,
     *,
     in_flight: bool = False,
+    **options: int,
 ) -> Snapshots:
     """Return snapshots that work at once, and append to ``markers`` what each waits for."""
 
@@ -78,7 +79,9 @@ def snapshots_of(
         last_index=0,
         in_background=at_once,
         write_marker=lambda marker, done: waiting.append(done),
-        options=SnapshotOptions(count=10, catchup_entries=2, log_bytes=MemoryBudget().raft_log.limit),
+        options=SnapshotOptions(
+            count=10, catchup_entries=2, log_bytes=MemoryBudget().raft_log.limit, **options
+        ),
         log=Logger(()),
         in_flight=lambda: in_flight,
     )
@@ -213,5 +216,24 @@ def test_a_slow_follower_gets_large_entries_and_no_snapshot(
             await propose(leader, request_numbers.DELETE_RANGE, DeleteRangeRequest(key=bytes(100_000)))
         await asyncio.sleep(0.1)
         assert leader.require().parts.raft.first_index <= slow.require().node.position.applied_index + 1
+
+    simulate(scenario, tmp_path)
+
+
+def test_more_of_the_log_is_kept_for_each_further_snapshot_of_a_follower(tmp_path):
+    async def scenario(cluster):
+        leader = await leader_of(cluster)
+        behind = next(member for member in cluster.members if member is not leader)
+        parts = leader.require().parts
+        snapshots = snapshots_of(parts.raft, parts.store, Files(), catch_up_bytes=1000)
+        progress = parts.raft._raft.progress[behind.require().parts.raft.id]
+        kept = []
+        for pending in (50, 50, 60, 70):
+            progress.become_snapshot(pending)
+            snapshots._note_sent(100)
+            kept.append(snapshots._catch_up_bytes())
+        assert kept == [1000, 1000, 2000, 4000]
+        snapshots._note_sent(progress.match)
+        assert snapshots._catch_up_bytes() == 1000
 
     simulate(scenario, tmp_path)

@@ -32,7 +32,12 @@ from kvorum.state.lease.lessor import Lessor
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.store import LoadedTree
 from kvorum.storage.wal.record import WalSnapshot
-from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.logging import Logger, hex_id
+
+_OUTRUN: Final = (
+    "a follower needs another snapshot, so more of the log stays in memory than the budget allows;"
+    " write less until it has caught up, or raise --memory-budget-bytes"
+)
 
 LONE_MEMBER_LOG_ENTRIES: Final = 64
 """Applied entries that the only member of a cluster keeps in memory. No follower will ask for them."""
@@ -84,7 +89,7 @@ class SnapshotOptions:
     log_bytes: int = SHARES["raft_log"].max_bytes
     """A snapshot is due when new entries fill half of this. The other half is for those kept after it."""
     catch_up_bytes: int = sys.maxsize
-    """The most that is kept for a follower that catches up, or receives a snapshot."""
+    """The most that is kept for a follower that catches up, or receives its first snapshot."""
 
 
 @final
@@ -122,6 +127,8 @@ class Snapshots:
         self._truncated_to = last_index
         self._dropped_to = 0
         """The newest entry that other members must not get (``drop_log``)."""
+        self._sent: dict[int, set[int]] = {}
+        """The indexes of the snapshots that each follower has needed since it was last up to date."""
         self._saving = False
         self._bytes_since_truncation = 0
         """Roughly how much the log in memory has grown since it last had its usual size."""
@@ -240,6 +247,7 @@ class Snapshots:
             self._files.release_to(index)
         by_count = index - self._options.catchup_entries
         keep_from = self._last_to_drop(index, by_count, self._half_bytes)
+        self._note_sent(keep_from)
         if keep_from > by_count and self._is_being_fetched(keep_from):
             keep_from = self._last_to_drop(index, by_count, self._catch_up_bytes())
         if keep_from > self._truncated_to and not self.is_alone():
@@ -269,9 +277,26 @@ class Snapshots:
             for follower in self._raft.status().progress.values()
         )
 
+    def _note_sent(self, index: int) -> None:
+        """Record the snapshots that are on their way to the followers that have not reached ``index``."""
+        behind = {member: one for member, one in self._raft.status().progress.items() if one.match < index}
+        self._sent = {member: self._sent.get(member, set()) for member in behind}
+        for member, follower in behind.items():
+            sent = self._sent[member]
+            if follower.pending_snapshot and follower.pending_snapshot not in sent:
+                before = self._catch_up_bytes()
+                sent.add(follower.pending_snapshot)
+                if self._catch_up_bytes() > before:
+                    self._log.warn(_OUTRUN, member_id=hex_id(member), kept_bytes=self._catch_up_bytes())
+
     def _catch_up_bytes(self) -> int:
-        """Return how much of the log a follower may need. With more, a snapshot is cheaper."""
-        return min(max(4 * self._half_bytes, self._store.backend.size), self._options.catch_up_bytes)
+        """Return how much of the log a follower may need. With more, a snapshot is cheaper.
+
+        The budget's limit doubles with each further snapshot, or steady writes could outrun all of them.
+        """
+        attempts = max([1, *map(len, self._sent.values())])
+        allowed = self._options.catch_up_bytes << (attempts - 1)
+        return min(max(4 * self._half_bytes, self._store.backend.size), allowed)
 
     def _last_to_drop_in_flight(self, index: int) -> int:
         """Keep the whole log for the receiver of a snapshot, unless another snapshot would be cheaper."""
