@@ -94,7 +94,7 @@ networkPolicy:
 
 resources:
   requests: {cpu: 500m, memory: 512Mi}
-  # Half of the limit is the budget for buffers and queues (--memory-budget-bytes).
+  # Up to half of the limit is the budget for buffers and queues (--memory-budget-bytes).
   limits: {memory: 4Gi}
 
 # Keep members on different nodes: preferred, required or none. A podAntiAffinity in "affinity" replaces it.

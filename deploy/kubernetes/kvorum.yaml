@@ -131,7 +131,7 @@ spec:
             timeoutSeconds: 5
           resources:
             requests: {cpu: 500m, memory: 512Mi}
-            # Half of the limit is the budget for buffers and queues (--memory-budget-bytes).
+            # Up to half of the limit is the budget for buffers and queues (--memory-budget-bytes).
             limits: {memory: 4Gi}
           securityContext:
             allowPrivilegeEscalation: false
