@@ -138,6 +138,26 @@ def test_revert_names_the_candidates_when_the_clocks_of_members_disagree(tmp_pat
         assert b"the candidates are revision 2 to 3, because the members' clocks" in wait_until(refusal)
 
 
+@pytest.mark.slow
+def test_revert_trusts_a_majority_whose_clocks_have_not_stepped():
+    with embed.Cluster(3) as cluster, cluster.leader().client() as client:
+
+        def put(value):
+            client.put("key", value)
+            recorded = time.time() + 4
+            wait_until(lambda: time.time() > recorded, "the inaccuracy of recorded times has passed")
+            return a_later_moment()
+
+        def revert_after_step_of(member):
+            member.step_clock(-HOUR)
+            return kvorumctl("--endpoints", member.endpoint, "revert", "", "--to-time", moment, "--dry-run")
+
+        moment = put("good")
+        put("mistake")
+        assert b"compared with revision 2." in revert_after_step_of(cluster.members[0]).stdout
+        assert {2, 3} <= {*candidates(revert_after_step_of(cluster.members[1]).stderr.decode())}
+
+
 def written_by_release_dc0a3b7d(folder, seconds, name="timeline"):
     """One put for each file: exact times in the batches, and names that never go back."""
     store = open_store(str(folder))

@@ -78,22 +78,27 @@ class UncertainTimeError(Exception):
 async def revision_at(client: AsyncClient, endpoints: Sequence[str], time_ms: int) -> RevisionAtResponse:
     """Return the newest revision that a member had at a time, or 0 and the beginning of the records.
 
+    If a member has several candidates, a majority that has no such doubt may choose one of them.
+
     Raises:
         EtcdError: No member answers.
         UncertainTimeError: The members' clocks contradict each other, or themselves.
     """
     answers = await _answers(client, endpoints, time_ms)
-    newest = max(answers.values(), key=lambda answer: (answer.revision, -answer.time_ms))
+    sure = {endpoint: answer for endpoint, answer in answers.items() if not answer.rival_revision}
+    newest = max((sure or answers).values(), key=lambda answer: (answer.revision, -answer.time_ms))
     oldest = min(answer.revision for answer in answers.values())
-    if rival := max(answer.rival_revision for answer in answers.values()):
-        raise UncertainTimeError(
-            oldest, max(rival, newest.revision), "a member's clock has stepped or gone back"
-        )
-    for endpoint, answer in answers.items():
+    last = max(max(answer.revision, answer.rival_revision) for answer in answers.values())
+    agreeing = sum(0 < answer.revision == newest.revision for answer in sure.values())
+    for endpoint, answer in sure.items():
         if endpoint is not None and answer.revision < newest.revision:
             span = (await spans_of(client, [endpoint], [newest.revision]))[newest.revision]
             if span.earliest_ms > time_ms + limits.SHORT_SPAN_MS:
-                raise UncertainTimeError(oldest, newest.revision, "the members' clocks disagree")
+                raise UncertainTimeError(oldest, last, "the members' clocks disagree")
+            agreeing += 0 < span.latest_ms <= time_ms + limits.SHORT_SPAN_MS
+    for answer in (answer for answer in answers.values() if answer.rival_revision):
+        if 2 * agreeing <= len(endpoints) or not answer.revision <= newest.revision <= answer.rival_revision:
+            raise UncertainTimeError(oldest, last, "a member's clock has stepped or gone back")
     return newest
 
 
