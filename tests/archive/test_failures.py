@@ -184,9 +184,11 @@ def test_the_times_of_an_earlier_release_are_searched_in_the_batches(tmp_path):
         moments.find(timeline, Target(time_ms=1000 * (9 * HOUR + 125)))
 
 
-@pytest.mark.parametrize("is_down", [False, pytest.param(True, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "case", ["up", *(pytest.param(each, marks=pytest.mark.slow) for each in ("down", "no note"))]
+)
 def test_a_correction_of_the_clock_leaves_candidates_for_the_times_of_earlier_runs(
-    is_down, tmp_path, connect, kvorumutl, request
+    case, tmp_path, connect, kvorumutl, request
 ):
     folder, behind = tmp_path / "archive", tmp_path / "behind"
     (tmp_path / "sitecustomize.py").write_text(
@@ -204,7 +206,10 @@ def test_a_correction_of_the_clock_leaves_candidates_for_the_times_of_earlier_ru
     moment = a_later_moment()
     wait_archived(folder, client.put(b"key", b"mistake").header.revision)
     member.stop()
-    if not is_down:
+    if case == "no note":
+        for name in ("archive-clock", "revision-clock"):
+            Path(member.data_dir, "member", name).unlink()
+    if case != "down":
         member.start()
         os.truncate(behind, 0)
         member.wait_log("the system clock has stepped")

@@ -47,8 +47,13 @@ class Host:
         self.error = error
         wall, uptime = lambda: START + self.now + self.error, lambda: self.now - self.booted
         self.clock = WallClock(silent_log(), wall, uptime, str(self.booted))
-        self.times = OwnTimes(self.clock, self.times.note() if self.times else {}, len(self.true))
+        note = self.times.note() if self.times else {}
+        self.times = OwnTimes(self.clock, note, len(self.true), self.end.time_ms)
         self.step(error)
+
+    def upgrade(self):
+        self.times = None
+        self.restart(self.error)
 
     def step(self, error):
         self.error = error
@@ -114,6 +119,29 @@ def test_a_clock_that_returns_to_its_first_time_may_be_wrong(error):
     host.restart(0)
     host.write(1, 20)
     host.found()
+
+
+@pytest.mark.parametrize("error", [-60, 60, -DAY])
+def test_without_a_note_a_step_puts_the_times_since_the_boot_in_doubt(error):
+    host = Host()
+    host.write(3, 20)
+    host.now += 2 * DAY
+    host.boot(error)
+    host.write(6, 20)
+    host.upgrade()
+    host.step(0)
+    host.write(3, DAY)
+    assert host.found() >= {1, 2, 3, 11, 12}
+
+
+def test_without_a_note_a_boot_in_1970_leaves_earlier_times_certain():
+    host = Host()
+    host.write(5, 20)
+    host.boot(-START)
+    host.upgrade()
+    host.step(0)
+    host.write(2, HOUR)
+    assert host.found() >= {2, 3, 4, 5}
 
 
 def test_a_clock_that_is_behind_after_a_restart_is_in_doubt():

@@ -108,9 +108,10 @@ class Archiver:
         self._last_old_entry: Final = raft.last_index
         self._clock_file: Final = options.timeline_file.with_name(ARCHIVE_CLOCK_FILE)
         self._saving_clock: Final = asyncio.Lock()
-        self.own_times: Final = OwnTimes(clock, read_note(self._clock_file), raft.last_index)
-        self._created: Final = self._read_clock()
         self._saved_note = self._read_note()
+        written_ms = options.log_written_ms if self._saved_note else 0
+        self.own_times: Final = OwnTimes(clock, read_note(self._clock_file), raft.last_index, written_ms)
+        self._created: Final = self._read_clock()
         self.planner: Final = Planner(options.schedule, self._saved_note, node.timers.time())
         self._lag_note: Final = LagNote(
             options.timeline_file.with_name(ARCHIVE_BEHIND_FILE), 2 * options.schedule.max_lag_seconds

@@ -21,6 +21,7 @@ import hashlib
 import re
 from typing import Final, NamedTuple
 
+from kvorum.base.limits import CLOCK_TOLERANCE_MS
 from kvorum.base.utc import time_text, utc_time
 
 BLOCKS: Final = "blocks"
@@ -111,7 +112,8 @@ class ClockStep(NamedTuple):
     """Says that the entries after ``after``, up to a state, may have any time in a range.
 
     A member writes it when its clock steps, because the files that it has uploaded by then cannot be changed
-    (``own_times.py``). Of the state, only the index matters.
+    (``own_times.py``). Of the state, only the index matters. If ``after`` is 0, the first entry may be
+    unknown, so the record concerns only the entries whose times fit its range.
     """
 
     position: Position
@@ -126,6 +128,10 @@ class ClockStep(NamedTuple):
         """Return the times of one of the entries. An unknown time stays 0."""
         if self.error_ms is None:
             return min(earliest_ms, self.earliest_ms), max(latest_ms, self.latest_ms)
+        is_before = max(1, latest_ms - self.error_ms[0]) < self.earliest_ms - CLOCK_TOLERANCE_MS
+        is_after = earliest_ms + self.error_ms[1] > self.latest_ms + CLOCK_TOLERANCE_MS
+        if not self.after and (is_before or is_after):
+            return earliest_ms, latest_ms
         return max(min(earliest_ms, 1), earliest_ms - self.error_ms[0]), latest_ms + self.error_ms[1]
 
     @property

@@ -16,13 +16,17 @@ from kvorum.server.observe.wall_clock import ClockReading, WallClock
 class OwnTimes:
     """The uploads of a member since its host's boot, and the records that they need."""
 
-    def __init__(self, clock: WallClock, note: ClockNote, last_old_entry: int) -> None:
+    def __init__(self, clock: WallClock, note: ClockNote, last_old_entry: int, written_ms: int) -> None:
+        """``written_ms`` is when an earlier run with this archive last wrote its log, or 0."""
         self.periods: Final = ClockPeriods(clock, note)
         self._last_old_entry: Final = last_old_entry
         self.uploads: tuple[int, int] | None = None
         """The index before the first uploaded entry, and that of the last. The note has only the former."""
         if clock.boot in note and note["uploads"]:
             self.uploads = note["uploads"][0][0], last_old_entry
+        elif not note and written_ms and written_ms >= (now := clock.read()).offset:
+            self.periods.begin_at_boot(now, 0)  # ``ClockStep.widen`` tells the entries by their times
+            self.uploads = 0, last_old_entry
         self._needed = [Period(*row) for row in note.get("needed", [])]
         self._unrecorded = [Period(*row) for row in note.get("unrecorded", [])]
 

@@ -73,6 +73,11 @@ class ClockPeriods:
             behind_ms = clock.read().highest - self._offset
             self.behind_ms = behind_ms if behind_ms > CLOCK_TOLERANCE_MS else 0
 
+    def begin_at_boot(self, now: ClockReading, after: int) -> None:
+        """Replace a missing note: assume that the present clock gave the times to all after ``after``."""
+        self._periods = [Period(after, after, max(1, now.offset), now.latest_ms, now.lowest, now.highest)]
+        self._offset, self.is_saved = now.offset, False
+
     @property
     def doubtful(self) -> list[Period]:
         """The periods whose recorded times must be widened."""

@@ -65,6 +65,8 @@ class RevisionClock:
             note = await in_own_thread(partial(read_note, self._note_path), _THREAD, daemon=True)
             self._times, self._revision = times, times[-1].revision
             self._periods = ClockPeriods(self.wall, note)
+            if not note and times[-1].earliest_ms <= (now := self.wall.read()).latest_ms:
+                self._periods.begin_at_boot(now, times.find(now.offset)[1])
             self._read_clock()
             self._current_ms = times[-1].earliest_ms
             if self._periods.doubtful:
