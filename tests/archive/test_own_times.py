@@ -31,7 +31,9 @@ PUT = InternalRaftRequest(put=PutRequest(key=b"key")).SerializeToString()
 class Host:
     """A member whose clock is ``error`` seconds ahead. Each entry is a revision, and has its own file."""
 
-    def __init__(self, error=0):
+    def __init__(self, error=0, has_timesyncd=False):
+        self.status = lambda: self.error == 0 if has_timesyncd else None
+        self.warned = set()
         self.files = TimelineFiles(SimulatedStore(random.Random(0), lambda _: None), "timeline")
         self.now, self.true, self.times = 0, [], None
         self.end = names.Position(0, 0, names.Mark(0, names.NO_DIGEST))
@@ -46,7 +48,7 @@ class Host:
     def restart(self, error):
         self.error = error
         wall, uptime = lambda: START + self.now + self.error, lambda: self.now - self.booted
-        self.clock = WallClock(silent_log(), wall, uptime, str(self.booted))
+        self.clock = WallClock(silent_log(), wall, uptime, str(self.booted), self.status)
         note = self.times.note() if self.times else {}
         self.times = OwnTimes(self.clock, note, len(self.true), self.end.time_ms)
         self.step(error)
@@ -80,16 +82,21 @@ class Host:
             self.times.recorded(step)
         return ArchivedTimeline(self.files, self.files.names())
 
-    def found(self):
+    def found(self, may_warn=False):
         """Search between each two revisions, check the results, and return those that are certain."""
         timeline, certain = self.timeline(), set()
         for revision in range(1, len(self.true)):
             time_ms = 1000 * START + 500 * (self.true[revision - 1] + self.true[revision])
+            doubts = []
             try:
-                first = last = moments.find(timeline, Target(time_ms=time_ms))[1].entry
+                first = last = moments.find(timeline, Target(time_ms=time_ms), doubts.append)[1].entry
                 certain.add(revision)
             except ArchiveError as error:
-                first, last = map(int, re.search(r"one from revision (\d+) to (\d+)", str(error)).groups())
+                doubts.append(str(error))
+            if doubts and revision in certain:
+                self.warned.add(revision)
+            if doubts and (may_warn or revision not in certain):
+                first, last = map(int, re.search(r"one from revision (\d+) to (\d+)", doubts[0]).groups())
             assert first <= revision <= last
         return certain
 
@@ -144,6 +151,42 @@ def test_without_a_note_a_boot_in_1970_leaves_earlier_times_certain():
     assert host.found() >= {2, 3, 4, 5}
 
 
+@pytest.mark.parametrize("has_timesyncd", [True, False])
+@pytest.mark.parametrize("events", ["boot", "boot boot", "boot restart"])
+@pytest.mark.parametrize("error", [-60, 60])
+def test_an_error_that_outlasts_a_reboot_is_refused_or_warned_of(error, events, has_timesyncd):
+    host = Host(error, has_timesyncd)
+    host.write(2, HOUR)
+    for event in events.split():
+        host.write(8, 20)
+        getattr(host, event)(error)
+    host.step(0)
+    host.write(3, HOUR)
+    assert 2 in host.found(may_warn=not has_timesyncd) - host.warned
+    assert bool(host.warned) != has_timesyncd
+
+
+def test_a_clock_that_was_never_synchronized_may_be_corrected_before_the_next_start():
+    host = Host(-60, has_timesyncd=True)
+    host.write(8, 20)
+    host.boot(0)
+    host.write(3, HOUR)
+    assert host.found() >= {10, 11}
+
+
+@pytest.mark.parametrize(("error", "has_timesyncd"), [(0, True), (-HOUR, True), (-HOUR, False)])
+def test_a_clock_that_is_corrected_at_each_boot_leaves_no_doubt(error, has_timesyncd):
+    host = Host(0, has_timesyncd)
+    for behind in (error, -HOUR, error):
+        host.now += 2 * HOUR
+        host.boot(behind)
+        host.step(0)
+        host.now += HOUR
+        host.write(3, 20)
+    assert host.found() == set(range(1, 10))
+    assert not host.warned
+
+
 def test_a_clock_that_is_behind_after_a_restart_is_in_doubt():
     host = Host()
     host.write(5, 20)
@@ -183,7 +226,7 @@ def test_the_names_of_records_suffice_as_for_earlier_releases():
 
 
 def test_only_uploaded_entries_need_a_record_and_only_once():
-    host = Host()
+    host = Host(has_timesyncd=True)
     host.boot(-60)
     host.true += [1] * 9  # another member uploads these
     host.step(0)

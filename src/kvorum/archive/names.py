@@ -3,6 +3,7 @@
     TIMELINE/blocks/SNAPSHOT/000000    the data of a snapshot
     TIMELINE/blocks/STATE-hash-TAG     the hash of a member's store, for a drill; it expires like a block
     TIMELINE/blocks/STATE-clock-RANGE  a file that widens the times of some entries; it expires too
+    TIMELINE/blocks/STATE-boot-RANGE   the same for the entries of an earlier boot; it causes only a warning
     TIMELINE/changes/HOUR/CHANGES      log entries
     TIMELINE/snapshots/SNAPSHOT        the description of a snapshot, written after its blocks
 
@@ -36,7 +37,7 @@ _POSITION: Final = rf"(\d{{13}})-r(\d+)-{_MARK}"
 _CHANGES: Final = re.compile(rf"{CHANGES}/[-0-9T]+/{_POSITION}-after-{_MARK}-from-(\d+)")
 _SNAPSHOT: Final = re.compile(rf"{SNAPSHOTS}/{_POSITION}-([0-9a-f]{{8}})")
 _HASH: Final = re.compile(rf"{BLOCKS}/{_POSITION}-hash-([0-9a-f]{{8}})")
-_CLOCK_STEP: Final = re.compile(rf"{BLOCKS}/{_POSITION}-clock-(\d+)-(\d+)-(\d+)")
+_CLOCK_STEP: Final = re.compile(rf"{BLOCKS}/{_POSITION}-(?:clock|boot)-(\d+)-(\d+)-(\d+)")
 _ANY_FILE: Final = re.compile(rf"(?:{BLOCKS}|{CHANGES}/[-0-9T]+|{SNAPSHOTS})/{_POSITION}-")
 
 
@@ -123,6 +124,8 @@ class ClockStep(NamedTuple):
     error_ms: tuple[int, int] | None = None
     """How much earlier and later than recorded each entry may be. This is the file's body, and is more exact
     than the range in its name, which is all that earlier releases write and read."""
+    is_hint: bool = False
+    """The step came after a reboot, and nothing tells whether the clock was already wrong before that."""
 
     def widen(self, earliest_ms: int, latest_ms: int) -> tuple[int, int]:
         """Return the times of one of the entries. An unknown time stays 0."""
@@ -130,15 +133,15 @@ class ClockStep(NamedTuple):
             return min(earliest_ms, self.earliest_ms), max(latest_ms, self.latest_ms)
         is_before = max(1, latest_ms - self.error_ms[0]) < self.earliest_ms - CLOCK_TOLERANCE_MS
         is_after = earliest_ms + self.error_ms[1] > self.latest_ms + CLOCK_TOLERANCE_MS
-        if not self.after and (is_before or is_after):
+        if not self.after and not self.is_hint and (is_before or is_after):
             return earliest_ms, latest_ms
         return max(min(earliest_ms, 1), earliest_ms - self.error_ms[0]), latest_ms + self.error_ms[1]
 
     @property
     def name(self) -> str:
         """The name within the timeline."""
-        numbers = f"{self.after}-{self.earliest_ms}-{self.latest_ms}"
-        return f"{BLOCKS}/{self.position.time_ms:013}-{_rest(self.position)}-clock-{numbers}"
+        numbers = f"{'boot' if self.is_hint else 'clock'}-{self.after}-{self.earliest_ms}-{self.latest_ms}"
+        return f"{BLOCKS}/{self.position.time_ms:013}-{_rest(self.position)}-{numbers}"
 
 
 def _rest(position: Position) -> str:
@@ -176,10 +179,12 @@ def hashes_in(names: list[str]) -> list[HashFile]:
     return sorted(hashes, key=lambda each: each.position.mark.entry)
 
 
-def clock_steps_in(names: list[str]) -> list[ClockStep]:
-    """Return the steps of clocks among some names."""
-    found = filter(None, map(_CLOCK_STEP.fullmatch, names))
-    return [ClockStep(_position(each), int(each[5]), int(each[6]), int(each[7])) for each in found]
+def clock_steps_in(names: list[str], *, hints: bool = False) -> list[ClockStep]:
+    """Return the steps of clocks among some names: either the hints, or the others."""
+    found = filter(None, map(_CLOCK_STEP.fullmatch, (name for name in names if ("-boot-" in name) == hints)))
+    return [
+        ClockStep(_position(each), int(each[5]), int(each[6]), int(each[7]), None, hints) for each in found
+    ]
 
 
 def ending_before(names: list[str], index: int) -> list[str]:

@@ -7,7 +7,7 @@ whose names were raised, because only those can show that a clock has gone back.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from typing import Final, NamedTuple, final
 
@@ -39,7 +39,9 @@ class _State(NamedTuple):
         return f"revision {self.revision} at {time_text(self.latest_ms)}"
 
 
-def find(timeline: ArchivedTimeline, target: Target) -> tuple[Span, Target]:
+def find(
+    timeline: ArchivedTimeline, target: Target, warn: Callable[[str], None] | None = None
+) -> tuple[Span, Target]:
     """Return the span that has a moment, and the target, with its entry for a time. Raises ArchiveError."""
     by_names = timeline.span_at(target)
     if not target.time_ms or not timeline.spans:
@@ -69,14 +71,22 @@ def find(timeline: ArchivedTimeline, target: Target) -> tuple[Span, Target]:
         if damage := search.damaged.get(state.file):
             before = next(one for one in reversed(states[: first + 1]) if one.file not in search.damaged)
             raise ArchiveError(f"{damage}; the last moment before it that can be restored is {before}")
+    rivals = search.with_hints(target.time_ms, found)
     if later:
+        revisions = [state.revision for state in (found, *later, *rivals)]
         raise ArchiveError(
-            f"the state at {target} is one from revision {found.revision} to {later[-1].revision}: the member"
+            f"the state at {target} is one from revision {min(revisions)} to {max(revisions)}: the member"
             " that stored these changes had restarted or was behind, or a clock was wrong. Choose one with"
             " --to-revision"
         )
     if is_after_end:
         raise ArchiveError(f"{refusal}: its last change is {found}; without a target, that is restored")
+    if warn and rivals:
+        warn(
+            "a member's clock stepped after a later reboot of its host. If it was already wrong before that"
+            f" reboot, the state at {target} is one from revision {rivals[0].revision} to"
+            f" {rivals[-1].revision}. Check the data, or choose one with --to-revision"
+        )
     span = next(span for span in reversed(timeline.spans) if span.start.mark.entry <= found.entry)
     return span, target._replace(entry=found.entry)
 
@@ -99,7 +109,7 @@ class _Search:
         self._read: Final[dict[int, list[_State]]] = {}
         self.damaged: Final[dict[int, str]] = {}
 
-    def around(self, time_ms: int) -> tuple[list[_State], int, int]:
+    def around(self, time_ms: int, *, needs_keys: bool = True) -> tuple[list[_State], int, int]:
         """Return all states, and the first and the last candidate, whose files have been read."""
         times = [each.end.time_ms for each in self._files]
         raised = [at for at in range(1, len(times)) if times[at] <= times[at - 1] + 1]
@@ -115,8 +125,23 @@ class _Search:
             unread = {at for at in needed if 0 <= at < len(times) and at not in self._read}
             if not unread:
                 return states, first, last
-            self._load(unread, reach)
+            try:
+                self._load(unread, reach)
+            except EncryptedError:
+                if needs_keys:
+                    raise
+                return states, first, last
             reach *= 2
+
+    def with_hints(self, time_ms: int, found: _State) -> list[_State]:
+        """Return the candidates if clocks were wrong before their reboots, unless that changes nothing."""
+        if not (hints := list(_steps_of(self._timeline, hints=True))):
+            return []
+        self.steps.extend(hints)
+        states, first, last = self.around(time_ms, needs_keys=False)
+        at = bisect_right([state.entry for state in states], found.entry) - 1
+        rivals = states[max(0, min(first, at)) : max(last, at) + 1]
+        return rivals if any(state.is_change for state in rivals[1:]) else []
 
     def _widened(self, recorded: list[_State]) -> list[_State]:
         states, entries = list(recorded), [state.entry for state in recorded]
@@ -169,9 +194,9 @@ class _Search:
                         yield state
 
 
-def _steps_of(timeline: ArchivedTimeline) -> Iterator[ClockStep]:
+def _steps_of(timeline: ArchivedTimeline, *, hints: bool = False) -> Iterator[ClockStep]:
     """Yield the recorded steps. For an empty or damaged file, the range in its name applies."""
-    steps = clock_steps_in(timeline.listed)
+    steps = clock_steps_in(timeline.listed, hints=hints)
     with closing(read_ahead(timeline.files.read, [step.name for step in steps])) as bodies:
         for step, body in zip(steps, bodies, strict=True):
             error_ms = None

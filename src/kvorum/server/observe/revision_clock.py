@@ -17,7 +17,7 @@ from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.server.node import Node
 from kvorum.server.observe.clock_periods import ClockNote, ClockPeriods, read_note, write_note
 from kvorum.server.observe.revision_times import RevisionTimes, TimeRow, TimesFile
-from kvorum.server.observe.wall_clock import ClockReading, WallClock
+from kvorum.server.observe.wall_clock import ClockReading, WallClock, timesyncd_status
 from kvorum.server.reads.linearizable import RoutineRead
 from kvorum.storage.damage import DamageError
 from kvorum.storage.layout import REVISION_CLOCK_FILE
@@ -39,7 +39,7 @@ class RevisionClock:
 
     def __init__(self, node: Node, path: Path, log: Logger) -> None:
         self._node: Final = node
-        self.wall: Final = WallClock(log)
+        self.wall: Final = WallClock(log, is_synchronized=timesyncd_status)
         self._last_reading = self.wall.read()
         self._periods = ClockPeriods(self.wall, {})
         self._note_path: Final = path.with_name(REVISION_CLOCK_FILE)
@@ -64,7 +64,7 @@ class RevisionClock:
         if self._is_of_store(times):
             note = await in_own_thread(partial(read_note, self._note_path), _THREAD, daemon=True)
             self._times, self._revision = times, times[-1].revision
-            self._periods = ClockPeriods(self.wall, note)
+            self._periods = ClockPeriods(self.wall, note, times[-1].latest_ms)
             if not note and times[-1].earliest_ms <= (now := self.wall.read()).latest_ms:
                 self._periods.begin_at_boot(now, times.find(now.offset)[1])
             self._read_clock()

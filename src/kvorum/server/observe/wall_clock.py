@@ -6,6 +6,7 @@ accepted. A return to an earlier time is a step like any other, because that tim
 ``clock_periods.py`` deals with the times that were stored before a step.
 """
 
+import os
 import time
 from collections.abc import Callable
 from math import inf
@@ -52,6 +53,15 @@ def _boot_id() -> str:
         return str(time.time_ns())
 
 
+def timesyncd_status() -> bool | None:
+    """Return whether systemd-timesyncd has reached a time server, or None if it does not run.
+
+    The kernel knows this for every time service, but the unit's ``ProtectClock=`` forbids the question.
+    """
+    folder = "/run/systemd/timesync"
+    return os.path.exists(f"{folder}/synchronized") if os.access(folder, os.X_OK) else None
+
+
 @final
 class WallClock:
     """Reads both clocks. An *offset* is the wall time minus the monotonic time, in milliseconds.
@@ -65,7 +75,9 @@ class WallClock:
         wall: Callable[[], float] = _wall_seconds,
         monotonic: Callable[[], float] = _uptime_seconds,
         boot: str = "",
+        is_synchronized: Callable[[], bool | None] = lambda: None,
     ) -> None:
+        self.is_synchronized: Final = is_synchronized
         self._log: Final = log
         self._wall: Final = wall
         self._monotonic: Final = monotonic

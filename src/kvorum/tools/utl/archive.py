@@ -148,7 +148,7 @@ class PastMoment:
             raise ArchiveError("give either --to-revision or --to-time")
         target = Target(revision, 0 if time_flag is None else parse_time(time_flag))
         self._timeline = choose(open_timelines(url, identity_files, cluster_id), target)
-        self._span, self._target = moments.find(self._timeline, target)
+        self._span, self._target = moments.find(self._timeline, target, warn)
         self.description = ""
         """What was restored."""
 
