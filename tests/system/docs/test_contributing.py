@@ -63,8 +63,8 @@ def test_other_paths_exist() -> None:
 
 
 def test_the_targets_of_the_larger_suites_exist() -> None:
-    named = set(re.findall(r"`make ([a-z-]+)", SUITES + page("bench/README.md")))
-    assert named <= set(re.findall(r"^([a-z-]+):", page("Makefile"), re.M))
+    named = set(re.findall(r"`make ([a-z0-9-]+)", SUITES + page("bench/README.md")))
+    assert named <= set(re.findall(r"^([a-z0-9-]+):", page("Makefile"), re.M))
 
 
 def test_the_sample_test_is_shown_whole() -> None:
