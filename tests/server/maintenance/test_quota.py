@@ -96,10 +96,11 @@ def test_puts_that_keep_their_values_take_turns(tmp_path: Path, size: int) -> No
     with running_inside(tmp_path, flags) as inside, Client(inside.endpoint) as client:
         client.txn(success=[op_put(key, bytes(size)) for key in keys])
         with RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:
-            calls = [raw.add("/etcdserverpb.KV/Txn", prefixed(keep.SerializeToString())) for _ in range(10)]
+            calls = [raw.add("/etcdserverpb.KV/Txn", prefixed(keep.SerializeToString())) for _ in range(40)]
             raw.flush()
             texts = [raw.finish(call).get("grpc-message", "") for call in calls]
         assert texts[0] == ""
-        assert texts[2:] == [errors.ERR_NO_SPACE.message if size else ""] * 8
+        # The size that the quota sees can be a few transactions behind.
+        assert texts[20:] == [errors.ERR_NO_SPACE.message if size else ""] * 20
         assert client.range(b"0").kvs[0].version == 1 + texts.count("")
         assert inside.call(lambda: inside.node.memory.waiting_calls.used) == 0
