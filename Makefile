@@ -21,7 +21,7 @@ unexport PYTHONDONTWRITEBYTECODE
 ##@ Build
 
 FIRST := run demo install dev peers check test test-long test-release bench
-DESCRIBE := s/^([a-z-]+):[^\#]*\#\# /\1\t/p
+DESCRIBE := s/^([a-z0-9-]+):[^\#]*\#\# /\1\t/p
 
 help: ## list the targets
 	@echo 'Start here:'
