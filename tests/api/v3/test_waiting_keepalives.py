@@ -25,6 +25,11 @@ def test_a_leader_without_a_majority_does_not_start_a_task_for_each_keepalive(tm
         await asyncio.sleep(0)
         return len(asyncio.all_tasks())
 
+    def batches_have_ended() -> bool:
+        """Let the reads time out each time, since the member may have read further streams meanwhile."""
+        assert inside.run(tasks_after_timeout()) < 1500
+        return inside.call(lambda: inside.node.leases.batches.used) == 0
+
     with running_inside(tmp_path, ["--strict-reconfig-check=false", "--election-timeout=50000"]) as inside:
         with Client(inside.endpoint) as client:
             client.member_add("http://127.0.0.1:1")
@@ -34,6 +39,5 @@ def test_a_leader_without_a_majority_does_not_start_a_task_for_each_keepalive(tm
                 bare.sendall(frames.frame(frames.HEADERS, frames.END_HEADERS, stream_id, headers))
                 bare.sendall(frames.frame(frames.DATA, 0, stream_id, requests))
             wait_until(lambda: inside.call(lambda: inside.node.leases.batches.used) > 980, "the streams wait")
-            assert inside.run(tasks_after_timeout()) < 1500
             # Single renewals can wait long, so they must not make the batches of other streams smaller.
-            wait_until(lambda: inside.node.leases.batches.used == 0, "the end of the batches")
+            wait_until(batches_have_ended, "the end of the batches")
