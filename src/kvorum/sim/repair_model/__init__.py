@@ -14,4 +14,19 @@ lists the properties, the bounds, the assumptions about the operator and all exe
 | ``judge.py`` | the properties |
 | ``search.py``, ``bounds.py`` | the search, and its options |
 | ``bugs.py`` | deliberate bugs that it must find |
+
+The model leaves out the following:
+
+- Delays in Raft. After each step, connected followers catch up, promises are saved, and a leader without a
+  quorum resigns. The decision to exchange Raft's messages uses current statuses. Of equal candidates, only
+  the first stands.
+- Clocks. The leader's timeouts and the wait for callers have always passed. The others pass when no member
+  has a step.
+- Some copies at another address: those that cannot be distinguished from the original, those of a single
+  voter with learners, and those taken between a member's automatic removal and its return. The last can join
+  without ``member update``.
+- Other faults: one-way links, full disks, unreadable logs, gaps in the hashes after a snapshot, a loss that
+  only a heartbeat reveals, and a forgotten ``--force-new-cluster``.
+- Other features: members of etcd and older releases, the memory of earlier callers, ``--auto-remove-after``,
+  the archive, the limits of repairs and learners, and ``kvorumutl repair``.
 """

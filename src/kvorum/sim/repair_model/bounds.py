@@ -1,4 +1,18 @@
-"""What a search covers. ``docs/design/model-checker.md`` explains each option."""
+"""What a search covers. ``docs/design/model-checker.md`` explains each option.
+
+- ``--idle``: elections and outages happen both with and without a client's write.
+- ``--mistakes``: the operator also boots a drill's copy in a member's place, forces a copy as a test cluster,
+  reuses a removed host with a new token, moves a member without ``member update``, and mounts an old copy
+  over a running member.
+- ``--groups``: one event concerns up to three volumes.
+- ``--links``: a single link breaks in both directions.
+- ``--compaction``: a quorum forgets the hashes of all earlier terms, as after a hundred elections.
+- ``--anytime``: the operator acts between any two steps, not only at rest or directly after an event.
+- ``--split-joins``: the removal, the addition and the response of a join are separate steps.
+- ``--stale``: one check at a time uses responses from an earlier step, of any subset of its peers.
+- ``--reduced``: the first event spares the last member, and a restore takes the hosts in order. This omits
+  cases, because names break ties.
+"""
 
 from typing import NamedTuple
 

@@ -1,4 +1,58 @@
-"""The properties. They are judged from the entries and the true past of each disk, never from evidence."""
+"""The properties. They are judged from the entries and the true past of each disk, never from evidence.
+
+The members are *at rest* when no check, election or timeout changes anything. Each property is followed by a
+planted bug that breaks it.
+
+- Rule 1 (``set-aside-without-proof``). No committed write is set aside, and sound files keep their ID. A
+  working voter is removed only if the leader is undamaged, and a member returns in its former role.
+- Rule 2 (``refused-force-is-ignored``). A forced start is obeyed, or the member exits. It exits only beside a
+  member of its cluster that has a leader, and always if it reaches that leader at an initial address.
+- Rule 3 (``quorum-ignores-removal``). No member runs where etcd would stop as removed, and no member with a
+  log follows a forced survivor. A member with a leader stops only for its removal or repair. Members of two
+  serving histories both report a problem if one lists the other.
+- Rule 4 (``clone-takes-over``). A copy at another address neither starts nor joins before ``member update``.
+  A reused host or a test cluster serves, and no join connects it with the old cluster.
+- Rule 5 (``restarts-on-older-files``). A running member whose directory was replaced takes no action. A
+  waiting member reads a volume that is mounted late.
+- Writes (``old-copy-is-trusted``). Each leader and each advised survivor has the acknowledged writes that are
+  still on some disk, and no member discards one.
+- Histories (``open-gate``). Raft never mixes two logs or overwrites a committed entry, and no member undoes a
+  restore.
+- Advice (``worst-survivor``). The members name the same survivor, which has the most data, and they advise a
+  forced start only as the last remedy.
+- Strength (a leader that refuses every join). A healthy majority gets all members back by itself, and there
+  is no cycle of states without an exit.
+
+These writes may be lost:
+
+- A member may have older files without knowing it, because a rollback left no trace or the operator has
+  confirmed a stale copy. Writes may be lost if it starts while it reaches no peer that remembers a later term
+  or commit of it.
+- A leader need not have the writes of another founding, restore or forced start.
+- Nor does it need writes that survive only on a clone, or on a member that the operator has removed.
+- Writes to a clone, a test cluster or a reused host are not tracked.
+
+The rules have these exemptions:
+
+- A copy of a single voter may serve as a cluster of its own.
+- A copy that has logged its own removal may start Raft.
+- Once a drill's copy has run in a volume's place, that volume counts as rolled back, and may lose its ID.
+- A member that the operator has removed stays out.
+- A reused host may wait while a running process still lists its address.
+- A member need not report another history while its directory is replaced or its log is empty.
+
+Advice is not compared while a link is broken, or if it comes from a clone or a host that is cut off. Two
+kinds of host can name the wrong survivor, so their advice to force is neither checked nor followed: a reused
+host, and a host that neither lists a later member nor is listed by it.
+
+Even a healthy majority may need the operator to follow advice, in these cases:
+
+- There is another history, or a restored directory that never had a leader.
+- A directory is at an address that it does not list.
+- The majority depends on copies, while another voter has lost data.
+- A member waits for its own history, and a host is lost.
+- The quorum has forgotten the hash of a member's last commit.
+"""
 
 from collections.abc import Sequence
 from itertools import permutations

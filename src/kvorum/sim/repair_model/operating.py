@@ -1,4 +1,18 @@
-"""What the operator does at no cost: finish what an event has begun, and follow the members' advice."""
+"""What the operator does at no cost: finish what an event has begun, and follow the members' advice.
+
+The operator follows advice last, when the members are at rest, and takes the first remedy that applies. That
+includes confirming a stale copy and choosing either history. The model assumes that the operator:
+
+- restarts without the flag after a forced start, whether it was obeyed or refused;
+- takes either way out for a member that a forced start has removed, and restarts it once the forced member is
+  gone;
+- restarts a running member on its volume that was mounted late, but unmounts an old copy that hides newer
+  files;
+- can tell a clone from a member that has moved, and confirms no copy at another address;
+- runs ``member update`` after forcing a moved member, and adds a moved or forced member to the others'
+  ``--initial-cluster``;
+- begins no restore while a disk has the data of an earlier one.
+"""
 
 from collections.abc import Callable, Iterator
 from functools import partial
