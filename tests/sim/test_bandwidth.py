@@ -1,4 +1,9 @@
-"""A follower catches up over a slow link in about the time, and with about the bytes, that its gap needs."""
+"""A follower catches up over a slow link in about the time, and with about the bytes, that its gap needs.
+
+The follower misses 4 MB because of a crash, a power cut or a partition, and catches up at 3 Mbit/s. The
+leader must stay in office and send at most 1.2 times the missing bytes. The follower gets 2 seconds to
+connect, plus 1.2 times what the link needs for these bytes, or 1.5 times with 2% loss.
+"""
 
 import asyncio
 import random

@@ -6,6 +6,14 @@ the profile has ``harms_majority``, a disk fails only while the other healthy vo
 A rollback that leaves no trace in the files can only be noticed by a peer that has seen the
 later state. So ``volume_snapshot`` and ``lost_log_write`` provide one (see ``_with_informed_peer``). All
 other faults happen under any partition.
+
+Two endings pass without the final checks. Raft's invariants and all responses are still checked until then.
+
+- ``history-lost``: a member recovers with older files, and no voter has the last committed entry any more.
+  The simulator reads the log of each harmed voter from its disk, whether it runs or not. A log that cannot be
+  read counts as empty.
+- ``majority-lost``: a majority of the disks is harmed, and the members do not agree on an unharmed survivor
+  that has all committed entries. Linearizability is checked as well.
 """
 
 import asyncio

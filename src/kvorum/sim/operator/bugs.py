@@ -1,4 +1,14 @@
-"""The deliberate bugs that only an operator's work shows, with their patches."""
+"""The deliberate bugs that only an operator's work shows, with their patches.
+
+Each rule of self-repair has a bug that a checker must find:
+
+- Rule 1: ``join-without-proof``, found by ``lost-write``.
+- Rule 2: ``drop-a-refused-force``, found by ``force-ignored``.
+- Rule 3: ``serve-after-removal``, found by ``serves-removed``, and ``yield-to-another-history``, found by
+  ``foreign-data``.
+- Rule 4: ``claim-a-former-address``, found by ``foreign-data``.
+- Rule 5: ``overlook-a-mount``, found by ``older-files``.
+"""
 
 from contextlib import suppress
 from typing import Any, Final

@@ -2,6 +2,28 @@
 
 Both runs have the same operator, who takes the same steps at about the same times and follows no advice.
 Once a second, a client reads all keys from every host. The run without self-repair is called the control.
+
+Both runs begin with the same leader. Twelve seconds after the task, the operator brings back any stopped or
+isolated hosts and missing volumes, and then waits as long again. The pair fails if one of these things
+happens only with self-repair:
+
+- ``lost-write``: a response lacks an acknowledged write, or such a write is on no member's disk at the end.
+  Writes whose last copy the operator has destroyed do not count.
+- ``foreign-data``: a response has a key of another cluster.
+- ``serves-removed``: a host responds for more than 3 seconds in all, during which it exits as removed in the
+  other run. A host that has joined with an empty directory does not count, nor does one that has all writes
+  after a forced start was refused.
+- ``serves-less``: a host does not respond for more than 8 seconds in a row, during which it responds in the
+  other run. Shorter gaps pass, because elections take random times and a starting member asks its peers
+  first.
+
+The first two compare whole runs, so a pair in which both runs lose writes passes. ``--operator`` has no such
+allowance. ``make sim`` runs each task about five times, and CI runs six of the tasks once.
+
+In a third of the pairs, one or two members stand in for etcd: they run Kvorum without self-repair and without
+its status route. Only tests with real processes cover etcd itself, the reports and probes of a member whose
+directory was replaced, and a database that cannot grow. A simulated full disk affects the log and the small
+files.
 """
 
 from collections.abc import Callable
