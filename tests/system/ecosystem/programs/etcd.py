@@ -1,4 +1,8 @@
-"""etcd's own end-to-end tests, which use ``etcdctl``. They start members by themselves: here, Kvorum's."""
+"""etcd's own end-to-end tests, which use ``etcdctl``. They start members by themselves: here, Kvorum's.
+
+The peer proxy of etcd's robustness tests stops accepting after 17 failed connections to its member. A member
+that is down for about ten seconds then gets no snapshot, whether it is etcd or Kvorum.
+"""
 
 import sys
 from pathlib import Path
