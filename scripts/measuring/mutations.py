@@ -1,4 +1,20 @@
-"""Plant bugs in a copy of the source, and count those that the tests find (docs/design/coverage.md)."""
+"""Plant bugs in a copy of the source, and count those that the tests find (docs/design/coverage.md).
+
+- The sample is uniform over all mutations in the function bodies of ``raft/``, ``storage/``, ``state/`` and
+  ``api/gate.py``. The operators are those of mutmut, and one that makes the condition of an ``if`` false.
+  Annotations, docstrings and strings of several words are left unchanged.
+- The tests are those in ``tests/raft``, ``tests/storage`` and ``tests/state``, unless ``TESTS`` names others.
+  One run with coverage records which of them reach each line. A test is left out if it is marked ``slow``,
+  fails in that run, or needs more than 8 seconds of CPU time or 30 seconds in all. Hypothesis tries the same
+  examples each time.
+- Each mutant gets the cheapest tests that reach its line, up to a total of 30 seconds in the run with
+  coverage. If no test reaches the line, the mutant survives.
+- A kill needs a test that fails with the mutant, passes without it, and fails with it again, so that a busy
+  machine does not raise the rate. A test also fails if it exceeds the two time limits or 4 GiB of heap.
+
+The run with coverage takes twice as long as a sample. Its result for a test file is kept until that file or
+the mutated packages change.
+"""
 
 import argparse
 import difflib

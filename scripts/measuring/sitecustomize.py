@@ -1,4 +1,10 @@
-"""Starts coverage.py in each Python process that has this directory in PYTHONPATH."""
+"""Starts coverage.py in each Python process that has this directory in PYTHONPATH.
+
+The workers of pytest, members and their helper processes are measured too. A process saves its data when it
+exits or sends itself a signal, as a member does after SIGTERM. The data is lost if another process kills it,
+or if the size of its files is limited. Lines are also missing while a test counts them with its own trace
+function.
+"""
 
 import os
 import resource
