@@ -27,6 +27,21 @@ Fault tests written for etcd use etcd's names for these places, and the terms of
 
 ``GOFAIL_HTTP`` is an address at which these terms can be changed while the member runs
 (``member/gofail.py``). Both work without ``KVORUM_FAILPOINTS``.
+
+Two failpoints lie between the rename of a received snapshot's database and the sync of its directory, before
+Raft sees the snapshot:
+
+- ``snapDBRenameBeforeDirSync=sleep("30s")``: The transfer pauses. Meanwhile ``member/snap/INDEX.snap.db``,
+  which etcd's tests wait for, is a link to ``INDEX.snap.lmdb``. If the member is killed, its next start
+  removes both, and the leader sends another snapshot.
+- ``snapDBDirSyncError=return("text")``: The sync fails. The member logs
+  ``failed to save incoming database snapshot`` with that text and removes the file, and the leader tries
+  again.
+
+etcd's two ``TestSnapDB`` tests make a member fall behind by dropping the data on the connections to its peer
+port. That does not isolate a Kvorum follower: the leader closes a silent stream after 5 s, and the follower
+then responds over connections that it opens itself. These tests then wait forever, so stop the member
+instead, or cut it off with ``peerUnreachable``.
 """
 
 import errno
