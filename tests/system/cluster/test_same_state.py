@@ -1,4 +1,41 @@
-"""Members that derive their state from files of different log positions have the same state in the end."""
+"""Members that derive their state from files of different log positions have the same state in the end.
+
+Each part of the state is equal on all members for these reasons:
+
+- keys, revision, compaction: They are copied together with the consistent index. An unfinished compaction
+  resumes.
+- leases and their keys, alarms: The records are copied, and each key names its lease.
+- users, roles and their revision: The records are copied. Permissions are computed from them and from the
+  cluster version.
+- members, removed members, Raft's configuration: A conversion replays the log from etcd's snapshot, and
+  refuses files that leave a vote unclear. A restore takes ``--initial-cluster``.
+- cluster version, downgrade: They are copied. A restore from the archive clears them, and the leader logs a
+  new version.
+- v2 keys and users: A conversion replays them from etcd's snapshot. After a snapshot without them, the member
+  copies another's (``server/v2/recovery.py``).
+- v2 index: The members agree on it before the first v2 write. A restore from the archive counts from the last
+  write of a client.
+- the revision and v2 index after ``kvorumutl repair`` has lost data: The result has one member, from which
+  the others get their state.
+
+The following may differ, because no log entry's effect on the state above depends on it:
+
+- the counters of ``/v2/stats/store``, and how far back v2 watches reach: Both begin with the member's tree. A
+  watch from an earlier index gets error 401.
+- IDs of v2 nodes, and the indexes of the members' nodes below ``/0``: They depend on the order of loading.
+  Clients do not see them.
+- password hashes: etcd 3.4 logs the password, so each member chooses a salt.
+- short TTLs, the remaining time of leases: They depend on the election timeout and the clock. Only the
+  leader's count, and it logs each expiry.
+- simple tokens, times of revisions, hashes of past compactions: Each member records those that it has seen.
+- which members are known to apply v2 requests: etcd does not record it. Without the record, v2 writes are
+  refused until that member connects.
+- which removed members may join again by themselves: etcd does not record it. Without the record, the removal
+  counts as an operator's.
+
+Two settings are the operator's to keep equal: ``--max-learners``, and the file and flags of
+``snapshot restore``.
+"""
 
 import shutil
 from contextlib import closing
