@@ -10,6 +10,9 @@ every file system can punch holes.
 
 While the disk is nearly full or fails, blocks stay in memory instead, as far as the pool of responses has
 room. A call whose room is taken by other responses gives up its blocks and waits (``NoRoomYetError``).
+
+Two incomplete responses therefore cannot wait for each other. A RangeStream is read completely before its
+first chunk is sent, too. That costs two more copies than in etcd, but in return no compaction can end it.
 """
 
 import errno

@@ -24,6 +24,9 @@ corrects the current count by those changes (``scan.py``).
 Invariants (``check_invariants``): ``_live`` = keys of ``_head``; ``_dead`` = keys of ``_past`` less those of
 ``_head``; a past ascends, is never empty, and is older than its head; a dead key's past ends with a
 tombstone.
+
+Sorting or filtering by revisions and versions reads only the values that are returned. A revision has 12
+bytes instead of etcd's 17, to save memory and disk space for each key.
 """
 
 from collections.abc import Callable, Iterable, Iterator

@@ -10,6 +10,9 @@ removes it. A member that runs holds a lock on the file, so that no other progra
 
 A failed sync leaves pages in the kernel's cache that the disk does not have. They belong to later commits
 than the record's, so the rollback frees them. The record itself is taken back if its own sync fails.
+
+A start after a crash drops only those parts of the file from the cache that unsynced commits can have
+written: the meta pages, the free pages and the end. Reading gigabytes again would dominate the start.
 """
 
 import errno

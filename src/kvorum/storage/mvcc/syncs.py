@@ -6,6 +6,9 @@ crash, the database returns to the last synced commit (``sync_record.py``).
 
 That commit must stay intact. LMDB reuses no page that a reader can still see, so a read transaction stays
 open on it until the next one is synced. The file grows meanwhile, so writers wait if the syncs fall behind.
+
+LMDB's memory map grows before it can fill, because a full map would invalidate the whole open transaction.
+Committing without syncing would save no writes, since LMDB can reuse no freed page until the next sync.
 """
 
 from __future__ import annotations
