@@ -5,6 +5,9 @@ those methods give the call a ``StreamListener`` instead.
 
 Flow control includes the handler. Until the handler reads a message, the message occupies a part of the
 client's window. While the client does not read, the handler's writes wait.
+
+The connection calls its listeners after it has handled the frames of a read, so their responses share one
+write. Each such call is a step of the scheduler. A listener that has to wait pauses its stream.
 """
 
 import asyncio

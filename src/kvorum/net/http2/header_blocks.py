@@ -11,6 +11,8 @@ most blocks change the table, and decoding has to be cheap:
 
 Bounds: the table has at most ``HEADER_TABLE_SIZE`` bytes. One block yields at most ``max_list_size`` bytes
 (name + value + 32 each, RFC 9113 6.5.2). Decoding stops far above that, as the block is then a bomb.
+
+A cache in front of the ``hpack`` library would not do, because each change of the table would empty it.
 """
 
 import re

@@ -15,6 +15,10 @@ etcd's message and fields.
 
 Source of behaviour: etcd ``client/pkg/transport/listener_tls.go`` and ``server/embed/config_logging.go``. The
 time limit is that of the fix for GHSA-6vch-q96h-7gc3.
+
+A member with little CPU time must not spend it all on handshakes that time out. It therefore skips clients
+that have disconnected while they waited, and finishes the handshakes that it has begun before it answers many
+new ones.
 """
 
 import asyncio
