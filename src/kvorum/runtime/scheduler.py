@@ -12,6 +12,12 @@ There are two ways to write such work. A callback does one step and returns whet
 
 Each step also counts with an estimated time. That covers work which a step only causes, and it ends the
 turns of the simulator, whose clock stands still meanwhile.
+
+Waking a task counts as a step too, because one event can wake thousands of them.
+
+A small request needs up to four turns from its arrival to its response. If the bulk lanes used their share in
+each of those turns, it would pay for them four times. The lanes input, long and handshakes therefore rest for
+three turns, or 2 ms, after using up their share.
 """
 
 from collections.abc import Callable

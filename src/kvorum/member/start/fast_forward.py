@@ -6,6 +6,9 @@ Two ticks remain, so that an existing leader can send a heartbeat. Source: etcd
 
 A new cluster has no leader to wait for. Its member with the lowest ID campaigns once it reaches two others,
 if that makes a quorum. Only one does, so that the votes are not split.
+
+Before that, each member asks the others whether it has started before. Meanwhile it closes their connections,
+because members that start together would otherwise wait for each other's responses.
 """
 
 from collections.abc import Callable
