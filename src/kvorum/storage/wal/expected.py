@@ -2,6 +2,14 @@
 
 The records alone cannot tell a torn write from a lost end. But a torn write was never acknowledged, and a
 lost end may have been: a member that cut it off would vote with a shortened log.
+
+A member therefore reports damage if:
+
+- the log ends before its position at the last clean shutdown, or the database has an entry that the log
+  lacks;
+- the damage is followed by records that were written after a sync;
+- a record is cut by the end of a segment that is shorter than its preallocated 64 MB; or
+- the database is missing or empty, and no preallocated space follows the last record.
 """
 
 from typing import Final, NamedTuple
