@@ -1,1 +1,16 @@
-"""``kvorumctl doctor``: ``facts.py`` asks the members, and ``checks.py`` judges their responses."""
+"""``kvorumctl doctor``: ``facts.py`` asks the members, and ``checks.py`` judges their responses.
+
+A connection to a frozen member counts as open for about five seconds, and an etcd member may report a closed
+one as open. The doctor gives risky advice only under these conditions:
+
+- It suggests replacing a member only if there is a quorum and no responding voter is connected to that
+  member, or, after CORRUPT, if its hash differs from that of a majority. With self-repair, only the second
+  case applies.
+- It suggests disarming CORRUPT only if all remaining members have the same hash at the same applied index.
+  Learners report no hash, so they must be removed first.
+- It advises neither a forced start nor a restore if a voter still has a leader, if the cluster has never had
+  one, or if newer files exist: a member's directory was replaced, or the member has since voted under a later
+  ID. It also names no survivor whose log is behind the commit index of an etcd member.
+
+Among survivors with equal logs, it prefers an intact member, then a voter, and then the first name.
+"""
