@@ -13,6 +13,21 @@ room. A call whose room is taken by other responses gives up its blocks and wait
 
 Two incomplete responses therefore cannot wait for each other. A RangeStream is read completely before its
 first chunk is sent, too. That costs two more copies than in etcd, but in return no compaction can end it.
+
+Blocks stay in memory if the disk has less than twice its minimum free (``LOW_DISK_BYTES``, or a tenth of a
+small disk), or if a write to the file has failed within the last minute. They may take three quarters of the
+limit of the pool ``responses``, less what that pool holds. The response of a write stays in memory if the
+disk is full or the spool has twice its limit, and then counts in that pool.
+
+A gRPC client that stops reading keeps its space until the call ends or the space is needed. The member drops
+the responses of reads, beginning with the one that has been idle for longest, in these cases:
+
+- The client has taken nothing for 60 s<!-- STALLED_RESPONSE_SECONDS -->, and another call lacks room, or the
+  disk has less than twice the minimum above free.
+- The disk has less than that minimum free. This also ends reads that make progress, if they use the file,
+  because a full disk would stop the member.
+- The responses that stay in memory instead of the file, together with the pool ``responses``, exceed the
+  limit of that pool.
 """
 
 import errno
