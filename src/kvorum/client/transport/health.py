@@ -7,6 +7,10 @@ of the credentials still shows that there is one.
 
 A gRPC proxy answers ``MemberList`` by itself, so it also gets a linearizable read. Members confirm it
 with the leader before they check the permission, so a refusal passes here, too.
+
+The check runs at most once a second while the program makes calls. If the failed call had waited for 0.2
+seconds or more, the cause may be the leader, or a firewall that has forgotten all connections. The client
+then checks every member at once, and replaces the connections that stay silent.
 """
 
 import asyncio
