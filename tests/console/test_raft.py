@@ -10,10 +10,10 @@ from typing import Any
 import psutil
 import pytest
 
-from kvorum.client import Client
+from kvorum.client import Client, Status
 from kvorum.console import limits
 from kvorum.console.calls import ConsoleError
-from kvorum.console.pages.raft import EventOrder, MemberClock
+from kvorum.console.pages.raft import EventOrder, MemberClock, StatusStates
 from kvorum.server.observe.raft_trace import MAX_STREAMS
 from tests.client.root import enable_root
 from tests.support import process
@@ -143,3 +143,13 @@ def test_events_are_sorted_and_not_dropped_silently() -> None:
         order.add(4)
     with pytest.raises(ConsoleError, match="too slowly"):
         order.take(5)
+
+
+@pytest.mark.parametrize(("winner", "role"), [(1, "leader"), (3, "follower")])
+def test_a_new_leader_of_etcd_is_not_shown_with_the_old_term(winner, role):
+    states = StatusStates()
+    roles = [
+        states.state_of(Status(1, leader, "3.7.0", 1, term, 9, 9, 0, 0, False, ()))["role"]
+        for leader, term in [(0, 5), (2, 5), (0, 5), (2, 5), (winner, 5), (winner, 6)]
+    ]
+    assert roles == ["leaderless", "follower", "leaderless", "follower", "leaderless", role]

@@ -1,4 +1,4 @@
-"""Work that a leader does once per term, tested with whole members in the simulator."""
+"""Each term has one leader, which does some work once. Tested with whole members in the simulator."""
 
 import asyncio
 from pathlib import Path
@@ -63,5 +63,24 @@ def test_each_term_begins_once_on_its_leader(tmp_path: Path) -> None:
             assert await leader_of(cluster) is target
             expected.append((target.name, target.require().node.position.term))
         assert began == expected
+
+    simulate(scenario, tmp_path)
+
+
+def test_no_status_names_a_second_leader_for_a_term(tmp_path: Path) -> None:
+    """A member learns of a new leader before it applies an entry of the new term."""
+
+    async def scenario(cluster: SimulatedCluster) -> None:
+        old = await leader_of(cluster)
+        new = next(member for member in cluster.members if member is not old)
+        positions = [member.require().node.position for member in cluster.members]
+        raft = old.require().parts.raft
+        term, seen = raft.term, set()
+        raft.transfer_leadership(new.id)
+        old.require().node.ready.schedule_round()
+        for _ in range(5000):
+            seen |= {position.leader_and_term for position in positions}
+            await asyncio.sleep(0.0001)
+        assert {pair for pair in seen if pair[0]} == {(old.id, term), (new.id, term + 1)}
 
     simulate(scenario, tmp_path)

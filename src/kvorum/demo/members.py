@@ -56,7 +56,8 @@ class DemoCluster:
         self.members: Final = [DemoMember(process) for process in cluster.members]
         self.events: Final[deque[str]] = deque(maxlen=_KEPT_EVENTS)
         self._began: Final = time.monotonic()
-        self._announced_leader = ("", 0)
+        self._winners: Final[set[tuple[str, int]]] = set()
+        """The announced leaders with their terms. One that was paused may claim its term again."""
 
     @property
     def leader(self) -> DemoMember | None:
@@ -90,8 +91,8 @@ class DemoCluster:
         if member.is_wiped and member.role in ("leader", "follower"):
             member.is_wiped = False
             self._record(f"{member.name} is a voting member again")
-        if member is self.leader and self._announced_leader != (member.name, member.status.raft_term):
-            self._announced_leader = member.name, member.status.raft_term
+        if member is self.leader and (member.name, member.status.raft_term) not in self._winners:
+            self._winners.add((member.name, member.status.raft_term))
             self._record(f"{member.name} won the election for term {member.status.raft_term}")
 
     def _record(self, event: str) -> None:
@@ -123,6 +124,8 @@ class DemoCluster:
         member.process.kill()
         shutil.rmtree(member.process.data_dir, ignore_errors=True)
         member.status, member.is_wiped = None, True
+        if all(other.is_wiped for other in self.members):  # a new cluster counts its terms from the start
+            self._winners.clear()
         self._record(f"wiped the disk of {member.name}")
 
     def _choose(self, members: list[DemoMember]) -> DemoMember | None:

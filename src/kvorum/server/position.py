@@ -20,7 +20,7 @@ class MemberPosition:
         self.member_id: Final = member_id
         self._raft: Final = raft
         self.term = raft.term
-        """Raft's term when entries were last applied."""
+        """Raft's term when the member last applied entries or got a leader."""
         self.leader = raft.lead
         """The leader's ID, or 0 if there is no leader."""
         self.leader_since = now
@@ -49,6 +49,7 @@ class MemberPosition:
         self.leader, self.leader_since = leader, now
         if leader:
             self.leader_changes += 1
+            self.term = self._raft.term
         if leader and self._raft.term != self._elected_term:
             if self._elected_term:
                 self.elections.append(now)
@@ -72,6 +73,12 @@ class MemberPosition:
     def is_leader(self) -> bool:
         """Whether this member believes that it is the leader."""
         return self.leader == self.member_id
+
+    @property
+    def leader_and_term(self) -> tuple[int, int]:
+        """The leader, or 0, and its term. ``leader`` and ``term`` follow Raft at different moments."""
+        raft = self._raft
+        return raft.lead, raft.term if raft.lead else self.term
 
     @property
     def committed_index(self) -> int:

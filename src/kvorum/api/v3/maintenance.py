@@ -108,12 +108,13 @@ class StatusService:
         """Return version, leader, Raft's indexes, sizes and errors, as this member knows them."""
         parse(StatusRequest, body)
         position, quota, cluster = self.position, self.writes.quota, self.cluster
+        leader, term = position.leader_and_term
         response = StatusResponse(
             version=ETCD_VERSION,
-            leader=position.leader,
+            leader=leader,
             raftIndex=position.committed_index,
             raftAppliedIndex=position.applied_index,
-            raftTerm=position.term,
+            raftTerm=term,
             dbSize=quota.size_bytes,
             dbSizeInUse=quota.in_use_bytes,
             isLearner=cluster.is_learner,
@@ -123,7 +124,7 @@ class StatusService:
                 enabled=cluster.downgrade_target is not None, targetVersion=cluster.downgrade_target or ""
             ),
         )
-        if not position.leader:
+        if not leader:
             response.errors.append("etcdserver: no leader")
         response.errors.extend(
             f"memberID:{raised.memberID} alarm:{name_of(raised.alarm)}" for raised in quota.alarms.of(NONE)

@@ -133,6 +133,7 @@ class _Feed:
         self._order: Final = order
         self._last_at = 0.0
         self._state: Answer = {}
+        self._statuses: Final = StatusStates()
         self._needs_kvorum = False
         self.condition = ""
         self.task: Final = asyncio.create_task(self._run())
@@ -179,7 +180,7 @@ class _Feed:
                 if error.code != RESOURCE_EXHAUSTED or self._last_at != last_at:
                     raise
                 refusal = error.message  # the member has too many streams
-        state = _state_of(status) | {"needs_kvorum": self._needs_kvorum, "refusal": refusal}
+        state = self._statuses.state_of(status) | {"needs_kvorum": self._needs_kvorum, "refusal": refusal}
         self._add_state(self._order.now(), state)
         return ""
 
@@ -213,12 +214,26 @@ class _Feed:
         self._order.add(self._last_at, member=id_text(self._found.member.id), **fields)
 
 
-def _state_of(status: Status) -> Answer:
-    """Return what a status says about Raft. It does not say whether a member is a candidate."""
-    return {
-        "role": "leader" if status.is_leader else "follower" if status.leader_id else "leaderless",
-        "term": status.raft_term,
-        "leader": id_text(status.leader_id),
-        "committed": status.raft_index,
-        "applied": status.raft_applied_index,
-    }
+@final
+class StatusStates:
+    """Reads Raft's state from the statuses of one member. They do not say whether it is a candidate.
+
+    etcd reports the term of its last applied entry, so a new leader appears with its predecessor's term at
+    first. Such a leader is left out until its own term is known.
+    """
+
+    def __init__(self) -> None:
+        self._term = self._leader = 0
+
+    def state_of(self, status: Status) -> Answer:
+        """Return what the next status says."""
+        if status.raft_term != self._term or not self._leader:
+            self._term, self._leader = status.raft_term, status.leader_id
+        leader = status.leader_id if status.leader_id == self._leader else 0
+        return {
+            "role": "leaderless" if not leader else "leader" if status.is_leader else "follower",
+            "term": status.raft_term,
+            "leader": id_text(leader),
+            "committed": status.raft_index,
+            "applied": status.raft_applied_index,
+        }
