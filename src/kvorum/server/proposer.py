@@ -105,11 +105,6 @@ class Quota:
         """The bytes of the database file that hold data."""
         return self.store.backend.size_in_use
 
-    @property
-    def is_full(self) -> bool:
-        """Whether the database has reached its limit, even if a compaction will make room."""
-        return bool(self.limit_bytes) and not self.store.backend.has_room_for(1, self.limit_bytes)
-
     def has_room_for(self, cost_bytes: int) -> bool:
         """Return whether the database may grow by ``cost_bytes``.
 

@@ -92,7 +92,7 @@ def test_puts_that_keep_their_values_take_turns(tmp_path: Path, size: int) -> No
     flags = (f"--quota-backend-bytes={QUOTA}", f"--max-request-bytes={1 << 27}")  # 64 may be proposed
     keys = [b"%d" % number for number in range(32)]
     keep = pb.TxnRequest(success=[op_put(key, b"", ignore_value=True) for key in keys])
-    flags += ("--backend-batch-limit=1",)  # the quota counts what is committed
+    flags += ("--backend-batch-interval=1h",)  # the values count before they are committed
     with running_inside(tmp_path, flags) as inside, Client(inside.endpoint) as client:
         client.txn(success=[op_put(key, bytes(size)) for key in keys])
         with RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:
@@ -100,7 +100,7 @@ def test_puts_that_keep_their_values_take_turns(tmp_path: Path, size: int) -> No
             raw.flush()
             texts = [raw.finish(call).get("grpc-message", "") for call in calls]
         assert texts[0] == ""
-        # The size that the quota sees can be a few transactions behind.
-        assert texts[20:] == [errors.ERR_NO_SPACE.message if size else ""] * 20
+        # The first one fills the quota, and only the second can be proposed before that.
+        assert texts[2:] == [errors.ERR_NO_SPACE.message if size else ""] * 38
         assert client.range(b"0").kvs[0].version == 1 + texts.count("")
         assert inside.call(lambda: inside.node.memory.waiting_calls.used) == 0

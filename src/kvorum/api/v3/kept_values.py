@@ -5,6 +5,7 @@ so it cannot count that value. Thousands of proposed puts could fill the disks o
 """
 
 from collections import deque
+from functools import partial
 from typing import Final, NamedTuple, final
 
 from kvorum import errors
@@ -12,7 +13,7 @@ from kvorum.base import limits
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.runtime.memory import Pool
 from kvorum.runtime.tasks import lanes
-from kvorum.server.propose import Done
+from kvorum.server.propose import Done, ProposeWrite
 from kvorum.server.proposer import Quota
 from kvorum.server.timed_out import TimedOutProposals, is_timeout
 from kvorum.state.apply.applier import Result
@@ -23,6 +24,15 @@ _ALLOWED_PUTS: Final = 64
 """So many may be proposed, however large values may be."""
 _PUT_BYTES: Final = 400
 """The memory of a parsed put, without its key."""
+
+
+def unless_cancelled(
+    call: UnaryCall, propose: ProposeWrite, number: int, body: bytes, done: Done, parsed: object, user: bytes
+) -> None:
+    """Propose a write that has waited, if its client still does."""
+    if call.cancelled:
+        raise errors.ERR_STOPPED  # a timeout would mean that the write may yet be applied
+    propose(number, body, done, parsed, user)
 
 
 class _Write(NamedTuple):
@@ -44,7 +54,7 @@ class _Write(NamedTuple):
 class ValueKeepingPuts:
     """Counts the puts with ``ignore_value`` that this member has proposed and not yet applied.
 
-    Invariant: while writes wait, a proposal awaits its result or ``_continue`` is scheduled.
+    Invariant: while writes wait, another awaits room or its result, or ``_continue`` is scheduled.
     """
 
     def __init__(
@@ -64,7 +74,7 @@ class ValueKeepingPuts:
         """Propose a request with this many such puts, like ``Proposer``, or let it wait."""
         write = _Write(call, puts, number, body, done, parsed, user)
         if not self._waiting and self._fits(puts):
-            self._propose_now(write)
+            self._take_turn(write, self._quota.proposer.propose)
         elif self._pool.has_room(write.memory_bytes):
             self._pool.used += write.memory_bytes
             self._waiting.append(write)
@@ -88,21 +98,26 @@ class ValueKeepingPuts:
                 raise errors.ERR_STOPPED
             if not quota.has_room_for(len(write.body)):
                 raise errors.ERR_NO_SPACE
-            # Earlier puts may have timed out, or have filled a quota for which a compaction is due.
-            if not self._fits(write.puts) or quota.is_full:
+            if not self._fits(write.puts):  # earlier puts have timed out
                 raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
-            self._propose_now(write)
+            propose: ProposeWrite = partial(unless_cancelled, write.call, quota.proposer.propose)
+            if quota.delay is not None:
+                # Earlier puts may have filled the quota. This one claims a single byte, because a write
+                # whose permission is unchecked must not cost any history.
+                propose = quota.delay(1, propose) or propose
+            self._take_turn(write, propose)
         except errors.EtcdError as error:
             errors.drop_frames(error)
             write.done(Result(0, b"", error))
         return True
 
-    def _propose_now(self, write: _Write) -> None:
+    def _take_turn(self, write: _Write, propose: ProposeWrite) -> None:
         puts, done = write.puts, write.done
 
         def applied(result: Result) -> None:
             nonlocal puts
             self._puts -= puts
+            self._quota.store.backend.count_uncommitted()
             if is_timeout(result.error):
                 self._timed_out.add(puts)
             puts = 0  # this is called again if ``done`` raises
@@ -110,5 +125,5 @@ class ValueKeepingPuts:
                 lanes().requests.later(self, self._continue)
             done(result)
 
-        self._quota.proposer.propose(write.number, write.body, applied, write.parsed, write.user)
+        propose(write.number, write.body, applied, write.parsed, write.user)
         self._puts += puts

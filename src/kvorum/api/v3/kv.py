@@ -12,7 +12,7 @@ from typing import Final, final
 from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_checks, kv_requests
-from kvorum.api.v3.kept_values import ValueKeepingPuts
+from kvorum.api.v3.kept_values import ValueKeepingPuts, unless_cancelled
 from kvorum.api.v3.range_stream import RangeStreams
 from kvorum.api.v3.reservation import Reservation
 from kvorum.api.v3.service import Methods, Propose, Reply, Responder, Writes, parse
@@ -27,7 +27,6 @@ from kvorum.proto.parsed_request import ParsedRequest
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.runtime.memory import Pool
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
-from kvorum.server.propose import Done
 from kvorum.server.reads.reader import Reader
 from kvorum.server.reads.response_size import expected_bytes
 from kvorum.server.timed_out import TimedOutProposals
@@ -158,7 +157,7 @@ class KvService:
         delay, cost = self._writes.quota.delay, request.cost_bytes
         if delay is None or delay(cost, None) is None or not self._is_permitted(call, request):
             return through
-        return delay(cost, partial(_unless_cancelled, call, through or self._writes.proposer.propose))
+        return delay(cost, partial(unless_cancelled, call, through or self._writes.proposer.propose))
 
     def _is_permitted(self, call: UnaryCall, request: PutOp | DeleteOp | TxnOp) -> bool:
         """Return whether a write may claim space. The log decides whether it is applied."""
@@ -221,14 +220,6 @@ class KvService:
         else:
             answer = partial(self._responder.answer, call, result)
             self._background_jobs.when_compacted(partial(call.run_deferred, answer))
-
-
-def _unless_cancelled(
-    call: UnaryCall, propose: Propose, number: int, body: bytes, done: Done, parsed: object, user: bytes
-) -> None:
-    if call.cancelled:
-        raise errors.ERR_TIMEOUT
-    propose(number, body, done, parsed, user)
 
 
 @final

@@ -14,11 +14,10 @@ from kvorum.runtime.callbacks import call_back
 from kvorum.server.node import Node
 from kvorum.server.propose import Done, ProposeWrite
 from kvorum.state.apply.applier import Result
+from kvorum.state.apply.operations import TxnOp
 from kvorum.telemetry.logging import Logger
 
 _POLL_SECONDS: Final = 0.01
-_CALL_BYTES: Final = 2048
-"""About the memory of a waiting call, without its request."""
 
 
 class _Write(NamedTuple):
@@ -38,7 +37,8 @@ class WaitingWrites:
         self._wake_compactor: Final = wake_compactor
         self._log: Final = log
         self._writes: Final[deque[_Write]] = deque()
-        self._memory_bytes = 0
+        self._pool: Final = node.memory.waiting_calls
+        """If these writes filled the pool of proposals instead, it would refuse the compaction."""
         self._is_polling = False
 
     @property
@@ -69,13 +69,17 @@ class WaitingWrites:
         parsed: object,
         user: bytes,
     ) -> None:
-        if self._memory_bytes > limits.MAX_QUOTA_WAITING_BYTES:
+        memory_bytes = limits.WAITING_CALL_BYTES + 2 * len(body)  # the request is kept in both forms
+        if isinstance(parsed, TxnOp):
+            memory_bytes += parsed.memory_bytes
+        # One write always waits, because its size tells the compactor how much room to make.
+        if self._writes and not self._pool.has_room(memory_bytes):
             raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
-        timers, memory_bytes = self._node.timers, len(body) + _CALL_BYTES
+        timers = self._node.timers
         proposal = partial(propose, number, body, done, parsed, user)
         deadline = timers.time() + limits.QUOTA_WAIT_SECONDS
         self._writes.append(_Write(cost, memory_bytes, deadline, proposal, done))
-        self._memory_bytes += memory_bytes
+        self._pool.used += memory_bytes
         if not self._is_polling:
             self._is_polling = True
             timers.call_later(0, self._poll)
@@ -104,7 +108,7 @@ class WaitingWrites:
 
     def _take(self) -> _Write:
         write = self._writes.popleft()
-        self._memory_bytes -= write.memory_bytes
+        self._pool.used -= write.memory_bytes
         return write
 
     def _refuse(self, write: _Write, error: errors.EtcdError) -> None:

@@ -671,11 +671,15 @@ class Backend:
 
     def has_room_for(self, cost_bytes: int, quota_bytes: int) -> bool:
         """Return whether ``cost_bytes`` more fit into a quota. Uncommitted changes may be left out."""
-        if self.size + cost_bytes < quota_bytes:
+        if not self._in_use and self.size + cost_bytes < quota_bytes:
             return True
-        if not self._in_use:
+        if self._in_use <= 0:
             self._in_use = self.quota_used_bytes
         return self._in_use + cost_bytes < quota_bytes
+
+    def count_uncommitted(self) -> None:
+        """Make ``has_room_for`` measure again, so that it includes all changes until now."""
+        self._in_use = -1
 
 
 # --- long readers ------------------------------------------------------------------------------------------
