@@ -78,15 +78,36 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} applies entries too slowly."
 
-      - alert: KvorumDatabaseAlmostFull
+      - alert: KvorumLiveDataHigh
+        expr: kvorum_problem{job=~"kvorum.*", kind="quota-live-data"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Live data is filling the quota of {{ $labels.instance }}; kvorumctl doctor names the largest prefix."
+
+      - alert: KvorumQuotaUseHigh
         # Members of earlier releases have only the second metric.
         expr: |
           (kvorum_quota_used_bytes{job=~"kvorum.*"} or etcd_mvcc_db_total_size_in_use_in_bytes{job=~"kvorum.*"})
           / (etcd_server_quota_backend_bytes{job=~"kvorum.*"} > 0) > 0.8
+          unless on (job, instance) kvorum_problem{job=~"kvorum.*", kind="quota-live-data"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Keys and their history take more than 80 % of the quota of {{ $labels.instance }}; run kvorumctl du."
+
+      - alert: KvorumDatabaseAlmostFull
+        # Without the label kind, the alert continues when one condition takes over from another.
+        expr: |
+          max without (kind) (
+            (kvorum_quota_used_bytes{job=~"kvorum.*"} or etcd_mvcc_db_total_size_in_use_in_bytes{job=~"kvorum.*"})
+            / (etcd_server_quota_backend_bytes{job=~"kvorum.*"} > 0) > 0.95
+            or kvorum_problem{job=~"kvorum.*", kind="quota-live-data-critical"} == 1
+            or kvorum_quota_alarm{job=~"kvorum.*"} == 1)
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} uses more than 80 % of its quota."
+          summary: "{{ $labels.instance }} refuses writes because of the quota, or is about to; run kvorumctl doctor."
 
       - alert: KvorumArchiveBehind
         expr: min by (job) (kvorum_archive_lag_seconds{job=~"kvorum.*"}) > 60
@@ -173,7 +194,8 @@ groups:
       - alert: KvorumProblem
         expr: |
           kvorum_problem{job=~"kvorum.*", kind!~"damage|members-differ|scrub-overdue|join|repair|repair-limit|history|directory",
-            kind!~"certificate-expiry|certificate-expiry-imminent|client-certificate-expiry"} == 1
+            kind!~"certificate-expiry|certificate-expiry-imminent|client-certificate-expiry",
+            kind!~"quota-live-data|quota-live-data-critical"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:

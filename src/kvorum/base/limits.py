@@ -391,7 +391,7 @@ AUTO_DEFRAG_QUOTA_SHARE: Final = 0.1
 AUTO_DEFRAG_REST_SECONDS: Final = 3600.0
 """Time between two defragmentations. A file that regrows after each compaction is not copied each time."""
 NEAR_QUOTA_START_SHARE: Final = 0.75
-"""The use of the quota at which ``--auto-compaction-near-quota`` compacts: before the alerts at 80%."""
+"""The use of the quota at which ``--auto-compaction-near-quota`` compacts: before the warning at 80%."""
 NEAR_QUOTA_TARGET_SHARE: Final = 0.6
 """The use of the quota after such a compaction, if the live data allows."""
 NEAR_QUOTA_KEPT_SHARE: Final = 0.25
@@ -400,10 +400,12 @@ NEAR_QUOTA_GAIN_SHARE: Final = 0.05
 """The least share of the quota that is worth a compaction."""
 NEAR_QUOTA_BACK_OFF_SHARE: Final = 0.9
 """Live data that ends these compactions: so little history would fit that watchers had to list repeatedly."""
+LIVE_DATA_WARNING_SHARE: Final = 0.65
+"""Live data that is a problem. With less, these compactions keep the use below the warning at 80%."""
+LIVE_DATA_CRITICAL_SHARE: Final = 0.85
+"""Live data that is urgent, as they are about to end. With less, they keep the use below the page at 95%."""
 QUOTA_WAIT_SECONDS: Final = 7.0
 """How long a write waits for such a compaction: as long as the default timeout of a request."""
-MAX_QUOTA_WAITING_BYTES: Final = 64 * 1024 * 1024
-"""The memory of the writes that wait for it. Further ones are refused as too many requests."""
 NOSPACE_FREE_SHARE: Final = 0.2
 """Share of the quota that must be free to end the NOSPACE alarm, so that the next writes do not raise it."""
 NOSPACE_RETURN_SECONDS: Final = 60.0

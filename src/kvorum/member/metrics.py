@@ -19,6 +19,7 @@ from kvorum.proto.inspect_pb2 import DurationCounts, Sample
 from kvorum.server.driver import Driver
 from kvorum.server.node import Node
 from kvorum.server.position import WRONG_DATA
+from kvorum.state.apply.alarms import NOSPACE
 from kvorum.storage.v2.stats import EXPIRE_COUNT
 from kvorum.telemetry.logging import hex_id
 from kvorum.telemetry.metrics import (
@@ -153,6 +154,7 @@ def bind_metrics(
     for name in ("etcd_mvcc_db_total_size_in_bytes", "etcd_debugging_mvcc_db_total_size_in_bytes"):
         bind(name, lambda: store.backend.size)
     bind("etcd_mvcc_db_total_size_in_use_in_bytes", lambda: store.backend.size_in_use)
+    bind("kvorum_quota_alarm", lambda: int(node.alarms.is_raised(NOSPACE)))
     bind("kvorum_quota_used_bytes", lambda: store.backend.quota_used_bytes)
     bind("etcd_mvcc_db_open_read_transactions", lambda: len(store.backend.snapshots))
     bind("etcd_mvcc_put_total", lambda: store.puts)

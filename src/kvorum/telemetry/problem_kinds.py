@@ -180,10 +180,14 @@ KINDS: Final = {
         "The member cannot compact although its quota is near",
         f"{_RETRIES} Until it succeeds, the history grows toward the quota.",
     ),
-    "quota-live-data": _urgent(
+    "quota-live-data": Kind(
         "Live data is filling the quota, and compaction cannot free it",
-        "Delete keys, which kvorumctl du helps to find, or raise --quota-backend-bytes on each member."
-        " Otherwise the cluster will refuse writes, until the live data is below 80% of the quota.",
+        "Delete keys, which kvorumctl du helps to find, or raise --quota-backend-bytes on each member.",
+    ),
+    "quota-live-data-critical": _urgent(
+        "Live data has nearly filled the quota, so writes are in danger",
+        "Delete keys or raise the quota until the live data takes less than 80% of it. At 90%, compaction"
+        " near the quota ends, and the cluster refuses writes as soon as history has filled the rest.",
     ),
     "rate-limits": _urgent(
         "The file of --rate-limits is invalid",

@@ -6,7 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from kvorum import errors
+from kvorum.base import limits
 from kvorum.client import Client, PermissionDeniedError
+from kvorum.diagnosis.limits import QUOTA_ACTION_SHARE, QUOTA_WARNING_SHARE
 from kvorum.server.near_quota.compactor import bytes_to_free
 from tests.archive.support import archiving, restored_hash, wait_archived
 from tests.support import process
@@ -54,6 +56,38 @@ def overwrite_until_refused(client):
 )
 def test_only_as_much_history_is_discarded_as_helps(used, history, needed, has_alarm, freed):
     assert bytes_to_free(100, used, history, needed, has_alarm=has_alarm) == pytest.approx(freed)
+
+
+@pytest.mark.parametrize(
+    ("problem_share", "alert_share"),
+    [
+        (limits.LIVE_DATA_WARNING_SHARE, QUOTA_WARNING_SHARE),
+        (limits.LIVE_DATA_CRITICAL_SHARE, QUOTA_ACTION_SHARE),
+    ],
+)
+def test_the_use_stays_below_each_alert_until_a_problem_explains_it(problem_share, alert_share):
+    used = round(1000 * alert_share) - 10
+    for live in range(round(1000 * problem_share) + 1):
+        assert bytes_to_free(1000, used, used - live, 0, has_alarm=False), live
+
+
+@pytest.mark.long
+def test_growing_live_data_is_a_warning_before_it_is_critical(start_member, connect):
+    member = start_member(process.kvorum(), flags=FLAGS)
+    client = connect(member)
+
+    def problems():
+        kinds = ("quota-live-data", "quota-live-data-critical")
+        return [metric(member.url, f'kvorum_problem{{kind="{kind}"}}') for kind in kinds]
+
+    client.put(b"first", PERCENT * 66)
+    member.wait_log("quota-live-data")
+    assert problems() == [1, 0]
+    client.put(b"second", PERCENT * 20)
+    wait_until(lambda: problems() == [1, 1], "both problems")
+    client.delete(b"second")
+    wait_until(lambda: problems() == [1, 0], "only the warning")
+    assert not metric(member.url, "kvorum_quota_alarm")
 
 
 @pytest.mark.slow
@@ -121,6 +155,7 @@ def test_live_keys_are_reported_and_deleting_them_ends_the_alarm(start_member, c
     assert "the largest prefix is /app/dumps/," in member.wait_log("quota-live-data")
     client.put(b"busy", b"still accepted")
     overwrite_until_refused(client)
+    assert metric(member.url, "kvorum_quota_alarm")
     assert client.get(b"/app/users/0", revision=2) == PERCENT, "nothing was compacted"
     client.delete(b"/app/dumps/", b"/app/dumps0")
     member.wait_log("disarmed the NOSPACE alarm")

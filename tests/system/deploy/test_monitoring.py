@@ -36,7 +36,8 @@ SERIES = {
     "etcd_server_proposals_committed_total": ("3000+9", "3000+9"),
     "etcd_server_proposals_applied_total": ("2990+9", "0+9"),
     "etcd_mvcc_db_total_size_in_use_in_bytes": ("120+0", "120+0"),
-    "kvorum_quota_used_bytes": ("70+0", "90+0"),
+    "kvorum_quota_used_bytes": ("70+0", "96+0"),
+    'kvorum_problem kind="quota-live-data",instance="other"': ("0+0", "1+0"),
     "etcd_server_quota_backend_bytes": ("100+0", "100+0"),
     'kvorum_memory_pool_used_bytes pool="responses"': ("70+0", "95+0"),
     'kvorum_memory_pool_limit_bytes pool="responses"': ("100+0", "100+0"),
@@ -108,7 +109,20 @@ DAMAGED = {
     "kvorum_problem damage": "1x15",
     "kvorum_problem repair": "1x15",
 }
+QUOTA = {"etcd_server_quota_backend_bytes": "100x15"}
+LIVE = QUOTA | {"kvorum_problem quota-live-data": "1x15"}
 STORIES = [
+    (QUOTA | {"kvorum_quota_used_bytes": "70 70 99 70x12"}, LEADING, []),
+    (QUOTA | {"kvorum_quota_used_bytes": "89x15"}, LEADING, ["QuotaUseHigh"]),
+    (QUOTA | {"kvorum_quota_used_bytes": "70x11 99x3"}, LEADING, ["QuotaUseHigh"]),
+    (QUOTA | {"kvorum_quota_used_bytes": "96x15"}, LEADING, ["QuotaUseHigh", "DatabaseAlmostFull"]),
+    (LIVE | {"kvorum_quota_used_bytes": "94x15"}, LEADING, ["LiveDataHigh"]),
+    (
+        LIVE | {"kvorum_problem quota-live-data-critical": "1x15"},
+        LEADING,
+        ["LiveDataHigh", "DatabaseAlmostFull"],
+    ),
+    ({"kvorum_quota_alarm": "1x15"}, LEADING, ["DatabaseAlmostFull"]),
     (REPAIRED, LEADING, []),
     (JOINING, LEADING, ["RepairStuck"]),
     (JOINING, {}, ["RepairStuck", "NoLeader"]),
@@ -124,7 +138,7 @@ STORIES = [
 """The series of a member and of its peer, and all alerts that fire within 15 minutes."""
 
 
-def test_a_repair_that_is_stuck_fires_an_alert_but_an_ordinary_one_does_not(tmp_path):
+def test_each_story_fires_its_alerts_and_no_others(tmp_path):
     tests = []
     for member, peer, alerts in STORIES:
         series = []
@@ -154,11 +168,33 @@ def test_the_queries_of_the_dashboard_parse(tmp_path):
     assert f"{len(TARGETS)} rules found" in promtool("check", "rules", file)
 
 
-def test_a_scrape_has_the_metrics_and_labels_of_all_queries(tmp_path):
-    with Cluster(2, auto_repair=True, archive_url=tmp_path.as_uri()) as cluster, cluster.client() as client:
+@pytest.fixture(scope="module")
+def scrape(tmp_path_factory):
+    archive = tmp_path_factory.mktemp("archive").as_uri()
+    with (
+        Cluster(2, auto_repair=True, auto_compaction_near_quota=True, archive_url=archive) as cluster,
+        cluster.client() as client,
+    ):
         client.put("key", "value")
         with urlopen(f"{cluster.endpoints[0]}/metrics", timeout=60) as response:
-            scrape = response.read().decode() + "up 1\n"  # Prometheus adds this metric, and the label job
+            return response.read().decode() + "up 1\n"  # Prometheus adds this metric, and the label job
+
+
+def test_no_panel_of_an_idle_member_has_a_series_without_data(scrape, tmp_path):
+    """The quantile of no observations is NaN, the only value that differs from itself."""
+    series = [
+        {"series": f'{name}{{job="$job",{labels}}}', "values": f"{value}x5"}
+        for name, labels, value in re.findall(r"^(\w+)(?:\{(.*)\})? (\S+)$", scrape, re.MULTILINE)
+    ]
+    queries = [target["expr"].replace("$__rate_interval", "4m") for target in TARGETS]
+    checks = [{"expr": f"({query}) != ({query})", "eval_time": "5m", "exp_samples": []} for query in queries]
+    file = tmp_path / "test.yml"
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
+    file.write_text(yaml.safe_dump({"tests": [test]}))
+    assert "SUCCESS" in promtool("test", "rules", file)
+
+
+def test_a_scrape_has_the_metrics_and_labels_of_all_queries(scrape):
     for query in (*RULES, *TARGETS):
         selectors = re.findall(r"(\w+)\{job[^,}]+([^}]*)\}", query["expr"])
         assert selectors, query

@@ -80,7 +80,7 @@ class QuotaCompactor:
 
     def start(self) -> None:
         """Begin the checks."""
-        self._node.quota.delay = self._waiting.delay
+        self._note_live(0)  # until it is measured
         self._checks = self._tasks.spawn(self._run())
 
     def stop(self) -> None:
@@ -178,13 +178,17 @@ class QuotaCompactor:
         node.quota.delay = self._waiting.delay if share < limits.NEAR_QUOTA_BACK_OFF_SHARE else None
         if self._survey is not None and not self._survey.done():
             return
+        if share < limits.LIVE_DATA_CRITICAL_SHARE - limits.NEAR_QUOTA_GAIN_SHARE:
+            node.problems.clear("quota-live-data-critical")
         if abs(share - self._surveyed_share) >= limits.NEAR_QUOTA_GAIN_SHARE:
             self._next_survey = -math.inf
-        if share < limits.NEAR_QUOTA_START_SHARE - limits.NEAR_QUOTA_GAIN_SHARE:
+        if share < limits.LIVE_DATA_WARNING_SHARE - limits.NEAR_QUOTA_GAIN_SHARE:
             node.problems.clear("quota-live-data")
-        elif share >= limits.NEAR_QUOTA_START_SHARE and node.timers.time() >= self._next_survey:
+        elif share >= limits.LIVE_DATA_WARNING_SHARE and node.timers.time() >= self._next_survey:
             self._next_survey, self._surveyed_share = node.timers.time() + _SURVEY_SECONDS, share
             self._survey = self._tasks.spawn(self._report_live(live))
+        elif share >= limits.LIVE_DATA_CRITICAL_SHARE:  # the survey has reported the cause by now
+            node.problems.report("quota-live-data-critical", f"live data takes {share:.0%} of the quota")
 
     async def _report_live(self, live: int) -> None:
         prefix, size = await largest_prefix(self._node.store, self._precision_bytes, self._wait_for_turn)

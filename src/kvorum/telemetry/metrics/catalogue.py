@@ -612,6 +612,7 @@ _METRICS: Final = (
     Metric("kvorum_problem", GAUGE, "1 while a job of the member fails; see doctor.", ("kind",), since=""),
     Metric("kvorum_history_revisions", GAUGE, "Revisions since the last compaction.", since=""),
     Metric("kvorum_history_seconds", GAUGE, "Age of the oldest uncompacted change (0 if unknown).", since=""),
+    Metric("kvorum_quota_alarm", GAUGE, "1 while the cluster has a NOSPACE alarm.", since=""),
     Metric("kvorum_quota_used_bytes", GAUGE, "Bytes of data that count towards the quota.", since=""),
     Metric(
         "kvorum_rate_limited_requests_total",
