@@ -3,6 +3,9 @@
 A snapshot has expired when two measures of its age agree. One is the wall clock. The other is a lower bound
 that no single wrong time can raise by much: the time for which the member has seen the snapshot, by its
 monotonic clock, plus at most one snapshot interval for each snapshot that had followed it by then.
+
+The same holds for ``archive prune``: one wrong time, on the machine or in a file's name, expires nothing, and
+changes before a step of a clock count as no older than the step.
 """
 
 from collections.abc import Sequence
