@@ -5,4 +5,6 @@
 
 The members are those of ``kvorum.embed``, which ends them with this process.
 The demo uses only their ordinary API.
+
+The demo process serves the console itself, so that the page "Raft" keeps working whichever member is killed.
 """
