@@ -1,4 +1,9 @@
-"""The doctor's check of the links between voters, and its correction of what a cut-off member concludes."""
+"""The doctor's check of the links between voters, and its correction of what a cut-off member concludes.
+
+A member that is cut off cannot tell that from the loss of the others, so its log may say that there is no
+quorum. ``doctor`` omits that conclusion, and the advice to rebuild the cluster, if the other members
+contradict it.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
