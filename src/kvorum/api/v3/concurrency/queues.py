@@ -11,6 +11,13 @@ call got the lock, the next client would get it, too. The conditions of the dele
 So a key that was put again, and is the oldest, stays until the client unlocks it or its lease ends.
 
 Source: etcd ``client/v3/concurrency``. Its deletions have no such conditions.
+
+Unlike in etcd, the key of a call that has ended stays in these cases:
+
+- one of two calls with the same lease ends while the other waits on the same member;
+- a waiting call ends in a cluster after something else, possibly a retry on another member, has put its key;
+- a retry ends when no older key is left, or a retried campaign fails to change its value, because the client
+  may hold the lock through its other call.
 """
 
 import asyncio
