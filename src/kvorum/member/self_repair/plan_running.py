@@ -1,4 +1,9 @@
-"""The decisions of ``planner.py`` for a member whose Raft runs: whether it stops, and what it asks for."""
+"""The decisions of ``planner.py`` for a member whose Raft runs: whether it stops, and what it asks for.
+
+To tell automatic removals from yours, members remember the last 256 of them, until they receive a snapshot
+from etcd. If a member of etcd reports the removal, a member closes its client ports at once, but exits only
+after 30 election timeouts, in which another member could say that the removal was automatic.
+"""
 
 from kvorum.member.self_repair.advice import (
     NO_FLAGS,
