@@ -1,4 +1,9 @@
-"""Decides the leader's next step for a request to join: remove an old ID, or add the new one. All is pure."""
+"""Decides the leader's next step for a request to join: remove an old ID, or add the new one. All is pure.
+
+One member joins at a time, and the others wait until it is a voter. An empty member at the old member's
+address replaces it at once if no member is connected to the old one. At another address, the old one must
+have been unreachable for 30 election timeouts.
+"""
 
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -15,6 +15,9 @@ is therefore summarized by a few *marks*, each of which holds for the entries up
 
 Marks are derived from the entries alone, so the leader may run etcd. What is unknown never counts as a
 difference.
+
+Members compare their summaries before they exchange any Raft message, and again in each election timeout, or
+in every tenth while the cluster is idle and healthy.
 """
 
 from bisect import bisect_right

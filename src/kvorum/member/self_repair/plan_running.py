@@ -3,6 +3,9 @@
 To tell automatic removals from yours, members remember the last 256 of them, until they receive a snapshot
 from etcd. If a member of etcd reports the removal, a member closes its client ports at once, but exits only
 after 30 election timeouts, in which another member could say that the removal was automatic.
+
+A member that finds damage keeps voting until the cluster can spare it, and the leader has verified its own
+files. While it follows a leader, it ignores a single peer's claim that it has lost data.
 """
 
 from kvorum.member.self_repair.advice import (

@@ -1,4 +1,25 @@
-"""The decisions of ``planner.py`` before Raft starts: whether a member uses or replaces its files."""
+"""The decisions of ``planner.py`` before Raft starts: whether a member uses or replaces its files.
+
+Two checks find an old copy of the directory:
+
+- The files are a copy. ``member/identity`` records a number that the file system gave to that very file,
+  which works on Linux with ext4, XFS and Btrfs. A copy is no damage, but it may be old, so its member does
+  not vote at once. It continues if a quorum runs without it, and has not seen more of it.
+- Another member has seen more. Members remember each other's term, vote and end of the log. If a quorum runs,
+  a member that is behind what it has had is repaired with ``--auto-repair``, and exits without it.
+
+Without a quorum, members of both kinds wait until all voters have responded. They then keep their IDs, but
+begin in a new term and vote only for a log that is as complete as the best one. The next leader therefore has
+every acknowledged write that any disk still has.
+
+A volume snapshot, a lost last write or a copy over the existing files passes the first check. Such a rollback
+is safe only if, within one election timeout of its start, the member reaches one of these:
+
+- the leader that it followed, while that one still leads;
+- a member that has seen it commit more than it has now, which takes a few election timeouts;
+- if it was the leader, a quorum without itself. It lets them elect a successor first, and may then keep its
+  ID.
+"""
 
 from collections.abc import Sequence
 from typing import Final
