@@ -1,4 +1,8 @@
-"""The decisions of ``planner.py`` for a member without data: whether it founds or joins a cluster."""
+"""The decisions of ``planner.py`` for a member without data: whether it founds or joins a cluster.
+
+The founders of a cluster do not start at the same instant, so one that has not taken part in an election
+still counts as empty. A founder that arrives after the first election joins as a replacement.
+"""
 
 from typing import Final
 
