@@ -8,6 +8,9 @@ even if very many ranges overlap. Watchers leave the cohort as soon as they are 
 events first. So they do not wait for a client that watches very many ranges. If the delivery takes long
 while other revisions wait or the queues are full, it stops. The hub then reads the revision again for the
 remaining watchers.
+
+All watchers have to catch up after such a revision. So that they are not cancelled through no fault of their
+own, a compaction waits up to 3 seconds for watchers that are catching up.
 """
 
 from bisect import bisect_left, bisect_right
