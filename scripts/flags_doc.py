@@ -8,7 +8,7 @@ from pathlib import Path
 
 from kvorum.config.feature_gates import FLAGS_OF_GATES, GATES
 from kvorum.config.flag_support import GATES_WITHOUT_EFFECT, NO_EFFECT, UNSUPPORTED
-from kvorum.config.flag_table import DOCUMENTED
+from kvorum.config.flag_table import DOCUMENTED, RENAMED_FLAGS
 from kvorum.config.flags import Flag
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "configuration.md"
@@ -22,10 +22,19 @@ def table() -> str:
         groups.setdefault(flag.group, []).append(flag)
     parts = []
     for group, flags in groups.items():
-        rows = [_row(flag) for flag in flags]
+        rows = [_row(flag) for flag in flags if not _only_adds_prefix(flag)]
         head = "| flag | default | meaning |\n|---|---|---|\n"
         parts.append(f"### {group[0].upper()}{group[1:]}\n\n{head}{''.join(rows)}")
+        if older := ",\n".join(f"`--{flag.name}`" for flag in flags if _only_adds_prefix(flag)):
+            parts.append(f"These are older names of the same flags without `experimental-`:\n{older}.\n")
     return "\n".join((*parts, _gates()))
+
+
+def _only_adds_prefix(flag: Flag) -> bool:
+    """Return whether a flag is an older name that differs from the current flag only in its prefix."""
+    name = flag.name.removeprefix("experimental-")
+    has_same_default = any(other.name == name and other.default == flag.default for other in DOCUMENTED)
+    return RENAMED_FLAGS.get(flag.name) == name and has_same_default
 
 
 def _gates() -> str:
