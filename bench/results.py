@@ -148,9 +148,7 @@ def with_headlines(readme: str, results: str) -> str:
     rows, ratios = _compared(results), costs(results)
     for label, text in {
         "- **Compiled**, after `make install`:": _standing([row.compiled for row in ratios]),
-        "- **Interpreted**, which `make run` starts until then:": _standing(
-            [row.interpreted for row in ratios]
-        ),
+        "- **Interpreted**, the default of `make run`:": _standing([row.interpreted for row in ratios]),
         "- **CPU time of a Kubernetes request**, with kubeadm's settings:": _both_builds(
             rows.get(kubernetes.KUBEADM.title)
         ),
