@@ -193,5 +193,5 @@ def test_without_a_leader(tmp_path_factory: pytest.TempPathFactory) -> None:
             for member in lost:
                 member.start(wait=False)
             cluster.wait_leader()
-            assert patient.renew(lease) == [100], "it had asked for nothing"
+            assert patient.renew(lease) == [100], "a stream without hasleader survives"
             assert read(asking).count == 0

@@ -29,7 +29,10 @@ class Callers:
         self._access: Final = access
 
     def of(self, call: CallRecord) -> Caller:
-        """Return the caller, and record it in the call. It gets the user that a later check has found."""
+        """Return the caller, and record it in the call.
+
+        Update its user if authentication has finished since it was recorded.
+        """
         caller = call.caller
         if caller is not None:
             caller = _as_user(caller, call.user or caller.user)

@@ -10,7 +10,7 @@
     <name>/.idle/<lease>                    the workers that wait: see ``idle.py``
 
 An item is free if it has no claim. Only the worker that has the claim moves an item, and one transaction
-moves both. Workers of c3410197 follow the same rule, and treat a postponed item like any other.
+moves both. Workers of earlier releases follow the same rule, and treat a postponed item like any other.
 
 A postponed item returns to its first key for each attempt, because programs use that key to recognize a
 repetition. <due> comes from the worker's clock, but only sorts the items: the lease ends the delay.
@@ -245,7 +245,7 @@ class Items:
             if free or not items.more:
                 return free, first_revision
             start = items[-1].key + b"\0"
-            limit = len(taken) + limits.QUEUE_PAGE_ITEMS  # c3410197 may have delayed thousands in place
+            limit = len(taken) + limits.QUEUE_PAGE_ITEMS  # older workers may have delayed thousands in place
 
     async def _free_postponed(self, client: "AsyncClient") -> Sequence[bytes]:
         """Return postponed items whose delay has ended.

@@ -28,8 +28,8 @@ from kvorum.errors import RESOURCE_EXHAUSTED
 async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
     """Yield the events below ``prefix`` that come ``after`` a revision. 0 is now.
 
-    A ``replay`` begins at any age, and ends instead of taking samples. It may also begin in the future,
-    unless the page ``has_events`` of it.
+    A ``replay`` may start at any revision, and ends instead of taking samples. It may even start at a
+    future revision, unless the page has already received events from it (``has_events``).
     """
     client, keys, is_replay = call.client, prefix(call.data("prefix")), call.flag("replay")
     after = call.revision("after", 0)

@@ -1,7 +1,7 @@
 """The file ``member/scrub``: the schedule, and the verdict of the last comparison.
 
-Unlike in other small files, the checksum is a field of the JSON object. Release 7c70e279 ignores a file that
-is not plain JSON, so an outvoted member would otherwise serve its data after a rollback.
+Unlike in other small files, the checksum is a field of the JSON object. The first release with a scrubber
+ignores a file that is not plain JSON, so an outvoted member would otherwise serve its data after a rollback.
 """
 
 import json
@@ -14,7 +14,7 @@ from kvorum.storage import small_files
 from kvorum.storage.wal.disk import Disk
 
 _OLD_FIELDS: Final = frozenset(("member", "due", "unchecked_since", "has_succeeded", "outvoted"))
-"""Only a file with exactly these fields, which release 7c70e279 writes, needs no checksum."""
+"""Only a file with exactly these fields, which the first release with a scrubber writes, needs no checksum."""
 
 
 class Record(NamedTuple):

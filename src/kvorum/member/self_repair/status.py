@@ -260,7 +260,10 @@ class PeerStatus:
 
 
 def _of_older_release(status: PeerStatus) -> PeerStatus:
-    """Derive the fields that 7c70e279 does not send. Of its history, only one entry's term is known."""
+    """Derive the fields that the first release with self-repair does not send.
+
+    Of such a member's history, only the term of one entry is known.
+    """
     files = {BLANK: FileState.BLANK, RETIRED: FileState.DAMAGED}.get(status.state, FileState.INTACT)
     return replace(
         status,
