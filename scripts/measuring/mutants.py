@@ -1,4 +1,4 @@
-"""Draws mutations with mutmut's operators. docs/design/coverage.md has the rules."""
+"""Draws mutations with mutmut's operators. ``mutations.py`` has the rules."""
 
 import ast
 import random

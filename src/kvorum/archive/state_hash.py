@@ -1,5 +1,7 @@
 """A hash of the state that clients have stored. It is equal on all members that have applied the same log.
 
+A restore drill is verified against it, and a restored cluster derives its ID from it.
+
 The hash has one part for each kind of data, so that a comparison can say what differs:
 
     keys      the revision, the compact revision, and HashKV of the keys with their history

@@ -66,7 +66,7 @@ SNAPSHOTS = ("--snapshot-count=50", "--bcrypt-cost=4")
 
 
 def state_in(directory):
-    """Return the items of "State that a member derives" in docs/design/replication.md that must be equal."""
+    """Return the parts of the state that must be equal."""
     with closing(Store.open(str(database_of(directory)), clock=lambda: 0.0)) as store:
         store.compact_now()
         replica = Replica(store, silent_log())

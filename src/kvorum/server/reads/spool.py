@@ -10,9 +10,10 @@ every file system can punch holes.
 
 While the disk is nearly full or fails, blocks stay in memory instead, as far as the pool of responses has
 room. A call whose room is taken by other responses gives up its blocks and waits (``NoRoomYetError``).
+Two incomplete responses therefore cannot wait for each other.
 
-Two incomplete responses therefore cannot wait for each other. A RangeStream is read completely before its
-first chunk is sent, too. That costs two more copies than in etcd, but in return no compaction can end it.
+A RangeStream is read completely before its first chunk is sent, too. That costs two more copies than in etcd,
+but in return no compaction can end it.
 
 Blocks stay in memory if the disk has less than twice its minimum free (``LOW_DISK_BYTES``, or a tenth of a
 small disk), or if a write to the file has failed within the last minute. They may take three quarters of the

@@ -19,8 +19,6 @@ client and checkers. They know the disks and what the operator has done, and use
 | ``unchecked.py`` | switches off the checkers that assume one history |
 | ``bugs.py`` | deliberate bugs that this mode must find |
 
-``docs/design/simulator.md`` says what each checker requires.
-
 ``--set operator_tasks=`` chooses among these tasks:
 
 - moved and older files: ``move``, ``old_copy``, ``roll_back``, ``roll_back_unseen``, ``restore``,

@@ -2,7 +2,7 @@
 
 It visits the states of a small cluster that a bounded number of events leads to, and calls the real planner
 in each of them. It imitates the shell, so only the simulator checks that. ``docs/design/model-checker.md``
-lists the properties, the bounds, the assumptions about the operator and all exemptions.
+has an overview and the results.
 
 | module | contents |
 |---|---|

@@ -1,4 +1,4 @@
-"""What a search covers. ``docs/design/model-checker.md`` explains each option.
+"""What a search covers. These options change the model:
 
 - ``--idle``: elections and outages happen both with and without a client's write.
 - ``--mistakes``: the operator also boots a drill's copy in a member's place, forces a copy as a test cluster,

@@ -9,11 +9,10 @@ does every replay of the log.
 The index of a member that does not answer is unknown, so it cannot be raised. That member finds an
 announcement of the others' index in the log, before the first write of a client.
 
-The announcement is a ``SYNC`` request without a time, so it has no effect in etcd and older releases. A
-member or a replay that reaches it with another index adopts the announced one if its tree is unused. A used
-tree is durably marked as incomplete instead, provided that a majority had confirmed the index. Its member
-then has no vote in comparisons and refuses v2 requests, until it has saved its own values and copied another
-tree.
+A member or a replay that reaches the announcement with another index adopts the announced one if its tree is
+unused. A used tree is durably marked as incomplete instead, provided that a majority had confirmed the index.
+Its member then has no vote in comparisons and refuses v2 requests, until it has saved its own values and
+copied another tree.
 
 An announcement is void if the tree has changed since the given entry, and the proposer then repeats it. A
 member that has loaded its tree between the two entries cannot tell, so it ignores the announcement and relies
