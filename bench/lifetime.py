@@ -131,8 +131,7 @@ class Life:
         running = [subprocess.Popen([*ctl, *flags, *words], stdout=subprocess.PIPE) for words in commands]
         for one in running:
             output, _ = one.communicate()
-            # A scrub has done all its work even if the hashes of etcd's members are not comparable yet.
-            assert not one.returncode or b"covers other compactions" in output, output
+            assert not one.returncode, output
 
     def leave_behind(self, member: process.Member) -> None:
         """Kill a follower, and write so much that it needs a snapshot."""

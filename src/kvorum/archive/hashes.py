@@ -10,10 +10,11 @@ from functools import partial
 from typing import Final, NamedTuple, final
 
 from kvorum.archive.backlog import Backlog
-from kvorum.archive.errors import DamagedError
+from kvorum.archive.errors import ArchiveError, DamagedError
 from kvorum.archive.files import TimelineFiles
 from kvorum.archive.names import HashFile, Position
 from kvorum.archive.state_hash import V2_KEYS, StateHash, hash_state
+from kvorum.errors import ERR_STOPPED, EtcdError
 from kvorum.server.node import Node
 from kvorum.storage.mvcc.backend import SnapshotExpiredError
 from kvorum.storage.mvcc.errors import BackendError
@@ -82,8 +83,14 @@ async def compute(node: Node, backlog: Backlog) -> LiveHash | None:
 
     Raises:
         EtcdError: the member stops.
+        ArchiveError: the hash had to give way too often.
     """
-    found = await node.background_jobs.hashes.run(partial(_Job, node.position.member_id, backlog))
+    try:
+        found = await node.background_jobs.hashes.run(partial(_Job, node.position.member_id, backlog))
+    except ERR_STOPPED:
+        raise
+    except EtcdError as error:
+        raise ArchiveError(error.message) from None
     if isinstance(found, Exception):
         raise found
     return found

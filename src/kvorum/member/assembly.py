@@ -120,7 +120,7 @@ class _Parts:
         self.watch_hub: Final = self._watch_hub()
         self.key_observers: Final = KeyObservers(log)
         self.background_jobs: Final = BackgroundJobs(
-            store, self.watch_hub, timers, self.ready.run_or_stop_member, log, options
+            store, self.watch_hub, timers, self.ready.run_or_stop_member, log, options, self.problems
         )
         self.proposer: Final = self._proposer()
         self.times: Final = NodeTimes(self.proposer.proposals.times.durations, timers.time, log, options)

@@ -73,7 +73,7 @@ class Member:
             FlagError: a flag has an invalid value.
             Exception: any other reason; ``process/lifecycle.py`` reports it.
         """
-        limit_jobs(self._ports.grpc.memory.total)
+        turns = limit_jobs(self._ports.grpc.memory.total)
         starting = StartingMember(self.config, self.log, self._services, self._ports)
         self.config = starting.config
         opening = self._opening = Opening(starting, self.fail, self._stay_out)
@@ -88,6 +88,7 @@ class Member:
             except BaseException:
                 parts.store.backend.forbid_commits()  # the parts may have loaded half of their state
                 raise
+            turns.waiting = self.running.node.background_jobs.precedence.waiting
             watch = DirectoryWatch(directory, self.running.node.problems)
             self._services.add("checks of the directory", stop=watch.stop)
             await self.running.start(lambda: self._ports.shutdown_clients(self._grace_seconds))

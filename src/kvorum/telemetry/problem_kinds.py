@@ -140,6 +140,10 @@ KINDS: Final = {
         " keep, stop the members of the other, and move their data directories away; kvorumctl doctor shows"
         " the steps.",
     ),
+    "job-waiting": Kind(
+        "A background job has waited for another one for ten minutes",
+        "Check the disk, the CPU, and any member that receives a snapshot. A restart ends all jobs.",
+    ),
     "join": _urgent("The member waits to join its cluster", _PLANNED),
     "jwt-keys": _urgent(
         "The changed keys of --auth-token cannot be loaded",

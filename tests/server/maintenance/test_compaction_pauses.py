@@ -11,6 +11,7 @@ from kvorum.server.options import NodeOptions
 from kvorum.state.watch.hub import WatchHub
 from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problems import Problems
 from tests.state.watch.history import MemoryHistory
 from tests.state.watch.reader import header
 
@@ -59,7 +60,7 @@ def compact(store: Store) -> Iterator[float]:
     loop = SlowLoop()
     hub = WatchHub(MemoryHistory(), 1, header, loop.time)
     options = NodeOptions(compaction_sleep_seconds=INTERVAL)
-    BackgroundJobs(store, hub, loop, lambda work: work(), Logger([]), options)
+    BackgroundJobs(store, hub, loop, lambda work: work(), Logger([]), options, Problems(Logger([])))
     return loop.pauses()
 
 

@@ -16,6 +16,7 @@ from kvorum.base.keyset import KeySet
 from kvorum.runtime import failpoint
 from kvorum.server.maintenance.background_jobs import Hashes
 from kvorum.server.maintenance.defragmentation import Defragmenter
+from kvorum.server.maintenance.precedence import Precedence
 from kvorum.storage.mvcc.backend import SnapshotExpiredError, lock_path
 from kvorum.storage.mvcc.check import check_database
 from kvorum.storage.mvcc.errors import BackendError
@@ -25,6 +26,7 @@ from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.scan import StoreReplacedError
 from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problems import Problems
 from tests.support.lanes import one_step_a_turn
 
 open_store = partial(Store.open, clock=time.monotonic, map_bytes=1 << 28, headroom_bytes=1 << 24)
@@ -235,7 +237,9 @@ def test_a_defragmentation_that_has_just_begun_ends_without_an_error(store: Stor
     prepared = prepared_aside(tmp_path / "snap")
 
     async def defragment() -> None:
-        defragmenter = Defragmenter(store, asyncio.get_running_loop(), lambda work: work(), bool, Logger([]))
+        loop, log = asyncio.get_running_loop(), Logger([])
+        precedence = Precedence(store, loop, 0, Problems(log), log)
+        defragmenter = Defragmenter(store, loop, lambda work: work(), bool, precedence, log)
         running = asyncio.create_task(defragmenter.run())
         while store.backend.changed is None:  # noqa: ASYNC110
             await asyncio.sleep(0)

@@ -361,6 +361,10 @@ def test_members_of_etcd_are_compared(form, scrub):
     assert "it runs etcd or an older release" in results[etcd.url]["failures"][0]
     client.compact(client.put(b"last", b"").header.revision, physical=True)
     assert scrub(member)[0]["result"] == "intact"
+    cluster.client(member).compact(client.delete(b"last").header.revision, physical=True)
+    member.restart()  # it forgets the hash of that compaction, unlike the others
+    cluster.wait_leader()
+    assert scrub(member)[0]["result"] == "intact"
     with lost(cluster, member, lambda client: client.put(b"account", b"amount=1000")):
         cluster.wait_leader()
         client.put(b"later", b"write")

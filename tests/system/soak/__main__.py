@@ -12,6 +12,7 @@ from pathlib import Path
 from tests.support import process
 from tests.system.soak.accidents import EVENTS
 from tests.system.soak.episodes import EPISODE_SECONDS, Plan, soak
+from tests.system.soak.jobs import JOBS, soak_jobs
 from tests.system.soak.repairs import shuffled, soak_repairs
 
 PROGRAMS = {"kvorum": process.kvorum, "etcd": process.killable_etcd, "etcd-3.4": process.etcd34}
@@ -26,16 +27,21 @@ def main(arguments: Sequence[str] | None = None) -> int:
     again = f"--minutes {options.minutes:g} --members {options.members} --seed {options.seed}"
     again += f" --only {options.only}" if options.only else ""
     again += f" --events {shlex.join(options.events)}" if options.events else ""
-    seconds = options.minutes * (60 if options.only else 30)
+    again += f" --quota-mib {options.quota_mib}"
+    seconds = options.minutes * (60 if options.only else 20)
     _say(f"{len(programs)} members; again: python -m tests.system.soak {again}")
     try:
-        if options.only != "repair":
+        if options.only in (None, "faults"):
             soak(Plan(programs, options.seed, math.ceil(seconds / EPISODE_SECONDS)), directory, _say)
-        if options.only != "faults":
+        if options.only in (None, "repair"):
             choose = random.Random(options.seed)
             events = shuffled(options.events or list(EVENTS), choose, seconds)
             (directory / "repair").mkdir()
             soak_repairs(events, choose, directory / "repair", _say, members=len(programs))
+        if options.only in (None, "jobs"):
+            (directory / "jobs").mkdir()
+            quota = options.quota_mib << 20
+            soak_jobs(JOBS, directory / "jobs", _say, quota=quota, seconds=seconds, voters=len(programs))
     except AssertionError as error:
         _say(f"{error}\nseed {options.seed}; the data of all members is in {directory}")
         return 1
@@ -57,9 +63,10 @@ def _options(arguments: Sequence[str] | None) -> argparse.Namespace:
     )
     parser.add_argument(
         "--only",
-        choices=("faults", "repair"),
-        help="only kills and pauses, or only the rounds with --auto-repair (half of the time for each)",
+        choices=("faults", "repair", "jobs"),
+        help="only kills and pauses, rounds with --auto-repair, or background jobs (all three)",
     )
+    parser.add_argument("--quota-mib", type=int, default=64, help="the quota for the background jobs (64)")
     parser.add_argument(
         "--events",
         nargs="+",
@@ -70,8 +77,8 @@ def _options(arguments: Sequence[str] | None) -> argparse.Namespace:
     options = parser.parse_args(arguments)
     kinds = options.members.split(",")
     if len(kinds) < 3 or set(kinds) != {"kvorum"}:
-        if options.only == "repair":
-            parser.error("--only repair needs three or more members, all of Kvorum")
+        if options.only in ("repair", "jobs"):
+            parser.error(f"--only {options.only} needs three or more members, all of Kvorum")
         options.only = "faults"
     return options
 

@@ -21,11 +21,10 @@ from kvorum.member.scrub.digests import NO_KEYS, PATH, Digest, Digests, NoDigest
 from kvorum.runtime.timers import pause
 from kvorum.server.maintenance.corruption import without_wrong_hashes
 from kvorum.server.maintenance.peer_hashes import NoHash, PeerHash, PeerHashes, PeerRequests
+from kvorum.server.maintenance.precedence import ATTEMPTS
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger, hex_id
 
-_ATTEMPTS: Final = 5
-"""An attempt fails if a compaction falls between the beginnings of the members' hashes."""
 _RETRY_SECONDS: Final = 0.25
 _LEAST_WAIT_SECONDS: Final = 60.0
 _SLOWER_FACTOR: Final = 100
@@ -69,12 +68,14 @@ class PeerComparison:
     async def run(self) -> Agreement:
         """Compare until a majority is equal, or until two attempts have found a difference.
 
+        An attempt fails if a hash gives way, or if a compaction falls between the beginnings of the hashes.
+
         Raises:
             DamageError: a record of this member is damaged.
         """
         suspicion: Agreement | None = None
         self._suspects = set()
-        for _ in range(_ATTEMPTS):
+        for _ in range(ATTEMPTS):
             try:
                 agreement = await self._attempt()
             except EtcdError as error:
@@ -153,8 +154,7 @@ class PeerComparison:
                     "GET", url, PATH, headers=headers, body=body, timeout_seconds=seconds
                 )
                 if answer.status == 404:
-                    hashes = PeerHashes(client, node.cluster.id, self._log, timeout_seconds=seconds)
-                    return await hashes.ask_when_applied(member, revision, node.timers)
+                    return await self._ask_for_keys(member, revision)
                 if answer.status != 200:
                     raise ValueError(answer.body[:200].decode("utf-8", "replace").strip())
                 digest = parse_digest(read_response(answer.body))
@@ -164,6 +164,20 @@ class PeerComparison:
             except (OSError, ValueError) as error:
                 reason = str(error) or "no response"
         return NoHash(member, reason)
+
+    async def _ask_for_keys(self, member: MemberInfo, revision: int) -> PeerHash | NoHash:
+        """Ask a member that has no digests.
+
+        For the revision of a compaction, etcd sends the hash from before it, which this member may not have.
+        For revision 0, it hashes its present keys.
+        """
+        node = self._node
+        hashes = PeerHashes(self._client, node.cluster.id, self._log, timeout_seconds=_REQUEST_SECONDS)
+        if revision == node.store.compact_revision and len(node.store.index):
+            (present,) = await hashes.ask([member], 0)
+            if isinstance(present, PeerHash) and present.revision == present.compact_revision == revision:
+                return present
+        return await hashes.ask_when_applied(member, revision, node.timers)
 
     async def _compare_keys(self, own: Digest, peer: PeerHash, latest_revision: int) -> _Difference | str:
         """Compare with a member that only has the hash of its keys."""

@@ -15,7 +15,10 @@ from kvorum.base import limits
 from kvorum.base.steps import Steps
 from kvorum.member.scrub.pace import Pace
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
+from kvorum.runtime.scheduler import scheduler_of
+from kvorum.runtime.tasks import checkpoint
 from kvorum.runtime.timers import pause
+from kvorum.server.maintenance.precedence import GaveWayError, Hold
 from kvorum.server.node import Node
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.backend import SnapshotExpiredError
@@ -28,8 +31,6 @@ NO_KEYS: Final = -1
 
 _CATCH_UP_SECONDS: Final = 10.0
 _STEP_RECORDS: Final = 500
-_PATIENCE_SECONDS: Final = 30.0
-"""How long a hash keeps a compaction waiting before it takes more of the member's time."""
 
 T = TypeVar("T")
 
@@ -73,6 +74,8 @@ class Digests:
         self._node: Final = node
         self._pace: Final = pace
         self._clock: Final = clock
+        self._has_given_way = False
+        """Whether the last hash had to. The next one then hurries from its start."""
         self.is_stopped = False
         """Whether the store is about to be closed."""
         self.when_suspected: Callable[[], None] = lambda: None
@@ -82,7 +85,7 @@ class Digests:
         """Return a digest of a state that has the entry at ``applied_index``, with keys up to ``revision``.
 
         Raises:
-            NoDigestError: the member lags behind, or its database was replaced or enlarged meanwhile.
+            NoDigestError: the member lags behind, its database was replaced or enlarged, or it gave way.
             DamageError: a record is damaged.
         """
         node, store = self._node, self._node.store
@@ -99,6 +102,9 @@ class Digests:
             return await self._compute(revision)
         except SnapshotExpiredError:
             raise NoDigestError("its database was enlarged or defragmented meanwhile") from None
+        except GaveWayError:
+            self._has_given_way = True
+            raise NoDigestError("it had to give way to a compaction near the quota") from None
 
     async def _compute(self, revision: int) -> Digest:
         """Hash the state of this moment. Nothing may wait before the job and the snapshot exist."""
@@ -112,39 +118,43 @@ class Digests:
         member = hex_id(node.position.member_id)
         digest = Digest(member, index, store.revision, store.compact_revision, auth_revision, None, {})
         with ExitStack() as held:
+            hold = held.enter_context(node.background_jobs.precedence.holding("a scrub"))
             has_revision = store.compact_revision <= revision <= store.revision
             job = held.enter_context(store.hash_kv_job(revision)) if has_revision else None
             with store.backend.snapshot() as view:  # it keeps free pages from reuse, so it comes first
-                hashes = await self._finish(hash_tables(view, for_archive=False), generation, None)
+                steps = hash_tables(view, for_archive=False)
+                hashes = await self._finish(steps, generation, hold, keeps_pages=True)
             hashes[USERS] += f" {is_enabled}"
             digest.tables.update((name, (version, hashes[name])) for name, version in versions.items())
             if job is None:
                 return digest
-            keys = await self._finish(_hash_keys(job), generation, digest.compact_revision)
+            keys = await self._finish(_hash_keys(job), generation, hold, keeps_pages=False)
+        self._has_given_way = False
         return digest._replace(keys=keys)
 
-    async def _finish(self, steps: Steps[T], generation: int, pinned: int | None) -> T:
-        """Run the steps. They hold the compactions after ``pinned``, or with None a read transaction."""
+    async def _finish(self, steps: Steps[T], generation: int, hold: Hold, *, keeps_pages: bool) -> T:
+        """Run the steps. ``keeps_pages`` says that they have a read transaction."""
         store, timers = self._node.store, self._node.timers
-        free_at = timers.time()
         with closing(steps):
             while True:
                 async with self._pace.turn:
                     if self.is_stopped or store.generation != generation:
                         raise NoDigestError("it is stopping, or has received a snapshot")
+                    hold.check()
                     if store.must_wait():
                         await pause(timers, limits.HASH_POLL_SECONDS)
                         continue
-                    began, started = timers.time(), self._clock()
+                    started = self._clock()
                     try:
                         next(steps)
                     except StopIteration as end:
                         result: T = end.value
                         return result
-                    if store.compact_revision == pinned:
-                        free_at = began
-                    is_urgent = pinned is None or began - free_at > _PATIENCE_SECONDS
-                    await self._pace.rest(self._clock() - started, is_urgent=is_urgent)
+                    # The hashes share the turn, so none may rest while one must hurry.
+                    if self._has_given_way or self._node.background_jobs.precedence.must_hurry:
+                        await checkpoint(scheduler_of(timers).long, self)
+                    else:
+                        await self._pace.rest(self._clock() - started, is_urgent=keeps_pages)
 
     async def answer(self, request: HttpRequest) -> HttpResponse:
         """Answer another member's request for a digest."""

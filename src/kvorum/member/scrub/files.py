@@ -1,7 +1,8 @@
 """Runs the helper process that reads a member's files, sets its pace, and judges how it has ended.
 
 While the process reads the database, the member cannot reuse the pages that it frees, so the file grows. The
-process rests less the more it has grown, and is ended before the file could fill the disk.
+process rests less the more it has grown, and is ended before the file could fill the disk. It does not rest
+while another job waits for its turn.
 """
 
 import json
@@ -124,7 +125,7 @@ class FileCheck:
                     grown = backend.size - began[0] - max(backend.size_in_use - began[1], 0)
                 if grown > allowed:
                     raise OSError(f"the database file has grown by {human_bytes(grown)} while it was read")
-                if grown < allowed / 2:
+                if grown < allowed / 2 and not process.is_turn_awaited():
                     await self._pace.rest(float(seconds), is_urgent=grown > allowed / 4)
                 with suppress(ConnectionError):  # the result says why the process has ended
                     await child.write(b".")

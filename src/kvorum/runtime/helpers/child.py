@@ -21,9 +21,9 @@ STANDARD_INPUT: Final = "-"
 NICENESS: Final = 10
 
 
-def end_with_member(clean_up: Callable[[], None] = lambda: None) -> None:
+def end_with_member(clean_up: Callable[[], None] = lambda: None, niceness: int = NICENESS) -> None:
     """Lower this process's priority. When the member ends, call ``clean_up`` and exit."""
-    lower_priority(NICENESS)
+    lower_priority(niceness)
     threading.Thread(target=_exit_at_end_of_input, args=(clean_up,), daemon=True).start()
 
 

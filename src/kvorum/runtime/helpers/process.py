@@ -6,7 +6,14 @@ import os
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext, suppress
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+    suppress,
+)
 from functools import partial
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple, final
@@ -21,8 +28,46 @@ _PIPE_BYTES: Final = 1024 * 1024
 _BUDGET_BYTES_PER_JOB: Final = 64 * 1024 * 1024
 """Each such part of the memory budget allows one job at a time. A job's process has about 20 MiB."""
 _LEAST_JOBS: Final = 2
-_turns: Final[dict[asyncio.AbstractEventLoop, tuple[asyncio.Semaphore, int]]] = {}
-"""For the loop of each member: the turns of its jobs, and their number."""
+
+
+@final
+class Turns:
+    """Limits the child processes of one member."""
+
+    def __init__(self, jobs: int) -> None:
+        self._jobs: Final = jobs
+        self._free: Final = asyncio.Semaphore(jobs)
+        self._modules: Final[list[str]] = []
+        """The jobs that run, and then those that wait."""
+        self.waiting: Callable[[str], AbstractContextManager[object]] = nullcontext
+        """Surrounds each wait, and gets its description."""
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether a job waits for its turn."""
+        return len(self._modules) > self._jobs
+
+    @asynccontextmanager
+    async def taken_for(self, module: str) -> AsyncIterator[None]:
+        """Wait for a turn, and keep it while the block runs."""
+        name = module.rpartition(".")[2]
+        description = f"the child process {name} waits for {' or '.join(self._modules[: self._jobs])}"
+        self._modules.append(name)
+        try:
+            with self.waiting(description) if self.is_awaited else nullcontext():
+                await self._free.acquire()
+            try:
+                if self._jobs == _LEAST_JOBS:  # a larger member has room, and its heap would take longer
+                    return_free_memory()
+                yield
+            finally:
+                self._free.release()
+        finally:
+            self._modules.remove(name)
+
+
+_turns: Final[dict[asyncio.AbstractEventLoop, Turns]] = {}
+"""The turns for the loop of each member."""
 
 
 class ProcessResult(NamedTuple):
@@ -80,7 +125,7 @@ async def result_of(process: ChildProcess) -> ProcessResult:
     return ProcessResult(code, line, rest, lines[-1] if lines else f"the process ended with {code}")
 
 
-def limit_jobs(budget_bytes: int) -> None:
+def limit_jobs(budget_bytes: int) -> Turns:
     """Limit the processes that the member of this loop runs at once.
 
     The smallest budget allows two, so that a scrub or a slow receiver does not hold up all other jobs.
@@ -89,7 +134,14 @@ def limit_jobs(budget_bytes: int) -> None:
         if loop.is_closed():
             _turns.pop(loop, None)
     jobs = max(_LEAST_JOBS, budget_bytes // _BUDGET_BYTES_PER_JOB)
-    _turns[asyncio.get_running_loop()] = asyncio.Semaphore(jobs), jobs
+    turns = _turns[asyncio.get_running_loop()] = Turns(jobs)
+    return turns
+
+
+def is_turn_awaited() -> bool:
+    """Return whether a job of this loop's member waits until a process ends."""
+    turns = _turns.get(asyncio.get_running_loop())
+    return turns is not None and turns.is_awaited
 
 
 @asynccontextmanager
@@ -97,12 +149,10 @@ async def start(
     module: str, arguments: Sequence[str], pass_fds: Sequence[int]
 ) -> AsyncIterator[ChildProcess]:
     """Do the same as ``start_now`` when ``limit_jobs`` allows it. The block must not start another job."""
-    turn, jobs = _turns.get(asyncio.get_running_loop(), (None, 0))
-    async with turn or nullcontext():
-        if jobs == _LEAST_JOBS:  # a larger member has room, and its heap would take longer
-            return_free_memory()
-        async with start_now(module, arguments, pass_fds) as process:
-            yield process
+    turns = _turns.get(asyncio.get_running_loop())
+    turn = nullcontext() if turns is None else turns.taken_for(module)
+    async with turn, start_now(module, arguments, pass_fds) as process:
+        yield process
 
 
 def start_now(

@@ -1,12 +1,15 @@
 """Background jobs on the store: hashes, compactions, defragmentation and reads of many keys.
 
-Each job runs in short slices, so that the loop serves other requests in between.
+Each job runs in short slices, so that the loop serves other requests in between. ``precedence.py`` says
+which one goes first.
 """
 
 from collections import deque
 from collections.abc import Callable
+from contextlib import closing, nullcontext
 from datetime import timedelta
 from functools import partial
+from math import inf
 from typing import Final, Protocol, TypeVar, final
 
 from kvorum.base import limits
@@ -18,6 +21,7 @@ from kvorum.runtime.tasks import checkpoint
 from kvorum.runtime.timers import Timers, pause
 from kvorum.server.fair_lock import FairLock
 from kvorum.server.maintenance.defragmentation import Defragmenter, database_sizes
+from kvorum.server.maintenance.precedence import Precedence, until_finished
 from kvorum.server.options import NodeOptions
 from kvorum.server.reads.long_reads import LongReads
 from kvorum.state.watch.hub import WatchHub
@@ -27,6 +31,7 @@ from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, Store
 from kvorum.storage.mvcc.syncs import MAX_UNSYNCED_FOR_COMPACTION
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Histogram, histogram
+from kvorum.telemetry.problems import Problems
 
 COMPACTION_SECONDS_PER_PUT: Final = 0.0001
 """A slice of a compaction takes this long for each put since the last one. Removing a revision takes a
@@ -59,9 +64,8 @@ class Job(Protocol[R_co]):
 class Hashes:
     """Computes the hashes of one member's store for clients and members, one at a time.
 
-    HashKV blocks compaction while it runs (``storage/mvcc/hash.py``). Overlapping hashes would block it
-    forever, so the next hash only begins once compaction is complete. A hash stops when the requesting task
-    is cancelled.
+    A hash of the keys holds back later compactions, and fails with an EtcdError if it has to give way to them
+    too often. A hash stops when the requesting task is cancelled.
 
     Args:
         run_or_stop_member: runs a part of the member's work, and stops the member if that fails.
@@ -74,7 +78,9 @@ class Hashes:
         timers: Timers,
         run_or_stop_member: Callable[[Callable[[], None]], None],
         is_stopped: Callable[[], bool],
+        precedence: Precedence,
     ) -> None:
+        self._precedence: Final = precedence
         self._store: Final = store
         self._timers: Final = timers
         self._run_or_stop_member: Final = run_or_stop_member
@@ -127,26 +133,29 @@ class Hashes:
         *,
         after_compactions: bool = False,
     ) -> R:
-        async with self._lock.held_for(client):
-            # Nothing can be committed while an entry is applied in steps.
-            while (
-                self._store.must_wait() or (after_compactions and self._store.compacting)
-            ) and not self._is_stopped():
-                if after_compactions:
-                    self._store.check_can_compact()
-                await pause(self._timers, limits.HASH_POLL_SECONDS)
-            if self._is_stopped():
-                raise ERR_STOPPED
-            began = self._timers.time()
-            job = begin()
-            try:
-                while not self._step(job):
-                    await checkpoint(scheduler_of(self._timers).long, self)
-                if seconds is not None:
-                    seconds.observe(self._timers.time() - began)
-                return job.result
-            finally:
-                job.close()
+        async def attempt(_number: int) -> R:
+            async with self._lock.held_for(client):
+                # Nothing can be committed while an entry is applied in steps.
+                while (
+                    self._store.must_wait() or (after_compactions and self._store.compacting)
+                ) and not self._is_stopped():
+                    if after_compactions:
+                        self._store.check_can_compact()
+                    await pause(self._timers, limits.HASH_POLL_SECONDS)
+                if self._is_stopped():
+                    raise ERR_STOPPED
+                began = self._timers.time()
+                holding = nullcontext() if after_compactions else self._precedence.holding("a hash")
+                with holding as hold, closing(begin()) as job:
+                    while not self._step(job):
+                        await checkpoint(scheduler_of(self._timers).long, self)
+                        if hold is not None:
+                            hold.check()
+                    if seconds is not None:
+                        seconds.observe(self._timers.time() - began)
+                    return job.result
+
+        return await until_finished(attempt)
 
     def _step(self, job: Job[R]) -> bool:
         """Run one step. Returns True when complete. Raises ERR_STOPPED, also if the disk has failed."""
@@ -230,6 +239,7 @@ class BackgroundJobs:
         run_or_stop_member: Callable[[Callable[[], None]], None],
         log: Logger,
         options: NodeOptions,
+        problems: Problems,
     ) -> None:
         self._store: Final = store
         self._hub: Final = hub
@@ -241,8 +251,11 @@ class BackgroundJobs:
         """The longest time between two slices of a compaction."""
         self.is_throttled = True
         """Whether compactions make that pause. It is not needed before the member serves."""
-        self.hashes: Final = Hashes(store, timers, run_or_stop_member, lambda: self._stopped)
-        self.defragmenter: Final = Defragmenter(store, timers, run_or_stop_member, lambda: self._stopped, log)
+        self.precedence: Final = Precedence(store, timers, options.quota_bytes, problems, log)
+        self.hashes: Final = Hashes(store, timers, run_or_stop_member, lambda: self._stopped, self.precedence)
+        self.defragmenter: Final = Defragmenter(
+            store, timers, run_or_stop_member, lambda: self._stopped, self.precedence, log
+        )
         self._compaction_waiters: Final[deque[tuple[int, Callable[[], None]]]] = deque()
         """Callbacks, each with the revision of the compaction for which it waits."""
         self._puts = 0
@@ -287,6 +300,7 @@ class BackgroundJobs:
         store, waiters = self._store, self._compaction_waiters
         work = store.compaction_work
         done = self._compact_slice()
+        self.precedence.after_slice()
         if done:
             self._compacting = False
         else:
@@ -309,7 +323,7 @@ class BackgroundJobs:
         """Return the seconds to wait after a slice that has handled ``work`` changes.
 
         etcd pauses once for each batch, and a slice is mostly a part of a batch. So an idle member makes only
-        that part of the pause.
+        that part of the pause, and so does an urgent compaction.
         """
         store = self._store
         before, self._operations = self._operations, store.ranges + store.puts + store.deletes
@@ -318,7 +332,7 @@ class BackgroundJobs:
         if not self.is_throttled:
             return 0.0
         batch = self._compaction_batch or limits.COMPACTION_BATCH
-        if self._operations == before and 0 < work < batch:
+        if (self._operations == before or self.precedence.is_urgent) and 0 < work < batch:
             return self._pause_seconds * work / batch
         return self._pause_seconds
 
@@ -328,7 +342,8 @@ class BackgroundJobs:
         to_keep_up = (store.puts - self._puts) * COMPACTION_SECONDS_PER_PUT
         self._puts = store.puts
         lane = scheduler_of(self._timers).maintenance
-        end = min(clock() + max(COMPACTION_SLICE_SECONDS, to_keep_up), lane.end())
+        seconds = inf if self.precedence.is_urgent else max(COMPACTION_SLICE_SECONDS, to_keep_up)
+        end = min(clock() + seconds, lane.end())
         while not self._waits_for_watchers() and not self._waits_for_syncs():
             finished = store.finished_compact_revision
             done = self.compaction_times.run(store, clock, end - clock(), self._compaction_batch)

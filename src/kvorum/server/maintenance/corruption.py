@@ -14,6 +14,7 @@ same revision. ``storage/mvcc/hash.py`` lists the other exceptions, and `_WRONG_
 that report a wrong hash. Source: etcd ``server/etcdserver/corrupt.go``.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, final
 
@@ -31,6 +32,7 @@ from kvorum.server.maintenance.peer_hashes import (
     PeerHashes,
     PeerRequests,
 )
+from kvorum.server.maintenance.precedence import ATTEMPTS
 from kvorum.server.node import Node
 from kvorum.server.versions.cluster_version import Version, ask_versions, parse_version
 from kvorum.state import request_numbers
@@ -48,6 +50,8 @@ _WRONG_HASHES: Final = (Version(3, 5, 5), Version(3, 5, 10))
 (etcd issue 15919)."""
 _LASTING_FAILURES: Final = 2
 """So many incomplete checks in a row are a problem. A single one may meet a restart."""
+_SLOWER_FACTOR: Final = 10
+"""How much longer than the leader a member may take for its hash, which may wait for other hashes."""
 WHOLE_CLUSTER: Final = 0
 """The member ID of the alarm if there is no majority with equal data."""
 
@@ -207,9 +211,7 @@ class CorruptionChecks:
             EtcdError: there is no leader, or the member stops.
         """
         log = self._log
-        own = await self._hash()
-        others = self._cluster.others()
-        asked = await self._peers.ask(others, own.hash_revision)
+        own, asked = await self._hash_everywhere()
         answers = [peer for peer in asked if isinstance(peer, PeerHash)]
         await self._linearizable_read()
         # This member has now applied everything that the others had applied when they answered.
@@ -235,12 +237,34 @@ class CorruptionChecks:
         if different:
             comparable = [peer for peer in answers if peer.compact_revision == own.compact_revision]
             hashes = {self._position.member_id: own.hash} | {peer.member.id: peer.hash for peer in comparable}
-            found = find_corrupt(hashes, len(others) + 1)
+            found = find_corrupt(hashes, len(asked) + 1)
             corrupt += [different[0].member.id] if found == [WHOLE_CLUSTER] else found
         for member_id in dict.fromkeys(corrupt):
             self._raise_alarm(member_id)
         log.info("finished peer corruption check", {"number-of-peers-checked": len(answers)})
         return [peer for peer in asked if isinstance(peer, NoHash)]
+
+    async def _hash_everywhere(self) -> tuple[HashKvResult, list[PeerHash | NoHash]]:
+        """Return the hashes of all members. Begin again if a compaction has come between them."""
+        timers = self._timers
+        for _ in range(ATTEMPTS):
+            began = timers.time()
+            own = await self._hash()
+            seconds = self._timeout.seconds + _SLOWER_FACTOR * (timers.time() - began)
+            peers = PeerHashes(self._client, self._cluster.id, self._log, timeout_seconds=seconds)
+            asked = await asyncio.gather(
+                *(peers.ask_when_applied(one, own.hash_revision, timers) for one in self._cluster.others())
+            )
+            late = [peer for peer in asked if self._has_compacted_since(own, peer)]
+            if not late:
+                break
+        reason = "a compaction has come between the hashes at each attempt"
+        return own, [NoHash(peer.member, reason) if peer in late else peer for peer in asked]
+
+    def _has_compacted_since(self, own: HashKvResult, peer: PeerHash | NoHash) -> bool:
+        if isinstance(peer, NoHash):
+            return peer.reason == COMPACTED and own.compact_revision < self._store.compact_revision
+        return own.compact_revision < peer.compact_revision <= self._store.compact_revision
 
     def _is_ahead(self, peer: PeerHash) -> bool:
         """Return whether a follower had revisions or compactions that this leader does not have even now."""

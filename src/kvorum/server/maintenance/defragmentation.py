@@ -18,9 +18,10 @@ from kvorum.base.golang import human_bytes
 from kvorum.errors import ERR_STOPPED, UNKNOWN, EtcdError
 from kvorum.runtime import failpoint
 from kvorum.runtime.helpers import process
-from kvorum.runtime.helpers.child import DATABASE_DAMAGED
+from kvorum.runtime.helpers.child import DATABASE_DAMAGED, NICENESS
 from kvorum.runtime.scheduler import Lane, scheduler_of
 from kvorum.runtime.timers import Timers, pause
+from kvorum.server.maintenance.precedence import Hold, Precedence, until_finished
 from kvorum.storage.mvcc.backend import Backend
 from kvorum.storage.mvcc.defragment import AT_ONCE, Change, DatabaseCopy, Defragmentation, ReplacedError
 from kvorum.storage.mvcc.errors import BackendError, fault_in
@@ -84,8 +85,10 @@ class Defragmenter:
         timers: Timers,
         run_or_stop_member: Callable[[Callable[[], None]], None],
         is_stopped: Callable[[], bool],
+        precedence: Precedence,
         log: Logger,
     ) -> None:
+        self._precedence: Final = precedence
         self._store: Final = store
         self._timers: Final = timers
         self._run_or_stop_member: Final = run_or_stop_member
@@ -105,7 +108,8 @@ class Defragmenter:
         """Return when the database is defragmented.
 
         Raises:
-            EtcdError: ERR_STOPPED, or UNKNOWN if the disk is full or fails. The old database is still used.
+            EtcdError: ERR_STOPPED, or UNKNOWN if the disk is full or fails, or if it had to give way too
+                often. The old database is still used.
         """
         if self._running is None:
             self._running = asyncio.get_running_loop().create_task(self._report())
@@ -134,8 +138,10 @@ class Defragmenter:
         before = backend.size
         self._log.info("defragmenting", {"path": backend.path, **database_sizes(backend)})
         try:
-            await self._defragment()
+            await until_finished(self._defragment)
         except EtcdError as error:
+            if not self._is_stopped():
+                self._log.warn("failed to defragment", error=error)
             return error
         except ReplacedError:  # the new contents came from another member, in a new file
             return None
@@ -150,44 +156,69 @@ class Defragmenter:
         )
         return None
 
-    async def _defragment(self) -> None:
+    async def _defragment(self, earlier_attempts: int) -> None:
         store = self._store
-        while store.compacting or store.must_wait() or store.backend.restarted_readers:
-            store.check_can_compact()
-            self._check_running()
-            await pause(self._timers, limits.HASH_POLL_SECONDS)
+        with self._precedence.waiting("a defragmentation waits for compactions, a hash or a snapshot"):
+            while store.compacting or store.must_wait() or store.backend.restarted_readers:
+                store.check_can_compact()
+                self._check_running()
+                await pause(self._timers, limits.HASH_POLL_SECONDS)
         self._check_running()
         with room_for_copy(os.path.dirname(store.backend.path), store.backend.size_in_use):
-            await self._replace_by_copy()
+            # A process cannot raise its priority later, so only a new attempt can hurry.
+            await self._replace_by_copy(0 if earlier_attempts else NICENESS)
 
-    async def _replace_by_copy(self) -> None:
+    async def _replace_by_copy(self, niceness: int) -> None:
         store = self._store
         directory = tempfile.mkdtemp(prefix=TEMPORARY_PREFIX, dir=os.path.dirname(store.backend.path))
         thread = ThreadPoolExecutor(1, "kvorum-defragment")
         self._run_or_stop_member(store.commit)
         work = Defragmentation(store)
         try:
-            await self._copy(work, os.path.join(directory, "db"), thread)
+            with self._precedence.holding("a defragmentation") as hold:
+                path = os.path.join(directory, "db")
+                await self._copy(work, hold, path, niceness)
+                await self._catch_up(work, hold, path, thread)
         finally:
             work.close()
             await asyncio.get_running_loop().run_in_executor(thread, shutil.rmtree, directory, True)
             thread.shutdown(wait=False)
 
-    async def _copy(self, work: Defragmentation, path: str, thread: ThreadPoolExecutor) -> None:
-        backend, loop = self._store.backend, asyncio.get_running_loop()
+    async def _copy(self, work: Defragmentation, hold: Hold, path: str, niceness: int) -> None:
+        """Let a process copy the committed state."""
+        backend = self._store.backend
         if failpoint.enabled:
             failpoint.hit_or_fail("defragOpenFileError")
             failpoint.hit("defragBeforeCopy")
             failpoint.hit_or_fail("defragdbFail")
         numbers = (backend.map_bytes, *FileIdentity.of(backend.path))
-        done = await process.run(
-            "kvorum.storage.snapshot.compact_copy", [backend.path, *map(str, numbers), path]
-        )
+        arguments = [backend.path, *map(str, numbers), path, str(niceness)]
+
+        def let_go() -> None:
+            work.close()  # at once, because a process that waits for the disk ends late
+            copying.reschedule(0)
+
+        try:
+            async with asyncio.timeout(None) as copying:
+                hold.let_go = let_go
+                done = await process.run("kvorum.storage.snapshot.compact_copy", arguments)
+        except TimeoutError:
+            hold.check()
+            raise
+        finally:
+            hold.let_go = work.close
+        hold.check()
         work.check_not_replaced()
         if done.code == DATABASE_DAMAGED:
             raise backend.file.damaged(fault_in(done.error))
         if done.code:
             raise OSError(done.error)
+
+    async def _catch_up(
+        self, work: Defragmentation, hold: Hold, path: str, thread: ThreadPoolExecutor
+    ) -> None:
+        """Write the later changes to the copy, and put it in place."""
+        backend, loop = self._store.backend, asyncio.get_running_loop()
         copy = await loop.run_in_executor(thread, DatabaseCopy, path, backend, work.last_revision)
         taken: list[Change] = []
         try:
@@ -195,15 +226,17 @@ class Defragmenter:
                 if number:
                     await loop.run_in_executor(thread, copy.resume)
                     await loop.run_in_executor(thread, copy.write, taken)
-                await self._write_changes(work, copy, thread)
+                await self._write_changes(work, hold, copy, thread)
                 await loop.run_in_executor(thread, copy.commit)
                 await loop.run_in_executor(thread, copy.suspend)
-                await self._until_unpaused()
+                await self._until_unpaused(hold)
                 taken = work.take()
                 if not work.waiting:
                     break
+            hold.let_go = lambda: None  # finishing is now the fastest way
             await self._replace(work, copy, taken)
         finally:
+            work.close()  # compactions need not wait until a large file is freed
             await loop.run_in_executor(thread, copy.backend.abandon)
 
     async def _replace(self, work: Defragmentation, copy: DatabaseCopy, taken: list[Change]) -> None:
@@ -226,12 +259,12 @@ class Defragmenter:
             store.backend.holds -= 1
 
     async def _write_changes(
-        self, work: Defragmentation, copy: DatabaseCopy, thread: ThreadPoolExecutor
+        self, work: Defragmentation, hold: Hold, copy: DatabaseCopy, thread: ThreadPoolExecutor
     ) -> None:
         """Write changes to the copy, until one trip to the thread has had all of them."""
         lane = scheduler_of(self._timers).maintenance
         while True:
-            await self._until_unpaused()
+            await self._until_unpaused(hold)
             changes = work.take()
             while work.waiting and lane.admits(self):
                 changes += work.take()
@@ -240,12 +273,13 @@ class Defragmenter:
             if is_last:
                 return
 
-    async def _until_unpaused(self) -> None:
-        """Wait until no log entry is partly applied. Raises ERR_STOPPED."""
+    async def _until_unpaused(self, hold: Hold) -> None:
+        """Wait until no log entry is partly applied. Raises ERR_STOPPED or GaveWayError."""
         self._check_running()
         while self._store.must_wait():
             await pause(self._timers, limits.HASH_POLL_SECONDS)
             self._check_running()
+        hold.check()
 
     def _check_running(self) -> None:
         if self._is_stopped():

@@ -127,7 +127,7 @@ def _parse(member: MemberInfo, body: bytes, revision: int) -> PeerHash:
     """
     fields = read_response(body)
     try:
-        if fields.get("hash_revision", revision) != revision:
+        if revision and fields.get("hash_revision", revision) != revision:
             raise ValueError(f"a hash of revision {fields['hash_revision']}, not {revision}")
         header = fields.get("header") or {}
         numbers = (fields.get("hash", 0), fields.get("compact_revision", 0), header.get("revision", 0))

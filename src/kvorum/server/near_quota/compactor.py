@@ -123,6 +123,8 @@ class QuotaCompactor:
         has_alarm = self._note_alarm(used)
         store.check_can_compact()
         if store.compacting:  # the size is about to fall
+            if needed or has_alarm:
+                node.background_jobs.precedence.make_urgent()
             return
         if used + needed < quota * _MEASURE_SHARE:
             self._note_live(used)

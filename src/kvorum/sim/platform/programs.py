@@ -46,7 +46,7 @@ def _export(main: Callable[[Sequence[str]], int], arguments: Sequence[str]) -> i
 
 
 def _compact(arguments: Sequence[str]) -> int:
-    path, map_bytes, _data, _lock, target = arguments
+    path, map_bytes, _data, _lock, target = arguments[:5]
     with _readable(path) as (copy, identity):
         return compact_copy.main((copy, map_bytes, *identity, target))
 

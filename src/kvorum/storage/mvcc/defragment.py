@@ -118,6 +118,7 @@ class Defragmentation:
         Raises:
             ReplacedError: a snapshot has been installed.
         """
+        assert self._is_open, "no compaction has run, and all changes were recorded"
         self.check_not_replaced()
         backend = self._store.backend
         taken: list[Change] = []

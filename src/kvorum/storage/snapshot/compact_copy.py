@@ -6,7 +6,7 @@ Run it as ``python -m kvorum.storage.snapshot.compact_copy``.
 import sys
 from collections.abc import Sequence
 
-from kvorum.runtime.helpers.child import DATABASE_DAMAGED, end_as_damaged, end_with_member
+from kvorum.runtime.helpers.child import DATABASE_DAMAGED, NICENESS, end_as_damaged, end_with_member
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.crash import explain_crashes
@@ -17,6 +17,7 @@ def main(argv: Sequence[str]) -> int:
     """Copy a database. Errors go to standard error.
 
     The arguments are ``<database> <map bytes> <inode of the database> <inode of its lock> <file to create>``.
+    The niceness of the process may follow.
     """
     path, target = argv[0], argv[4]
     map_bytes, data, lock = map(int, argv[1:4])
@@ -30,6 +31,6 @@ def main(argv: Sequence[str]) -> int:
 
 
 if __name__ == "__main__":
-    end_with_member()
+    end_with_member(niceness=int(sys.argv[6]) if sys.argv[6:] else NICENESS)
     explain_crashes(sys.argv[1], end_as_damaged)
     sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,179 @@
+"""The rule between a member's background jobs: work that a client waits for goes first.
+
+1. A job for which another one waits *hurries*: it no longer rests.
+2. A job *gives way* if writes need the compaction that it holds back: it drops its work, and begins again.
+3. Neither is a problem. But a job fails once it has given way ``ATTEMPTS`` times, and whoever has started it
+   reports that. A very long wait is the problem ``job-waiting``.
+
+These jobs can make others wait:
+
+- A hash of the keys (scrub, corruption check, HashKV, archive) and a defragmentation hold back compactions.
+  They do so under a ``Hold``.
+- Long reads, RangeStream among them, and watchers that catch up hold back compactions, too. They are the work
+  of clients, so they never give way. A read does not wait for its client, and watchers get a few seconds.
+- A compaction holds back a defragmentation, Hash, and writes that find the quota full.
+- A reader that a defragmentation has made begin again holds back the next defragmentation.
+- Hashes take turns, and so do the exports for one kind of receiver. Only the scrub's hashes rest.
+- The child processes of scrubs, backups, defragmentations and snapshots are limited in number. The scrub's
+  process rests, and that of a member's snapshot follows its receiver. A backup is sent from a complete file.
+
+These processes and the hashes of whole tables also keep a read transaction open. It makes the file grow, but
+holds back nothing, because the quota does not count free pages.
+"""
+
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
+from math import inf
+from typing import Final, TypeVar, final
+
+from kvorum.errors import UNKNOWN, EtcdError
+from kvorum.runtime.timers import Timers
+from kvorum.storage.mvcc.store import Store
+from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problems import Problems
+
+ATTEMPTS: Final = 5
+"""How often a job begins. If it never fits between two compactions, more attempts would only add load."""
+GRACE_SECONDS: Final = 2.0
+"""How long jobs may still hold an urgent compaction, so that short ones finish under any load. It leaves the
+compaction most of ``QUOTA_WAIT_SECONDS``."""
+LONG_WAIT_SECONDS: Final = 600.0
+"""A wait that is a problem. A job that hurries reads the largest database in less time."""
+
+_PROBLEM: Final = "job-waiting"
+
+T = TypeVar("T")
+
+
+class GaveWayError(Exception):
+    """The job must drop its work, because writes need a compaction."""
+
+
+@final
+class Hold:
+    """A job's claim that the compactions after ``revision`` wait."""
+
+    def __init__(self, job: str, revision: int) -> None:
+        self.job: Final = job
+        self.revision: Final = revision
+        self.must_give_way = False
+        self.let_go: Callable[[], None] = lambda: None
+        """Called when the job must give way. A job sets it if its next ``check`` may be far off."""
+
+    def check(self) -> None:
+        """Raise GaveWayError if the job must give way."""
+        if self.must_give_way:
+            raise GaveWayError
+
+
+async def until_finished(attempt: Callable[[int], Awaitable[T]]) -> T:
+    """Run a job, and again if it gives way. It gets the number of earlier attempts. Raises EtcdError."""
+    for number in range(ATTEMPTS):
+        with suppress(GaveWayError):
+            return await attempt(number)
+    raise EtcdError(
+        UNKNOWN,
+        f"gave way to a compaction {ATTEMPTS} times, because writes fill the quota faster than this job runs;"
+        " raise --quota-backend-bytes",
+    )
+
+
+@final
+class Precedence:
+    """Applies the rule on one member. The slices of a compaction drive it, so it is idle without one."""
+
+    def __init__(
+        self, store: Store, timers: Timers, quota_bytes: int, problems: Problems, log: Logger
+    ) -> None:
+        self._store: Final = store
+        self._timers: Final = timers
+        self._quota_bytes: Final = quota_bytes
+        self._problems: Final = problems
+        self._log: Final = log
+        self._holds: Final[list[Hold]] = []
+        self._finished = store.finished_compact_revision
+        """The compaction before the one that the next two fields describe."""
+        self._urgent_bytes = 0
+        self._urgent_since = inf
+        self._waits: Final[dict[object, tuple[float, str]]] = {}
+        """When each wait becomes a problem, and its description, oldest first."""
+        self._has_timer = False
+
+    @contextmanager
+    def holding(self, job: str) -> Iterator[Hold]:
+        """Put a job under the rule while it holds back the compactions that are requested from now on."""
+        hold = Hold(job, self._store.compact_revision)
+        self._holds.append(hold)
+        try:
+            yield hold
+        finally:
+            self._holds.remove(hold)
+            self._end_wait(hold)
+
+    @property
+    def must_hurry(self) -> bool:
+        """Whether a compaction waits for a job."""
+        return any(hold in self._waits for hold in self._holds)
+
+    @property
+    def is_urgent(self) -> bool:
+        """Whether writes need the oldest compaction, which then hurries as well.
+
+        They do once they have used half of the room that was free at its start. The other half is for the
+        time of the compaction itself, which reads all keys before it frees anything.
+        """
+        return self._urgent_since < inf
+
+    def make_urgent(self) -> None:
+        """Note that writes wait for the oldest compaction, or soon will."""
+        self._urgent_since = min(self._urgent_since, self._timers.time())
+
+    def after_slice(self) -> None:
+        """Apply the rule after a slice of a compaction, also if that could do nothing."""
+        store, backend, quota = self._store, self._store.backend, self._quota_bytes
+        if self._finished != store.finished_compact_revision or not store.compacting:
+            self._finished, self._urgent_bytes, self._urgent_since = store.finished_compact_revision, 0, inf
+        if not store.compacting or store.compaction_fault:
+            return
+        if 0 < quota < 2 * backend.size:
+            self._urgent_bytes = self._urgent_bytes or (backend.quota_used_bytes + quota) // 2
+            if not backend.has_room_for(0, self._urgent_bytes):
+                self.make_urgent()
+        is_overdue = self._timers.time() >= self._urgent_since + GRACE_SECONDS
+        for hold in self._holds:
+            if hold.revision < store.compact_revision and hold not in self._waits:
+                self._begin_wait(hold, f"a compaction waits for {hold.job}")
+            if is_overdue and hold.revision <= self._finished and not hold.must_give_way:
+                self._log.info("a job gives way to a compaction, because the quota is near", job=hold.job)
+                hold.must_give_way = True
+                hold.let_go()
+
+    @contextmanager
+    def waiting(self, description: str) -> Iterator[None]:
+        """Report a problem for as long as the block lasts beyond ``LONG_WAIT_SECONDS``."""
+        key = object()
+        self._begin_wait(key, description)
+        try:
+            yield
+        finally:
+            self._end_wait(key)
+
+    def _begin_wait(self, key: object, description: str) -> None:
+        self._waits[key] = self._timers.time() + LONG_WAIT_SECONDS, description
+        self._report()
+
+    def _end_wait(self, key: object) -> None:
+        if self._waits.pop(key, None):
+            self._report()
+
+    def _report(self) -> None:
+        now = self._timers.time()
+        due, description = next(iter(self._waits.values()), (inf, ""))
+        self._problems.update(_PROBLEM, description if due <= now else "")
+        if now < due < inf and not self._has_timer:
+            self._has_timer = True
+            self._timers.call_later(due - now + 1, self._wake)  # a timer may fire slightly early
+
+    def _wake(self) -> None:
+        self._has_timer = False
+        self._report()

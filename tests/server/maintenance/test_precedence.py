@@ -1,0 +1,148 @@
+"""Jobs hurry for each other, and give way to a compaction that writes need."""
+
+import asyncio
+import os
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+import pytest
+
+from kvorum.errors import EtcdError
+from kvorum.member.scrub.digests import Digests, NoDigestError
+from kvorum.member.scrub.pace import Pace
+from kvorum.runtime.helpers import process
+from kvorum.server.maintenance import precedence
+from tests.server.maintenance.test_defragmentation import defragment
+from tests.support.client import Client, op_put
+from tests.support.inside import WAIT_SECONDS, running_inside
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.long
+
+QUOTA = 2_000_000
+FLAGS = (f"--quota-backend-bytes={QUOTA}", "--auto-compaction-near-quota")
+FIRST_COPY_HANGS = """
+import os, sys
+
+if "kvorum.storage.snapshot.compact_copy" in sys.orig_argv and not os.path.exists(__file__ + ".hangs"):
+    open(__file__ + ".hangs", "w").close()
+    os.read(0, 1)
+    os._exit(1)
+"""
+
+
+@pytest.fixture
+def inside(tmp_path, monkeypatch):
+    monkeypatch.setattr(precedence, "GRACE_SECONDS", 0.0)
+    with running_inside(tmp_path / "data", FLAGS, replay=False) as inside:
+        yield inside
+
+
+@pytest.fixture
+def client(inside):
+    with Client(inside.endpoint) as client:
+        yield client
+
+
+def write_a_quota(client, puts=20):
+    for _ in range(puts):
+        client.put(b"hot", bytes(QUOTA // puts))
+
+
+def problems(inside):
+    return {one.kind: one.cause for one in inside.call(inside.node.problems.current)}
+
+
+def begin_hash(inside, coroutine):
+    running = asyncio.run_coroutine_threadsafe(coroutine, inside.loop)
+    wait_until(lambda: bool(inside.node.store.pinned_revisions))
+    return running
+
+
+class EndlessHash:
+    def __init__(self, store):
+        self.close = store.hash_kv_job().close
+
+    def step(self):
+        return False
+
+
+def test_a_defragmentation_gives_way_to_writes_and_begins_again(inside, client, tmp_path, monkeypatch):
+    (tmp_path / "sitecustomize.py").write_text(FIRST_COPY_HANGS)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+    with ThreadPoolExecutor(1) as thread:
+        defragmenting = thread.submit(defragment, client)
+        wait_until((tmp_path / "sitecustomize.py.hangs").exists)
+        write_a_quota(client)
+        defragmenting.result()
+    assert client.range(b"hot").kvs[0].version == 20
+    assert not problems(inside)
+    inside.call(inside.node.store.check_invariants)
+
+
+@pytest.mark.parametrize("puts", [20, 3], ids=["small writes", "large writes"])
+def test_a_hash_that_always_gives_way_fails_with_the_cause(inside, client, puts):
+    hashing = begin_hash(inside, inside.node.background_jobs.hashes.run(EndlessHash))
+    for _ in range(precedence.ATTEMPTS + 1):
+        write_a_quota(client, puts)
+    with pytest.raises(EtcdError, match="gave way to a compaction 5 times"):
+        hashing.result(WAIT_SECONDS)
+
+
+def test_the_hash_of_a_scrub_gives_way_to_writes(inside, client):
+    node, pace = inside.node, Pace(inside.node)
+    digests = Digests(node, pace, inside.loop.time)
+    inside.run(pace.turn.acquire())
+    hashing = begin_hash(inside, digests.of(1, 0))
+    with ThreadPoolExecutor(1) as thread:
+        writing = thread.submit(write_a_quota, client)
+        wait_until(lambda: node.background_jobs.precedence._holds[0].must_give_way)
+        inside.call(pace.turn.release)
+        writing.result()
+    with pytest.raises(NoDigestError, match="give way"):
+        hashing.result(WAIT_SECONDS)
+
+
+def test_the_hash_of_a_scrub_does_not_rest_while_a_compaction_waits(inside, client):
+    class EndlessRests:
+        turn = asyncio.Lock()
+
+        async def rest(self, *_, **__):
+            await asyncio.Future()
+
+    node, pace = inside.node, EndlessRests()
+    for first in range(0, 1200, 100):
+        revision = client.txn(success=[op_put(b"%d" % (first + n), b"") for n in range(100)]).header.revision
+    expected = client.hash_kv().hash
+    inside.run(pace.turn.acquire())
+    hashing = begin_hash(inside, Digests(node, pace, inside.loop.time).of(revision, 0))
+    client.compact(revision)
+    wait_until(lambda: inside.call(lambda: node.background_jobs.precedence.must_hurry))
+    inside.call(pace.turn.release)
+    assert hashing.result(WAIT_SECONDS).keys == expected
+
+
+def test_far_from_the_quota_a_job_keeps_its_work_and_a_long_wait_is_a_problem(inside, client):
+    jobs = inside.node.background_jobs
+    hashing = begin_hash(inside, jobs.hashes.run(EndlessHash))
+    client.compact(client.put(b"key", b"").header.revision)
+    wait_until(lambda: inside.call(lambda: jobs.precedence.must_hurry))
+    assert "job-waiting" not in problems(inside)
+    inside.skip(precedence.LONG_WAIT_SECONDS + 1)
+    assert problems(inside)["job-waiting"] == "a compaction waits for a hash"
+    hashing.cancel()
+    wait_until(lambda: not inside.node.store.compacting)
+    assert "job-waiting" not in problems(inside)
+
+
+def test_a_long_wait_for_a_child_process_is_a_problem(inside):
+    async def hang():
+        async with process._turns[inside.loop].taken_for("endless"):
+            await asyncio.Future()
+
+    with ExitStack() as jobs:
+        while not inside.call(process.is_turn_awaited):
+            jobs.callback(asyncio.run_coroutine_threadsafe(hang(), inside.loop).cancel)
+        inside.skip(precedence.LONG_WAIT_SECONDS + 1)
+        assert "waits for endless" in problems(inside)["job-waiting"]
+    wait_until(lambda: "job-waiting" not in problems(inside))
