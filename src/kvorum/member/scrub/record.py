@@ -14,7 +14,7 @@ from kvorum.storage import small_files
 from kvorum.storage.wal.disk import Disk
 
 _OLD_FIELDS: Final = frozenset(("member", "due", "unchecked_since", "has_succeeded", "outvoted"))
-"""Only a file with exactly these fields, which the first release with a scrubber writes, needs no checksum."""
+"""The fields of the first release with a scrubber. Only a file with exactly these needs no checksum."""
 
 
 class Record(NamedTuple):

@@ -23,7 +23,7 @@ disk is full or the spool has twice its limit, and then counts in that pool.
 A gRPC client that stops reading keeps its space until the call ends or the space is needed. The member drops
 the responses of reads, beginning with the one that has been idle for longest, in these cases:
 
-- The client has taken nothing for 60 s<!-- STALLED_RESPONSE_SECONDS -->, and another call lacks room, or the
+- The client has taken nothing for ``STALLED_RESPONSE_SECONDS``, and another call lacks room, or the
   disk has less than twice the minimum above free.
 - The disk has less than that minimum free. This also ends reads that make progress, if they use the file,
   because a full disk would stop the member.
