@@ -154,6 +154,8 @@ def test_a_full_disk_fails_the_commit(tmp_path: Path, clock: Clock) -> None:
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
     with pytest.raises(BackendError):
         put(store, b"lost")
+    with pytest.raises(BackendError):
+        store.table(b"new")
     store.close()
     store = Store.open(path_in(tmp_path), clock=clock)
     assert store.range(b"\0", b"\0", count_only=True).count == 1

@@ -610,6 +610,8 @@ class Backend:
 
     def _records_of(self, name: bytes) -> TableRecords:
         if name not in self.file.tables:
+            if self._failure is not None:
+                raise self._failure  # py-lmdb crashes if it opens a table in a transaction that has ended
             self.note_changes(1, 2 * self.change_bytes)
         try:
             return self.file.create(name, self._env, self.txn)
