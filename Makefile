@@ -260,7 +260,7 @@ differential: $(VENV)/.run $(VENV)/.dev ## send the same random requests to etcd
 	$(BIN)/python -m tests.system.differential
 	$(BIN)/python -m tests.system.differential_v2 --seeds 0..199
 
-soak: $(VENV)/.run $(VENV)/.dev ## ten minutes of real clusters under load, killed, paused, damaged and moved at random
+soak: $(VENV)/.run $(VENV)/.dev ## ten minutes of real clusters under load: killed, paused, damaged, moved, and with all jobs near the quota
 	$(BIN)/python -m tests.system.soak --minutes 10 $(ARGS)
 
 power-cuts: $(VENV)/.run $(VENV)/.dev ## a quarter of an hour of power cuts on real file systems (needs root, FUSE and loop devices)

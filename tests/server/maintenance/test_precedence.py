@@ -44,9 +44,13 @@ def client(inside):
         yield client
 
 
-def write_a_quota(client, puts=20):
-    for _ in range(puts):
-        client.put(b"hot", bytes(QUOTA // puts))
+def write_until_compacted(inside, client, size=QUOTA // 20):
+    """Return the number of puts. They fail if the compaction is held back."""
+    finished, puts = inside.node.store.finished_compact_revision, 0
+    while inside.node.store.finished_compact_revision == finished:
+        client.put(b"hot", bytes(size))
+        puts += 1
+    return puts
 
 
 def problems(inside):
@@ -73,18 +77,19 @@ def test_a_defragmentation_gives_way_to_writes_and_begins_again(inside, client, 
     with ThreadPoolExecutor(1) as thread:
         defragmenting = thread.submit(defragment, client)
         wait_until((tmp_path / "sitecustomize.py.hangs").exists)
-        write_a_quota(client)
+        puts = write_until_compacted(inside, client)
         defragmenting.result()
-    assert client.range(b"hot").kvs[0].version == 20
+    assert client.range(b"hot").kvs[0].version == puts
     assert not problems(inside)
     inside.call(inside.node.store.check_invariants)
 
 
-@pytest.mark.parametrize("puts", [20, 3], ids=["small writes", "large writes"])
-def test_a_hash_that_always_gives_way_fails_with_the_cause(inside, client, puts):
+@pytest.mark.parametrize("size", [QUOTA // 20, QUOTA // 3], ids=["small writes", "large writes"])
+def test_a_hash_that_always_gives_way_fails_with_the_cause(inside, client, size):
     hashing = begin_hash(inside, inside.node.background_jobs.hashes.run(EndlessHash))
-    for _ in range(precedence.ATTEMPTS + 1):
-        write_a_quota(client, puts)
+    for _ in range(precedence.ATTEMPTS):
+        wait_until(lambda: hashing.done() or bool(inside.node.store.pinned_revisions))
+        write_until_compacted(inside, client, size)
     with pytest.raises(EtcdError, match="gave way to a compaction 5 times"):
         hashing.result(WAIT_SECONDS)
 
@@ -95,7 +100,7 @@ def test_the_hash_of_a_scrub_gives_way_to_writes(inside, client):
     inside.run(pace.turn.acquire())
     hashing = begin_hash(inside, digests.of(1, 0))
     with ThreadPoolExecutor(1) as thread:
-        writing = thread.submit(write_a_quota, client)
+        writing = thread.submit(write_until_compacted, inside, client)
         wait_until(lambda: node.background_jobs.precedence._holds[0].must_give_way)
         inside.call(pace.turn.release)
         writing.result()
