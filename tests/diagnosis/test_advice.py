@@ -201,6 +201,18 @@ def test_leaked_leases_are_found_long_before_the_quota_is_full(server, start_mem
     wait_healthy(partial(doctor, at(member)), 0)
 
 
+@pytest.mark.long
+def test_much_live_data_is_one_warning_that_names_the_cause(start_member, connect, doctor):
+    flags = ["--quota-backend-bytes=1000000", "--auto-compaction-near-quota"]
+    member = start_member(process.kvorum(), flags=flags)
+    connect(member).put(b"large", bytes(820_000))
+    member.wait_log("quota-live-data")
+    found = [
+        (one["check"], one["level"]) for one in doctor(at(member))["findings"] if "quota" in one["check"]
+    ]
+    assert found == [("quota-live-data", "warning")]
+
+
 @slow
 def test_a_history_that_nothing_compacts(start_member, doctor):
     member = start_member(process.etcd37(), flags=[FAST])

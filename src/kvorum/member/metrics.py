@@ -154,8 +154,6 @@ def bind_metrics(
     for name in ("etcd_mvcc_db_total_size_in_bytes", "etcd_debugging_mvcc_db_total_size_in_bytes"):
         bind(name, lambda: store.backend.size)
     bind("etcd_mvcc_db_total_size_in_use_in_bytes", lambda: store.backend.size_in_use)
-    bind("kvorum_quota_alarm", lambda: int(node.alarms.is_raised(NOSPACE)))
-    bind("kvorum_quota_used_bytes", lambda: store.backend.quota_used_bytes)
     bind("etcd_mvcc_db_open_read_transactions", lambda: len(store.backend.snapshots))
     bind("etcd_mvcc_put_total", lambda: store.puts)
     bind("etcd_mvcc_delete_total", lambda: store.deletes)
@@ -173,7 +171,7 @@ def bind_metrics(
     _bind_leases(metrics, node)
     _bind_v2(metrics, node)
     _bind_raft(metrics, driver)
-    bind("etcd_server_quota_backend_bytes", lambda: quota_bytes)
+    _bind_quota(metrics, node, quota_bytes)
     bind("etcd_server_health_success", lambda: health.successes)
     bind("etcd_server_health_failures", lambda: health.failures)
     bind("etcd_server_healthcheck", lambda: _with_labels(health.last_result))
@@ -257,6 +255,12 @@ def _without_duration(events: Histogram) -> Histogram:
     instant = Histogram(events.bounds)
     instant.observe_many(0.0, events.count)
     return instant
+
+
+def _bind_quota(metrics: Metrics, node: Node, quota_bytes: int) -> None:
+    metrics.bind("etcd_server_quota_backend_bytes", lambda: quota_bytes)
+    metrics.bind("kvorum_quota_alarm", lambda: int(node.alarms.is_raised(NOSPACE)))
+    metrics.bind("kvorum_quota_used_bytes", lambda: node.store.backend.quota_used_bytes)
 
 
 def _bind_background_jobs(metrics: Metrics, node: Node) -> None:

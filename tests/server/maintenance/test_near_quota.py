@@ -37,7 +37,7 @@ def overwrite_until_refused(client):
     with refused_with(errors.ERR_NO_SPACE):
         for _ in range(5000):
             client.put(b"busy", PERCENT)
-    wait_until(lambda: list(client.status().errors), "the alarm")
+    wait_until(lambda: bool(client.status().errors), "the alarm")
 
 
 @pytest.mark.parametrize(

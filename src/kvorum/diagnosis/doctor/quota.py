@@ -40,6 +40,8 @@ def quota_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Tro
     others = [data for data in max(map(large_other_data, members), key=len) if data.kind != V2_KEYS]
     if others:
         evidence.append(f"Besides keys, it stores {', '.join(map(str, others))}.")
+    elif not alarmed and share < limits.QUOTA_ACTION_SHARE and _reports_live_data(full):
+        return  # that problem names the cause, and dropping the history would not help for long
     advice = (
         "The commands show what fills the space, and drop all history. If current data fills it, raise"
         " --quota-backend-bytes, or delete data and run doctor again."
@@ -125,6 +127,10 @@ def history_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[T
         "Start the members with --auto-compaction-retention=1h. To compact once:",
         [shell.ctl("compaction", str(revision - limits.KEPT_REVISIONS))],
     )
+
+
+def _reports_live_data(one: MemberFacts) -> bool:
+    return any(problem.kind == "quota-live-data" for problem in one.problems)
 
 
 def _quota_share(one: MemberFacts) -> float:
