@@ -4,7 +4,8 @@ The member keeps its member ID, its cluster ID and its log. The database is conv
 
 etcd stores the v2 tree only in its ``.snap`` files, so the tree is older than the database. The log entries
 between the two are applied to the tree. Then both have the same index, and the member replays the log from
-there as usual.
+there as usual. From 3.6 on, etcd has no v2 keys, and 3.8 writes no ``.snap`` files. So for these releases, a
+snapshot's marker in the log can take the place of its file.
 
 A directory without ``db`` is from a time before the v3 store, or from ``etcdctl backup``. Then all data comes
 from the ``.snap`` and the log. But unless the ``.snap`` is from etcd 2, the file was lost, and the
@@ -46,7 +47,7 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import BboltReader, is_bbolt_file
 from kvorum.storage.snapshot.import_bbolt import IMPORT_ERRORS, import_database
-from kvorum.storage.snapshot.schema import META, SchemaError, etcds_position
+from kvorum.storage.snapshot.schema import META, STORAGE_VERSION, SchemaError, etcds_position
 from kvorum.storage.snapshot.snap_file import Snapshotter
 from kvorum.storage.v2.dump import load_v2
 from kvorum.storage.wal import segments
@@ -115,11 +116,14 @@ def convert_if_needed(data_dir: str, wal_dir: str, log: Logger) -> None:
 def _take_over(folders: MemberFolders, log: Logger) -> None:
     log.info("taking over the data directory of an etcd member", path=str(folders.member))
     started = time.monotonic()
-    entries = folders.read_log()
+    entries = _read_log(folders)
     with replacing_database(folders) as database:
         done = _Conversion(folders, database).run(entries)
         keep_original(folders)
-        Snapshotter(str(folders.snap)).remove_newer(entries.snapshot.metadata)
+        snapshot, snapshotter = entries.snapshot, Snapshotter(str(folders.snap))
+        snapshotter.remove_newer(snapshot.metadata)
+        if not snapshot.is_empty() and folders.saved_snapshot(snapshot.metadata) is None:
+            snapshotter.save(snapshot)
     for bucket in done.left_out:
         log.warn("skipped an unknown bucket", bucket=bucket)
     log.info(
@@ -137,17 +141,33 @@ def _take_over(folders: MemberFolders, log: Logger) -> None:
     )
 
 
+def _read_log(folders: MemberFolders) -> MemberLog:
+    """Read etcd's log. Up to 3.5, only a ``.snap`` file has the v2 keys and the valid list of members."""
+    databases = [path for path in (folders.database, *folders.snap.glob("*.snap.db")) if path.exists()]
+    if databases and not any(map(_has_storage_version, databases)):
+        return folders.read_log()
+    return folders.read_log_by_markers()
+
+
+def _has_storage_version(path: Path) -> bool:
+    """Return whether a database is from etcd 3.6 or later. The conversion reports a damaged one."""
+    with suppress(BboltError), BboltReader(str(path)) as reader:
+        return STORAGE_VERSION in dict(reader.records(META))
+    return False
+
+
 def _check_wal_dir(folders: MemberFolders, log: Logger) -> None:
     """Refuse to replay an old log over a backup that was restored without ``--wal-dir``."""
     inner = MemberFolders.of(folders.member.parent, "")
     if not inner.segments() or not folders.segments() or inner.wal.samefile(folders.wal):
         return
-    with suppress(WalError):  # it is left from a move of the log
-        if inner.read_log().snapshot.metadata.index > folders.read_log().snapshot.metadata.index:
-            raise TakeoverError(
-                f"{folders.snap} belongs to the log in {inner.wal}, not to that in {folders.wal}: start"
-                " without --wal-dir, or restore again with --wal-dir"
-            )
+    for read in (MemberFolders.read_log, _read_log) if is_etcd_member(folders) else (MemberFolders.read_log,):
+        with suppress(WalError):  # it is left from a move of the log
+            if read(inner).snapshot.metadata.index > read(folders).snapshot.metadata.index:
+                raise TakeoverError(
+                    f"{folders.snap} belongs to the log in {inner.wal}, not to that in {folders.wal}: start"
+                    " without --wal-dir, or restore again with --wal-dir"
+                )
     log.warn("ignoring a second log; was a backup restored without --wal-dir?", path=str(inner.wal))
 
 
@@ -157,7 +177,7 @@ def convert(original: MemberFolders, target: MemberFolders) -> Converted:
     After an error, nothing of the target is left. Raises the same errors as ``convert_if_needed``.
     """
     with creating(target) as temporary, etcd_locks(original):
-        log = original.read_log()
+        log = _read_log(original)
         done = _Conversion(original, temporary.database).run(log)
         for segment in segments.select_segments(OsDisk(), str(original.wal), log.snapshot.metadata.index):
             copy = temporary.wal / Path(segment.path).name

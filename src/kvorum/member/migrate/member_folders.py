@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import NamedTuple, final
 
 from kvorum.proto.etcdserver_pb2 import Metadata
-from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Snapshot
+from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Snapshot, SnapshotMetadata
 from kvorum.runtime import failpoint
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage import layout
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX, InterruptedInstallError, finish_install
-from kvorum.storage.snapshot.snap_file import SnapFileError, read_snap_file
+from kvorum.storage.snapshot.snap_file import SnapFileError, read_snap_file, snap_name
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.errors import SnapshotNotFoundError
 from kvorum.storage.wal.record import WalSnapshot
@@ -98,6 +98,21 @@ class MemberFolders:
                 with suppress(SnapshotNotFoundError):
                     return self._read_after(snapshot)
         return self._read_after(EMPTY_SNAPSHOT)
+
+    def read_log_by_markers(self) -> MemberLog:
+        """Read the log as etcd 3.7 does, from its newest marker, even if that has no ``.snap`` file."""
+        for marker in sorted(valid_snapshots(str(self.wal)), key=lambda marker: marker.index, reverse=True):
+            if marker.index and marker.conf_state is not None:
+                bare = Snapshot(metadata=SnapshotMetadata(marker.conf_state, marker.index, marker.term))
+                with suppress(SnapshotNotFoundError):
+                    return self._read_after(self.saved_snapshot(bare.metadata) or bare)
+        return self.read_log()
+
+    def saved_snapshot(self, position: SnapshotMetadata) -> Snapshot | None:
+        """Return the content of a snapshot's file, or None if it is missing or damaged."""
+        with suppress(SnapFileError, FileNotFoundError):
+            return read_snap_file(str(self.snap / snap_name(position.term, position.index)))
+        return None
 
     def _read_after(self, snapshot: Snapshot) -> MemberLog:
         start = WalSnapshot(snapshot.metadata.index, snapshot.metadata.term)

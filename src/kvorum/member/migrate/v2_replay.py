@@ -32,10 +32,12 @@ from kvorum.raft.types import (
     CONF_CHANGE_ADD_NODE,
     CONF_CHANGE_REMOVE_NODE,
     CONF_CHANGE_UPDATE_NODE,
+    ConfState,
     Entry,
     Snapshot,
 )
 from kvorum.server import requests
+from kvorum.server.versions.cluster_version import OldReleaseError, check_not_older
 from kvorum.state import request_numbers
 from kvorum.state.apply.v2 import UnknownMethodError, V2Applier
 from kvorum.storage.mvcc.store import Store
@@ -90,6 +92,10 @@ class _Replay:
         self._tree_has_members: Final = snapshot.is_empty() or bool(cluster_directories(store).get("members"))
         self._final: Final = Cluster(cluster_id, member_id, store)
         """The members and removed members as the database has them."""
+        try:
+            check_not_older(self._final.version)
+        except OldReleaseError as error:
+            raise ReplayError(f"{error}: start etcd again, and downgrade the cluster first") from None
         if self._tree_has_members:
             self._reset_members()
         elif not self._final.members:
@@ -123,8 +129,20 @@ class _Replay:
         self._check_later_changes(changes)
         self._check_voters()
         self._store.term = self._term
-        if self._tree_has_members or not self._store.conf_state:
-            self._store.conf_state = encode_conf_state(self._configuration.conf_state())
+        self._store.conf_state = encode_conf_state(self._configuration.conf_state())
+
+    def _adopt_stored_configuration(self) -> None:
+        """Take the configuration from the database, since the log does not show which changes etcd refused.
+
+        After a restore, the database keeps that of the old cluster until a change succeeds.
+        """
+
+        def fits(state: ConfState) -> bool:
+            return {*state.voters, *state.learners} == set(self._final.members)
+
+        stored = decode_conf_state(self._store.conf_state)
+        if fits(stored) or not fits(self._configuration.conf_state()):
+            self._configuration = confchange.restore(stored)
 
     def _check_later_changes(self, entries: Iterable[Entry]) -> None:
         """Refuse entries after the consistent index that add or promote a member after a learner's update.
@@ -181,6 +199,9 @@ class _Replay:
                 if step.kind == CONF_CHANGE_UPDATE_NODE and self._may_be_learner(step.member_id):
                     self._updated_learners.add(step.member_id)
                 self._cluster.apply(step)
+        elif self._store.conf_state:
+            self._adopt_stored_configuration()
+            return
         self._configuration = confchange.apply(self._configuration, change.as_v2())
 
     def _may_be_learner(self, member_id: int) -> bool:
@@ -205,7 +226,8 @@ class _Replay:
         elif not self._tree_has_members:
             return
         elif number == request_numbers.CLUSTER_VERSION_SET:
-            self._cluster.set_version(ClusterVersionSetRequest.FromString(body).ver)
+            with suppress(ValueError):  # a newer version, from which the cluster was downgraded later
+                self._cluster.set_version(ClusterVersionSetRequest.FromString(body).ver)
         elif number == request_numbers.CLUSTER_MEMBER_ATTR_SET:
             request = ClusterMemberAttrSetRequest.FromString(body)
             attributes = request.member_attributes
