@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from cryptography.x509.oid import ExtensionOID as Oid
 
 from kvorum.net.tls import name_constraints
-from kvorum.net.tls.der import fields
+from kvorum.net.tls.der import content_of, fields
 from kvorum.net.tls.lazy_x509 import load_certificate
 
 SHORTEST_RSA_BITS: Final = 2048
@@ -49,6 +49,43 @@ class ChainLink:
         parts = parts[1:] if parts[0][0] == _VERSION_TAG else parts
         # Go compares names as bytes. ``cryptography`` has only decoded ones, and cannot decode Latin-1.
         _, self._signed_algorithm, self.issuer, _, self.subject, self.key_info = parts[:6]
+
+    @property
+    def serial(self) -> int:
+        """The serial number. Outside this package, ``parsed`` warns about the number 0."""
+        return self.parsed.serial_number
+
+    @cached_property
+    def is_self_signed(self) -> bool:
+        """Whether its own key has signed it. Any digest counts, as no one checks the signature of a root."""
+        if self.subject != self.issuer:
+            return False
+        with suppress(InvalidSignature, UnsupportedAlgorithm, TypeError, ValueError):
+            own, key = self.parsed, self.key
+            if not isinstance(key, rsa.RSAPublicKey):
+                digest = own.signature_hash_algorithm
+                if digest and isinstance(key, ec.EllipticCurvePublicKey):
+                    key.verify(own.signature, self._signed, ec.ECDSA(digest))
+                else:
+                    self._verify(key, digest)
+            elif own.signature_algorithm_oid == x509.SignatureAlgorithmOID.RSASSA_PSS:
+                scheme = cast("padding.PSS", own.signature_algorithm_parameters)
+                key.verify(
+                    own.signature, self._signed, scheme, own.signature_hash_algorithm or hashes.SHA256()
+                )
+            else:
+                key.recover_data_from_signature(own.signature, padding.PKCS1v15(), None)
+            return True
+        return False
+
+    def name_text(self, *, of_issuer: bool = False) -> str:
+        """Return the subject or the issuer for a message, such as ``CN=host1``."""
+        with suppress(ValueError, TypeError, KeyError):
+            return (self.parsed.issuer if of_issuer else self.parsed.subject).rfc4514_string()
+        parts = reversed(fields(self.issuer if of_issuer else self.subject))
+        return ",".join(
+            content_of(fields(one)[1]).decode("latin-1") for part in parts for one in fields(part)
+        )
 
     def extension(self, kind: type[_Extension]) -> _Extension | None:
         """Return the extension of this class, or None."""
@@ -117,8 +154,8 @@ class ChainLink:
 
     def refusal(self, now: datetime) -> str:
         """Return why the certificate cannot be in any chain, or ""."""
-        if self._defect:
-            return self._defect
+        if self.defect:
+            return self.defect
         begins, ends = self.parsed.not_valid_before_utc, self.parsed.not_valid_after_utc
         if begins <= now <= ends:
             return ""
@@ -126,7 +163,8 @@ class ChainLink:
         return f"{EXPIRED}: current time {now:%Y-%m-%dT%H:%M:%SZ} is {side} {limit:%Y-%m-%dT%H:%M:%SZ}"
 
     @cached_property
-    def _defect(self) -> str:
+    def defect(self) -> str:
+        """Why the certificate cannot be in a chain at any time, or ""."""
         if self.malformed:
             return self.malformed
         if not all(self._is_understood(one.value) for one in self.parsed.extensions if one.critical):

@@ -55,17 +55,18 @@ class Authorities:
 
     def verify_client(self, shown: Sequence[bytes]) -> list[ChainLink]:
         """Return the chain for the certificates that a client has sent. Raises SSLCertVerificationError."""
-        return self._verify(shown, ExtendedKeyUsageOID.CLIENT_AUTH)
+        return self.verify(shown, ExtendedKeyUsageOID.CLIENT_AUTH)
 
     def verify_server(self, shown: Sequence[bytes], names: Sequence[str]) -> None:
         """Check that a server's certificates prove one of the names. Raises SSLCertVerificationError."""
-        leaf = self._verify(shown, ExtendedKeyUsageOID.SERVER_AUTH)[0]
+        leaf = self.verify(shown, ExtendedKeyUsageOID.SERVER_AUTH)[0]
         dns_names, addresses = leaf.names_of(x509.DNSName), leaf.names_of(x509.IPAddress)
         mismatches = [hosts.mismatch(dns_names, addresses, name) for name in names]
         if all(mismatches):
             raise refused(mismatches[0])
 
-    def _verify(self, shown: Sequence[bytes], usage: x509.ObjectIdentifier) -> list[ChainLink]:
+    def verify(self, shown: Sequence[bytes], usage: x509.ObjectIdentifier) -> list[ChainLink]:
+        """Return a chain that allows an extended key usage. Raises SSLCertVerificationError."""
         try:
             leaf, *others = map(_shown_link, shown)
         except ValueError:

@@ -3,7 +3,9 @@
 import re
 from typing import Final
 
-_EXTENSIONS_TAG: Final = 0xA3
+SEQUENCE: Final = b"\x30"
+BIT_STRING: Final = b"\x03"
+EXTENSIONS_TAG: Final = 0xA3
 _BASIC_CONSTRAINTS: Final = bytes.fromhex("0603551d13")
 _KEY_USAGE: Final = bytes.fromhex("0603551d0f")
 _FALSE: Final = bytes.fromhex("010100")
@@ -18,9 +20,14 @@ def fields(outer: bytes) -> list[bytes]:
     while at < len(outer):
         found.append(outer[at : _span(outer, at)[1]])
         at += len(found[-1])
-    if _filled(outer, *found) != outer:
+    if filled(outer, *found) != outer:
         raise ValueError("a field has a wrong length")
     return found
+
+
+def content_of(field: bytes) -> bytes:
+    """Return a field without its header."""
+    return field[_span(field, 0)[0] :]
 
 
 def strict_copy(certificate: bytes) -> bytes:
@@ -32,11 +39,11 @@ def strict_copy(certificate: bytes) -> bytes:
     try:
         signed, *signature = fields(certificate)
         *others, tagged = fields(signed)
-        if tagged[0] != _EXTENSIONS_TAG:
+        if tagged[0] != EXTENSIONS_TAG:
             return certificate
         (extensions,) = fields(tagged)
-        tagged = _filled(tagged, _filled(extensions, *map(_strict_extension, fields(extensions))))
-        return _filled(certificate, _filled(signed, *others, tagged), *signature)
+        tagged = filled(tagged, filled(extensions, *map(_strict_extension, fields(extensions))))
+        return filled(certificate, filled(signed, *others, tagged), *signature)
     except (ValueError, IndexError):
         return certificate  # the parser names the fault
 
@@ -47,13 +54,13 @@ def _strict_extension(extension: bytes) -> bytes:
         (inner,) = fields(value)
         content = inner[2:]
         if kind == _BASIC_CONSTRAINTS and inner[1] == len(content) and _NO_AUTHORITY.fullmatch(content):
-            value = _filled(value, _filled(inner))
+            value = filled(value, filled(inner))
         elif kind == _KEY_USAGE and re.fullmatch(rb"\x03\x02\x00.|\x03\x03\x07.\x80", inner, re.DOTALL):
-            value = _filled(value, _filled(inner, bytes((0, content[1] & _WITHOUT_ENCIPHER_ONLY))))
-    return _filled(extension, kind, *([] if critical == [_FALSE] else critical), value)
+            value = filled(value, filled(inner, bytes((0, content[1] & _WITHOUT_ENCIPHER_ONLY))))
+    return filled(extension, kind, *([] if critical == [_FALSE] else critical), value)
 
 
-def _filled(field: bytes, *parts: bytes) -> bytes:
+def filled(field: bytes, *parts: bytes) -> bytes:
     """Return a field with the same tag and another content."""
     size = sum(map(len, parts))
     digits = size.to_bytes((size.bit_length() + 7) // 8, "big")

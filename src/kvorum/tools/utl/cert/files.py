@@ -1,10 +1,12 @@
 """Finds and reads certificates, keys and revocation lists, and writes files atomically."""
 
+import codecs
 import os
+import re
 import stat
 import sys
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -14,57 +16,105 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import load_der_private_key
 
 from kvorum.net.tls.chain_link import ChainLink
-from kvorum.net.tls.pem import blocks_of
+from kvorum.net.tls.pem import Block, blocks_of
 from kvorum.runtime.system.file_sync import sync_file, sync_path
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.utl.cert.signing import PrivateKey
 
 CERTIFICATE_SUFFIXES: Final = (".crt", ".cert", ".pem")
+_AMBIGUOUS_SUFFIXES: Final = (".cer", "")
+"""Such a file counts only if it has a certificate in PEM format."""
+_KINDS: Final = ("CERTIFICATE", "X509 CERTIFICATE")
+_CERTIFICATE: Final = re.compile(rb"-----BEGIN ((?:X509 )?CERTIFICATE)-----(\s*)[^-]*-----END \1-----")
+_SEARCHED_BYTES: Final = 1024 * 1024
+"""How much is read of a file whose name does not tell its content. The public CAs together take a quarter."""
 
 
-def find(path: Path, suffixes: Sequence[str]) -> list[Path]:
-    """Return a file itself, or the files with these suffixes in a directory and its direct subdirectories."""
+def find(path: Path, suffixes: Sequence[str] = ()) -> list[Path]:
+    """Return a file itself, or the files in a directory and its direct subdirectories, by any suffixes."""
     if not path.is_dir():
         return [path]
     found: list[Path] = []
     for entry in sorted(path.iterdir()):
         if not entry.name.startswith(".") and entry.name != "lost+found":
             found += sorted(entry.iterdir()) if entry.is_dir() else [entry]
-    return [file for file in found if file.suffix in suffixes and file.is_file()]
+    return [file for file in found if (not suffixes or file.suffix.lower() in suffixes) and file.is_file()]
+
+
+def _content(path: Path, expected: Sequence[str] = ()) -> bytes:
+    """Read a file. Unless it has an expected suffix, it may be large or unreadable."""
+    if path.suffix.lower() in expected:
+        return path.read_bytes()
+    with suppress(OSError), path.open("rb") as file:
+        return file.read(_SEARCHED_BYTES)
+    return b""
+
+
+def _kinds_in(path: Path) -> set[str]:
+    return {block.kind for block in blocks_of(_content(path))}
+
+
+def _certificate_files(path: Path) -> list[Path]:
+    if not path.is_dir():
+        return [path]
+    others = [file for file in find(path, _AMBIGUOUS_SUFFIXES) if _kinds_in(file).intersection(_KINDS)]
+    return sorted([*find(path, CERTIFICATE_SUFFIXES), *others])
+
+
+def report_other_files(paths: Sequence[Path]) -> None:
+    """Name the files with certificates that are left out, which may be backups or configuration files."""
+    used = {file.resolve() for path in paths for file in _certificate_files(path)}
+    for file in (
+        file for path in paths if path.is_dir() for file in find(path) if ".until-" not in file.name
+    ):
+        kinds = _kinds_in(file)
+        if kinds.intersection(_KINDS):
+            if file.resolve() not in used:
+                print(f"skipped {file}: its suffix is unknown; give its path to include it", file=sys.stderr)
+        elif "TRUSTED CERTIFICATE" in kinds or file.suffix.lower() in (".cer", ".der", ".p12", ".pfx"):
+            print(f"skipped {file}: it has no PEM block of the type CERTIFICATE", file=sys.stderr)
 
 
 def read_certificates(paths: Sequence[Path]) -> dict[Path, list[ChainLink]]:
     """Return the certificates in files and directories. Raises CtlError if a path has no certificate."""
     found = {}
     for path in paths:
-        files = {file: chain for file in find(path, CERTIFICATE_SUFFIXES) if (chain := read_chain(file))}
-        if not files:
+        if not (files := certificates_in(path)):
             raise CtlError(EXIT_ERROR, f"found no certificate in {path.absolute()}")
         found.update(files)
     return found
 
 
+def certificates_in(path: Path) -> dict[Path, list[ChainLink]]:
+    """Return the certificates in a file or directory, if there are any."""
+    return {file: chain for file in _certificate_files(path) if (chain := read_chain(file))}
+
+
 def read_chain(path: Path) -> list[ChainLink]:
-    """Return the certificates in a PEM file, which may hold only a key. Raises CtlError if it is damaged."""
+    """Return the certificates in a PEM file, which may hold only a key. Raises CtlError if it is damaged.
+
+    As in a member, a malformed root does not spoil a bundle, unless another certificate in it needs it.
+    """
     data = path.read_bytes()
     blocks = blocks_of(data)
     try:
-        chain = [ChainLink(block.der) for block in blocks if block.kind == "CERTIFICATE"]
+        chain = [ChainLink(block.der) for block in blocks if block.kind in _KINDS]
         if not blocks or len(chain) < data.splitlines().count(b"-----BEGIN CERTIFICATE-----"):
             raise ValueError("it is damaged, or not in PEM format")
-        for certificate in chain:
-            if certificate.malformed:
-                raise ValueError(certificate.malformed)
-            certificate.parsed.subject.rfc4514_string()
+        usable = [certificate for certificate in chain if not certificate.malformed]
+        needed = {certificate.issuer for certificate in usable}
+        for one in chain:
+            if one.malformed and (not usable or one.subject != one.issuer or one.subject in needed):
+                raise ValueError(one.malformed)
     except ValueError as error:
         raise CtlError(EXIT_ERROR, f"cannot read {path}: {error}") from None
-    return chain
+    return usable
 
 
 def read_keys(path: Path) -> Iterator[PrivateKey]:
     """Yield the unencrypted private keys in a file or directory."""
-    for file in find(path, (".key", ".pem")):
-        for block in blocks_of(file.read_bytes()):
+    for file in find(path):
+        for block in blocks_of(_content(file, (".key", ".pem"))):
             with suppress(ValueError, TypeError, UnsupportedAlgorithm):
                 if isinstance(key := load_der_private_key(block.der, None), PrivateKey):
                     yield key
@@ -72,13 +122,38 @@ def read_keys(path: Path) -> Iterator[PrivateKey]:
 
 def read_revocation_lists(path: Path) -> Iterator[x509.CertificateRevocationList]:
     """Yield the revocation lists in a file or directory. Raises CtlError for a damaged list."""
-    for file in find(path, (".crl", ".pem")):
-        data = file.read_bytes()
+    for file in find(path):
+        data = _content(file, (".crl", ".pem"))
         lists = [block.der for block in blocks_of(data) if block.kind == "X509 CRL"]
         try:
-            yield from map(x509.load_der_x509_crl, lists or ([data] if file.suffix == ".crl" else []))
+            yield from map(x509.load_der_x509_crl, lists or [data])
         except (ValueError, x509.InvalidVersion) as error:
-            raise CtlError(EXIT_ERROR, f"cannot read {file}: {error}") from None
+            if lists or file.suffix.lower() == ".crl":
+                raise CtlError(EXIT_ERROR, f"cannot read {file}: {error}") from None
+
+
+def substitute(path: Path, replacements: Mapping[bytes, ChainLink]) -> bytes:
+    """Return a file's content with new certificates. Its other parts, encoding and line ends stay."""
+
+    def replaced(block: Block) -> Block:
+        return Block(block.kind, replacements[block.der].der) if block.der in replacements else block
+
+    def replacement(match: re.Match[bytes]) -> bytes:
+        for block in blocks_of(match[0]):
+            if block.der in replacements:
+                return replaced(block).text.rstrip().replace(b"\n", match[2] or b"\n")
+        return match[0]
+
+    old = path.read_bytes()
+    if encoding := {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}.get(old[:2]):
+        new = (
+            _CERTIFICATE.sub(replacement, old.decode(encoding, "replace").encode()).decode().encode(encoding)
+        )
+    else:
+        new = _CERTIFICATE.sub(replacement, old)
+    if blocks_of(new) != [replaced(block) if block.kind in _KINDS else block for block in blocks_of(old)]:
+        raise CtlError(EXIT_ERROR, f"cannot renew {path}: its PEM blocks are irregular; no file was changed")
+    return new
 
 
 def create_file(path: Path, data: bytes, mode: int) -> None:

@@ -5,11 +5,14 @@ import sys
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Final
 
 from kvorum.net.tls.chain_link import ChainLink
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.cli.text_table import render
-from kvorum.tools.utl.cert.files import read_certificates
+from kvorum.tools.utl.cert.files import read_certificates, report_other_files
+
+EXTEND: Final = "extend it with kvorumutl cert renew --ca"
 
 
 def expiry(certificate: ChainLink) -> str:
@@ -19,14 +22,19 @@ def expiry(certificate: ChainLink) -> str:
 
 def subject(certificate: ChainLink) -> str:
     """Return a text such as ``CN=host1``."""
-    return certificate.parsed.subject.rfc4514_string()
+    return certificate.name_text()
 
 
-def check_ca_expiry(ca: ChainLink, issued: ChainLink) -> None:
+def check_ca_expiry(ca: ChainLink, issued: ChainLink, remedy: str = "") -> None:
     """Raise CtlError if a CA has expired, and warn if it will expire before a certificate that it issued."""
-    remedy = "extend it with kvorumutl cert renew --ca" if ca.subject == ca.issuer else "have it reissued"
+    remedy = remedy or (EXTEND if ca.is_self_signed else "have it reissued")
     if ca.parsed.not_valid_after_utc < datetime.now(UTC):
         raise CtlError(EXIT_ERROR, f"the CA {subject(ca)} expired at {expiry(ca)}; {remedy}")
+    warn_of_ca_expiry(ca, issued, remedy)
+
+
+def warn_of_ca_expiry(ca: ChainLink, issued: ChainLink, remedy: str) -> None:
+    """Warn if a CA expires before a certificate that depends on it."""
     if expiry(ca) < expiry(issued):
         problem = f"the CA {subject(ca)} expires at {expiry(ca)}, before {subject(issued)}"
         print(f"warning: {problem}; {remedy}", file=sys.stderr)
@@ -34,6 +42,7 @@ def check_ca_expiry(ca: ChainLink, issued: ChainLink) -> None:
 
 def print_list(paths: Sequence[Path], form: str) -> None:
     """Print each certificate of these files and directories, in a format of ``--write-out``."""
+    report_other_files(paths)
     found = [(path, certificate) for path, chain in read_certificates(paths).items() for certificate in chain]
     header = ("file", "expires", "status", "subject", "names")
     rows = [

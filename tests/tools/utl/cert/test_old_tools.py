@@ -1,0 +1,138 @@
+"""``cert renew`` on files as other tools have made them. OpenSSL judges the results."""
+
+import shutil
+from datetime import UTC, datetime, timedelta
+from itertools import product
+from pathlib import Path
+
+import pytest
+
+from kvorum.tools.utl.cert.files import read_chain
+from kvorum.tools.utl.cert.hierarchy import Hierarchy
+from tests.tools.utl.cert.conftest import load
+from tests.tools.utl.cert.test_files import EC, openssl
+
+CA = "basicConstraints=CA:TRUE\n"
+NO_IDENTIFIERS = "subjectKeyIdentifier=none\nauthorityKeyIdentifier=none\n"
+BY_SERIAL = "authorityKeyIdentifier=keyid,issuer:always\n"
+ROOTS = {
+    "SHA-1": ({"options": "-sha1"}, BY_SERIAL),
+    "MD5, version 1": ({"options": "-md5", "key": "rsa:2048", "extensions": ""}, BY_SERIAL),
+    "PSS": ({"options": "-sha1 -sigopt rsa_padding_mode:pss", "key": "rsa:2048"}, ""),
+    "serial 0": ({"options": "-set_serial 0", "extensions": CA + BY_SERIAL}, BY_SERIAL),
+    "long serial": ({"options": "-set_serial 0x" + "f" * 40}, BY_SERIAL),
+    "no key identifier": ({"extensions": CA + NO_IDENTIFIERS}, "2.5.29.35=DER:30:04:80:02:01:02\n"),
+    "Latin-1": ({"subject": "/O=Müller/CN=ca"}, ""),
+    "T61": ({"subject": "/CN=etcd_ca+OU=a/emailAddress=a@example.com"}, BY_SERIAL),
+}
+
+
+def make(name, issuer="", *, extensions=CA, options="", key=EC, subject=""):
+    """Write a certificate that expires in ten days, with the string types of OpenSSL 1.0."""
+    Path("../config").write_text("[req]\ndistinguished_name=name\nstring_mask=default\n[name]\n")
+    Path("../extensions").write_text(extensions)
+    request = f"-config ../config -utf8 -subj {subject or '/CN=' + name} -out ../request"
+    openssl(f"req -newkey {key} -nodes -keyout {name}.key {request}")
+    signer = f"-CA {issuer}.crt -CAkey {issuer}.key -CAcreateserial" if issuer else f"-signkey {name}.key"
+    options += " -extfile ../extensions" if extensions else ""
+    openssl(f"x509 -req -in ../request -days 10 {signer} -out {name}.crt {options}")
+
+
+def is_renewed(path):
+    soon = datetime.now(UTC) + timedelta(days=50)
+    return all(one.parsed.not_valid_after_utc > soon for one in read_chain(Path(path)))
+
+
+@pytest.mark.parametrize("kind", ROOTS)
+def test_old_and_new_files_fit_in_any_combination(cert, kind):
+    root, extensions = ROOTS[kind]
+    make("ca", **root)
+    make("app", "ca", extensions=extensions)
+    shutil.copytree(".", "../old")
+    assert not cert("renew --ca --days 100").stderr
+    assert all(map(is_renewed, ("ca.crt", "app.crt")))
+    assert not cert("create-client new").stderr + cert("list").stderr
+    for folder in (".", "../old"):
+        openssl(f"verify -CAfile {folder}/ca.crt app.crt ../old/app.crt new.crt")
+
+
+def test_a_root_that_ends_before_it_begins_is_extended(cert):
+    make("ca", options="-days -1 -set_serial 0", extensions=CA + NO_IDENTIFIERS)
+    make("app", "ca", extensions="")
+    cert("renew", refused="renew --ca")
+    cert("renew --ca")
+    openssl("verify -CAfile ca.crt app.crt")
+
+
+def test_an_intermediate_ca_is_extended_with_the_key_of_its_root(cert):
+    make("ca", options="-sha1")
+    make("middle", "ca", extensions=CA + BY_SERIAL)
+    make("app", "middle", extensions=BY_SERIAL)
+    Path("chain.pem").write_text(Path("app.crt").read_text() + Path("middle.crt").read_text())
+    shutil.copytree(".", "../old")
+    openssl("pkey -in ../old/ca.key -aes128 -passout pass:secret -out ca.key")
+    cert("renew --ca", refused="unencrypted key of its CA, CN=ca")
+    assert cert("renew --days 20").stderr.count("have it reissued") == 2
+    shutil.copy("../old/ca.key", "ca.private")
+    assert not cert("renew --ca --days 100").stderr
+    assert all(map(is_renewed, ("ca.crt", "middle.crt", "chain.pem")))
+    for root, middle in product((".", "../old"), repeat=2):
+        openssl(f"verify -CAfile {root}/ca.crt -untrusted {middle}/middle.crt app.crt ../old/app.crt")
+
+
+def test_versions_of_a_root_keep_their_serial_numbers(cert):
+    make("ca")
+    make("app", "ca", extensions=BY_SERIAL)
+    openssl("x509 -in ca.crt -signkey ca.key -set_serial 7 -days 20 -out again.crt")
+    cert("renew --ca ca.crt again.crt")
+    openssl("verify -CAfile ca.crt app.crt")
+    assert load("again.crt").serial_number == 7
+
+
+def test_the_verification_notices_a_broken_chain(cert):
+    make("ca", options="-set_serial 1")
+    make("app", "ca", extensions=BY_SERIAL)
+    openssl("x509 -in ca.crt -signkey ca.key -set_serial 7 -out serial.crt")
+    openssl("x509 -in ca.crt -signkey ca.key -set_serial 1 -subj /CN=other -out name.crt")
+    ca, app, serial, name = (read_chain(Path(f"{one}.crt"))[0] for one in ("ca", "app", "serial", "name"))
+    for wrong, reason in ((serial, "OpenSSL"), (name, "unknown authority")):
+        with pytest.raises(ValueError, match=reason):
+            Hierarchy([ca, app]).check(app, {ca.der: wrong})
+
+
+def test_each_file_is_renewed_or_named(cert):
+    make("foreign", options="-set_serial -5")
+    make("ca")
+    make("app", "ca", extensions="", subject="/CN=ca")
+    text = Path("app.crt").read_text()
+    forms = {
+        "upper.CRT": text.encode(),
+        "windows.cer": text.replace("\n", "\r\n").encode("utf-16"),
+        "no-suffix": b"Subject: M\xfcller\n" + text.encode(),
+        "label.pem": text.replace("CERTIFICATE", "X509 CERTIFICATE").encode(),
+        "foreign.crt": Path("foreign.crt").read_bytes() + Path("ca.crt").read_bytes(),
+    }
+    for name, data in (forms | {"app.crt.bak": text.encode(), "serial": b"01\n"}).items():
+        Path(name).write_bytes(data)
+    (line,) = cert("renew --ca --days 100").stderr.splitlines()
+    assert line.startswith("skipped app.crt.bak")
+    assert Path("app.crt.bak").read_text() == text
+    assert all(map(is_renewed, forms))
+    assert Path("windows.cer").read_text("utf-16") == Path("app.crt").read_text()
+    load("app.crt").verify_directly_issued_by(load("ca.crt"))
+
+
+@pytest.mark.parametrize(
+    ("root", "leaf", "cause"),
+    [
+        ({"options": "-set_serial -5"}, {}, "negative serial number"),
+        ({"key": "rsa:1024"}, {}, "1024 bits"),
+        ({}, {"key": "rsa:1024"}, "1024 bits"),
+        ({}, {"options": "-sha1"}, "insecure algorithm SHA1"),
+        ({"extensions": "basicConstraints=CA:FALSE"}, {}, "parent certificate cannot sign"),
+    ],
+)
+def test_what_a_member_refuses_fails_with_its_cause(cert, root, leaf, cause):
+    make("ca", **root)
+    make("app", "ca", extensions="", **leaf)
+    cert("renew --ca", refused=cause)
