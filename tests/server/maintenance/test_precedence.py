@@ -2,8 +2,9 @@
 
 import asyncio
 import os
+import random
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -12,6 +13,7 @@ from kvorum.member.scrub.digests import Digests, NoDigestError
 from kvorum.member.scrub.pace import Pace
 from kvorum.runtime.helpers import process
 from kvorum.server.maintenance import precedence
+from kvorum.storage.mvcc.store import Store
 from tests.server.maintenance.test_defragmentation import defragment
 from tests.support.client import Client, op_put
 from tests.support.inside import WAIT_SECONDS, running_inside
@@ -125,6 +127,30 @@ def test_the_hash_of_a_scrub_does_not_rest_while_a_compaction_waits(inside, clie
     wait_until(lambda: inside.call(lambda: node.background_jobs.precedence.must_hurry))
     inside.call(pace.turn.release)
     assert hashing.result(WAIT_SECONDS).keys == expected
+
+
+@pytest.mark.parametrize("steps", [1, 2])
+def test_a_compaction_that_gives_up_its_hash_leaves_the_same_records(tmp_path, steps):
+    def records(skips):
+        dice = random.Random(steps)
+        with closing(Store.open(str(tmp_path / f"db-{skips}"), clock=lambda: 0.0)) as store:
+            for _ in range(2):
+                store.compact_now()
+                for _ in range(2000):
+                    key = b"%d" % dice.randrange(1500)
+                    with store.write() as txn:
+                        txn.put(key, b"") if dice.random() < 0.8 else txn.delete_range(key, b"")
+                store.compact(store.revision - 100)
+            if skips:
+                for _ in range(steps):
+                    store.compaction_step(0, lambda: 0.0)
+                assert store.skip_compaction_hash()
+            store.compact_now()
+            store.check_invariants()
+            assert (store.compact_revision in store.compaction_hashes) != skips
+            return list(store.records(b""))
+
+    assert records(skips=True) == records(skips=False)
 
 
 def test_far_from_the_quota_a_job_keeps_its_work_and_a_long_wait_is_a_problem(inside, client):

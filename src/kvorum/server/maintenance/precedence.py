@@ -9,6 +9,8 @@ These jobs can make others wait:
 
 - A hash of the keys (scrub, corruption check, HashKV, archive) and a defragmentation hold back compactions.
   They do so under a ``Hold``.
+- A compaction's own hash reads all keys before anything is freed. It gives way as well, and the next
+  compaction has a hash again.
 - Long reads, RangeStream among them, and watchers that catch up hold back compactions, too. They are the work
   of clients, so they never give way. A read does not wait for its client, and watchers get a few seconds.
 - A compaction holds back a defragmentation, Hash, and writes that find the quota full.
@@ -41,6 +43,7 @@ LONG_WAIT_SECONDS: Final = 600.0
 """A wait that is a problem. A job that hurries reads the largest database in less time."""
 
 _PROBLEM: Final = "job-waiting"
+_GIVES_WAY: Final = "a job gives way to a compaction, because the quota is near"
 
 T = TypeVar("T")
 
@@ -120,7 +123,7 @@ class Precedence:
         """Whether writes need the oldest compaction, which then hurries as well.
 
         They do once they have used half of the room that was free at its start. The other half is for the
-        time of the compaction itself, which reads all keys before it frees anything.
+        time that the compaction itself takes.
         """
         return self._urgent_since < inf
 
@@ -140,11 +143,13 @@ class Precedence:
             if not backend.has_room_for(0, self._urgent_bytes):
                 self.make_urgent()
         is_overdue = self._timers.time() >= self._urgent_since + GRACE_SECONDS
+        if is_overdue and store.skip_compaction_hash():
+            self._log.info(_GIVES_WAY, job="the compaction's hash")
         for hold in self._holds:
             if hold.revision < store.compact_revision and hold not in self._waits:
                 self._begin_wait(hold, f"a compaction waits for {hold.job}")
             if is_overdue and hold.revision <= self._finished and not hold.must_give_way:
-                self._log.info("a job gives way to a compaction, because the quota is near", job=hold.job)
+                self._log.info(_GIVES_WAY, job=hold.job)
                 hold.must_give_way = True
                 hold.let_go()
 

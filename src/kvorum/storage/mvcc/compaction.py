@@ -145,6 +145,17 @@ class Compaction:
             if left <= 0 or clock() >= until:
                 return self._scanned and not self._found
 
+    def skip_hash(self) -> bool:
+        """Continue without a hash, if that saves reading old records. Returns whether it does.
+
+        A key has at most one record from before the last compaction. So its revisions are still deleted
+        oldest first, whether the scan has visited that record or not.
+        """
+        if self._pass.position >= self._recent:
+            return False
+        self._hasher, self._pass.position = None, self._recent
+        return True
+
     def _keep_hash(self, hasher: KeyHasher) -> None:
         assert self.previous is not None, "there is a hasher only if the last compaction was complete"
         hashes = self._store.compaction_hashes

@@ -584,6 +584,10 @@ class Store:
                 job.on_done()
         return not self._compactions
 
+    def skip_compaction_hash(self) -> bool:
+        """Let the running compaction free its space sooner. Returns whether it has given up its hash."""
+        return bool(self._compactions) and self._compactions[0].skip_hash()
+
     def check_can_compact(self) -> None:
         """Raise DamagedDatabaseError if the pending compactions will never end."""
         if self.compaction_fault:
