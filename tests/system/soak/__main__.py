@@ -40,8 +40,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
             soak_repairs(events, choose, directory / "repair", _say, members=len(programs))
         if options.only in (None, "jobs"):
             (directory / "jobs").mkdir()
-            quota = options.quota_mib << 20
-            soak_jobs(JOBS, directory / "jobs", _say, quota=quota, seconds=seconds, voters=len(programs))
+            quota, voters = options.quota_mib << 20, len(programs) - 1  # the last one keeps joining
+            soak_jobs(JOBS, directory / "jobs", _say, quota=quota, seconds=seconds, voters=voters)
     except AssertionError as error:
         _say(f"{error}\nseed {options.seed}; the data of all members is in {directory}")
         return 1
