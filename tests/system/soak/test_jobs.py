@@ -1,4 +1,7 @@
-"""Each pair of background jobs, under writes near the quota."""
+"""Each pair of background jobs, under writes near the quota.
+
+CI runs the pairs with a compaction on one member, in ``tests/server/maintenance/test_precedence.py``.
+"""
 
 from itertools import combinations
 
@@ -7,10 +10,6 @@ import pytest
 from tests.system.soak.jobs import JOBS, soak_jobs
 
 pytestmark = pytest.mark.long
-
-
-def test_a_defragmentation_and_a_backup_on_a_single_member(tmp_path):
-    soak_jobs(("defragmentation", "backup"), tmp_path, print, quota=2 << 20, voters=1)
 
 
 @pytest.mark.slow
