@@ -217,7 +217,9 @@ def test_a_client_gets_no_hash_of_another_revision(store, tmp_path, revision, mo
     prepared = prepared_aside(tmp_path / "snap")
 
     async def ask() -> int:
-        hashes = Hashes(store, asyncio.get_running_loop(), lambda work: work(), lambda: False)
+        loop, log = asyncio.get_running_loop(), Logger([])
+        precedence = Precedence(store, loop, 0, Problems(log), log)
+        hashes = Hashes(store, loop, lambda work: work(), lambda: False, precedence)
         asked = asyncio.create_task(hashes.hash_kv(revision))
         await asyncio.sleep(0)
         store.install(prepared)

@@ -212,7 +212,7 @@ class PeerComparison:
             if len(voters.intersection(members)) > max(len(voters) // 2, 1):
                 if USERS not in parts and other_users.intersection(members):
                     parts += (USERS,)
-                # After a rollback, release 7c70e279 looks for the parts after ", in the ".
+                # After a rollback, an earlier release looks for the parts after ", in the ".
                 wrong = f"its data differs from that of {names}, which agree, in the {' and '.join(parts)}"
                 return Agreement(len(equal) - 1, outvoted=wrong, parts=parts)
             texts.append(f"the data of {names} differs from this member's in the {' and '.join(parts)}")

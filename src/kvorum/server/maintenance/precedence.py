@@ -2,7 +2,7 @@
 
 1. A job for which another one waits *hurries*: it no longer rests.
 2. A job *gives way* if writes need the compaction that it holds back: it drops its work, and begins again.
-3. Neither is a problem. But a job fails once it has given way ``ATTEMPTS`` times, and whoever has started it
+3. Neither is a problem. But a job fails once it has given way ``ATTEMPTS`` times, and its caller
    reports that. A very long wait is the problem ``job-waiting``.
 
 These jobs can make others wait:
@@ -122,7 +122,7 @@ class Precedence:
     def is_urgent(self) -> bool:
         """Whether writes need the oldest compaction, which then hurries as well.
 
-        They do once they have used half of the room that was free at its start. The other half is for the
+        They do once they have used half of the space that was free at its start. The other half is for the
         time that the compaction itself takes.
         """
         return self._urgent_since < inf

@@ -1,6 +1,6 @@
 """Replaces the database file by a copy without free pages, while the store continues to work.
 
-1. ``Defragmentation`` begins to record which records change. Compactions wait until its end.
+1. ``Defragmentation`` begins to record which records change. Compactions wait until it is closed.
 2. Another process copies the committed state to a new file (``storage/snapshot/compact_copy.py``).
 3. ``take`` returns the changes since then, some at a time. A thread writes them to the new file
    (``DatabaseCopy``), until few are left.
