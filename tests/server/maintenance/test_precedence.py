@@ -166,14 +166,18 @@ def test_far_from_the_quota_a_job_keeps_its_work_and_a_long_wait_is_a_problem(in
     assert "job-waiting" not in problems(inside)
 
 
-def test_a_long_wait_for_a_child_process_is_a_problem(inside):
+def test_a_wait_for_a_child_process_holds_no_compaction_and_is_a_problem_if_long(inside, client):
     async def hang():
-        async with process._turns[inside.loop].taken_for("endless"):
+        async with process.turn_for("endless"):
             await asyncio.Future()
 
     with ExitStack() as jobs:
         while not inside.call(process.is_turn_awaited):
             jobs.callback(asyncio.run_coroutine_threadsafe(hang(), inside.loop).cancel)
+        defragmenter = inside.node.background_jobs.defragmenter
+        defragmenting = asyncio.run_coroutine_threadsafe(defragmenter.run(), inside.loop)
         inside.skip(precedence.LONG_WAIT_SECONDS + 1)
         assert "waits for endless" in problems(inside)["job-waiting"]
-    wait_until(lambda: "job-waiting" not in problems(inside))
+        client.compact(client.put(b"key", b"").header.revision, physical=True)
+    defragmenting.result(WAIT_SECONDS)
+    assert "job-waiting" not in problems(inside)

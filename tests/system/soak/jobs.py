@@ -136,7 +136,8 @@ class Run:
             assert client.range(b"live/", b"live0", count_only=True).count == self.keys
             assert not client.status().errors
             for record in member.log_records():
-                if "advice" in record and record.get("problem") != "archive-disk":  # a test has one disk
+                is_report = "problem" in record and "advice" in record
+                if is_report and record["problem"] != "archive-disk":  # a test has one disk
                     assert self._is_about_newcomer(record), record
         self.scrub()
 

@@ -138,6 +138,12 @@ def limit_jobs(budget_bytes: int) -> Turns:
     return turns
 
 
+def turn_for(module: str) -> AbstractAsyncContextManager[None]:
+    """Wait until ``limit_jobs`` allows another process, which the block may then start with ``start_now``."""
+    turns = _turns.get(asyncio.get_running_loop())
+    return nullcontext() if turns is None else turns.taken_for(module)
+
+
 def is_turn_awaited() -> bool:
     """Return whether a job of this loop's member waits until a process ends."""
     turns = _turns.get(asyncio.get_running_loop())
@@ -149,9 +155,7 @@ async def start(
     module: str, arguments: Sequence[str], pass_fds: Sequence[int]
 ) -> AsyncIterator[ChildProcess]:
     """Do the same as ``start_now`` when ``limit_jobs`` allows it. The block must not start another job."""
-    turns = _turns.get(asyncio.get_running_loop())
-    turn = nullcontext() if turns is None else turns.taken_for(module)
-    async with turn, start_now(module, arguments, pass_fds) as process:
+    async with turn_for(module), start_now(module, arguments, pass_fds) as process:
         yield process
 
 

@@ -32,6 +32,7 @@ from kvorum.storage.snapshot.room import room_for_copy
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Histogram, histogram
 
+_PROGRAM: Final = "kvorum.storage.snapshot.compact_copy"
 _MAX_ROUNDS: Final = 20
 """How often to write the changes to the copy before the last ones are written at once."""
 _PAUSE_SECONDS: Final = 0.001
@@ -138,7 +139,8 @@ class Defragmenter:
         before = backend.size
         self._log.info("defragmenting", {"path": backend.path, **database_sizes(backend)})
         try:
-            await until_finished(self._defragment)
+            async with process.turn_for(_PROGRAM):  # first, so that no compaction waits for this queue
+                await until_finished(self._defragment)
         except EtcdError as error:
             if not self._is_stopped():
                 self._log.warn("failed to defragment", error=error)
@@ -201,7 +203,8 @@ class Defragmenter:
         try:
             async with asyncio.timeout(None) as copying:
                 hold.let_go = let_go
-                done = await process.run("kvorum.storage.snapshot.compact_copy", arguments)
+                async with process.start_now(_PROGRAM, arguments, ()) as child:
+                    done = await process.result_of(child)
         except TimeoutError:
             hold.check()
             raise
