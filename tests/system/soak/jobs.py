@@ -37,7 +37,7 @@ def soak_jobs(jobs, directory, say, *, quota=QUOTA_BYTES, seconds=0.0, voters=2)
     flags = [
         *LOOSE,
         f"--quota-backend-bytes={quota}",
-        f"--memory-budget-bytes={128 << 20}",  # two child processes at a time
+        f"--memory-budget-bytes={max(128 << 20, quota // 2)}",  # the least allows two child processes
         "--auto-compaction-near-quota",
         "--election-timeout=5000",
         "--max-txn-ops=1000",
@@ -83,6 +83,7 @@ class Run:
             self.keys += 250
         while self.puts * len(self.value) < self.quota * (0.72 - LIVE_SHARE):
             self.put()
+            time.sleep(len(self.value) / MAX_BYTES_PER_SECOND)  # the archive must keep up
 
     def repeat(self, jobs, seconds, rest_seconds):
         jobs_end, load_ends = threading.Event(), threading.Event()
