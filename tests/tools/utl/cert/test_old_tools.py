@@ -9,7 +9,7 @@ import pytest
 
 from kvorum.tools.utl.cert.files import read_chain
 from kvorum.tools.utl.cert.hierarchy import Hierarchy
-from tests.tools.utl.cert.conftest import load
+from tests.tools.utl.cert.conftest import contents, load
 from tests.tools.utl.cert.test_files import EC, openssl
 
 CA = "basicConstraints=CA:TRUE\n"
@@ -64,14 +64,19 @@ def test_a_root_that_ends_before_it_begins_is_extended(cert):
     openssl("verify -CAfile ca.crt app.crt")
 
 
-def test_an_intermediate_ca_is_extended_with_the_key_of_its_root(cert):
+def test_an_intermediate_ca_is_extended_with_the_key_of_its_root(cert, kvorumutl):
     make("ca", options="-sha1")
     make("middle", "ca", extensions=CA + BY_SERIAL)
     make("app", "middle", extensions=BY_SERIAL)
     Path("chain.pem").write_text(Path("app.crt").read_text() + Path("middle.crt").read_text())
     shutil.copytree(".", "../old")
     openssl("pkey -in ../old/ca.key -aes128 -passout pass:secret -out ca.key")
-    cert("renew --ca", refused="unencrypted key of its CA, CN=ca")
+    cert("renew --ca middle.crt", refused="unencrypted key of its CA, CN=ca")
+    assert cert("renew --ca --days 5").stderr.count("unencrypted key of its CA, CN=ca") == 2
+    done = kvorumutl("cert", "renew", "--ca", "--days=100")
+    assert done.status == 1
+    assert "(CN=middle), which expires before CN=app" in done.stderr
+    assert is_renewed("app.crt")
     assert cert("renew --days 20").stderr.count("have it reissued") == 2
     shutil.copy("../old/ca.key", "ca.private")
     assert not cert("renew --ca --days 100").stderr
@@ -108,7 +113,7 @@ def test_each_file_is_renewed_or_named(cert):
     forms = {
         "upper.CRT": text.encode(),
         "windows.cer": text.replace("\n", "\r\n").encode("utf-16"),
-        "no-suffix": b"Subject: M\xfcller\n" + text.encode(),
+        "comment.pem": b"Subject: M\xfcller\n" + text.encode(),
         "label.pem": text.replace("CERTIFICATE", "X509 CERTIFICATE").encode(),
         "foreign.crt": Path("foreign.crt").read_bytes() + Path("ca.crt").read_bytes(),
     }
@@ -126,8 +131,6 @@ def test_each_file_is_renewed_or_named(cert):
     ("root", "leaf", "cause"),
     [
         ({"options": "-set_serial -5"}, {}, "negative serial number"),
-        ({"key": "rsa:1024"}, {}, "1024 bits"),
-        ({}, {"key": "rsa:1024"}, "1024 bits"),
         ({}, {"options": "-sha1"}, "insecure algorithm SHA1"),
         ({"extensions": "basicConstraints=CA:FALSE"}, {}, "parent certificate cannot sign"),
     ],
@@ -136,3 +139,60 @@ def test_what_a_member_refuses_fails_with_its_cause(cert, root, leaf, cause):
     make("ca", **root)
     make("app", "ca", extensions="", **leaf)
     cert("renew --ca", refused=cause)
+
+
+@pytest.mark.parametrize("weak", ["ca", "app"])
+def test_a_short_key_is_renewed_with_a_warning(cert, weak):
+    make("ca", key="rsa:1024" if weak == "ca" else EC)
+    make("app", "ca", extensions="", key="rsa:1024" if weak == "app" else EC)
+    assert "1024 bits" in cert("renew --ca --days 100").stderr
+    assert all(map(is_renewed, ("ca.crt", "app.crt")))
+
+
+def test_a_retired_ca_stays_expired_unless_it_is_named(cert):
+    make("ca")
+    make("retired", "ca", extensions=CA + "keyUsage=keyCertSign", options="-days -1")
+    text = Path("retired.crt").read_text()
+    Path("bundle.pem").write_text(Path("ca.crt").read_text() + text)
+    for line in ("renew --ca", "renew --ca bundle.pem"):
+        assert "(CN=retired): no renewed certificate needs" in cert(line).stderr
+        assert all(text in Path(name).read_text() for name in ("retired.crt", "bundle.pem"))
+    assert "renewed bundle.pem (CN=retired)" in cert("renew --ca retired.crt").stdout
+    assert is_renewed("bundle.pem")
+
+
+def test_a_cross_certificate_does_not_stop_an_extension(cert):
+    make("ca")
+    make("former")
+    make("app", "ca", extensions="")
+    openssl("x509 -in ca.crt -CA former.crt -CAkey former.key -days 10 -out cross.crt")
+    Path("former.key").unlink()
+    cert("renew --ca --days 100 ca.crt app.crt")
+    assert all(map(is_renewed, ("ca.crt", "app.crt")))
+
+
+def test_a_file_without_a_suffix_is_renewed_only_by_name(cert):
+    make("ca", options="-days 200")
+    make("app", "ca", extensions="")
+    shutil.copy("app.crt", "disabled")
+    assert "skipped disabled" in cert("renew --days 100").stderr
+    assert not is_renewed("disabled")
+    cert("renew --days 100 disabled")
+    assert is_renewed("disabled")
+
+
+@pytest.mark.parametrize("name", ["README", "other.cer", "other.CRT"])
+def test_files_of_other_programs_do_not_stop_a_renewal(cert, name):
+    for ca, leaf in (("ca", "app"), ("foreign", "ldap")):
+        make(ca)
+        make(leaf, ca, extensions="")
+    Path("foreign.key").unlink()
+    examples = [
+        f"-----BEGIN {kind}-----\nMIIB\n-----END {kind}-----\n" for kind in ("CERTIFICATE", "X509 CRL")
+    ]
+    for text in (Path("ldap.crt").rename(name).read_text(), *examples):
+        Path(name).write_text(text)
+        assert f"skipped {name}" in cert("renew").stderr
+        assert "renewed app.crt" in cert("renew app.crt").stdout
+        assert contents(name) == {name: text.encode()}
+        cert(f"renew {name}", refused=name)

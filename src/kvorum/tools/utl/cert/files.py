@@ -22,8 +22,7 @@ from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.utl.cert.signing import PrivateKey
 
 CERTIFICATE_SUFFIXES: Final = (".crt", ".cert", ".pem")
-_AMBIGUOUS_SUFFIXES: Final = (".cer", "")
-"""Such a file counts only if it has a certificate in PEM format."""
+_SEARCHED_SUFFIXES: Final = (*CERTIFICATE_SUFFIXES, ".cer")
 _KINDS: Final = ("CERTIFICATE", "X509 CERTIFICATE")
 _CERTIFICATE: Final = re.compile(rb"-----BEGIN ((?:X509 )?CERTIFICATE)-----(\s*)[^-]*-----END \1-----")
 _SEARCHED_BYTES: Final = 1024 * 1024
@@ -54,11 +53,25 @@ def _kinds_in(path: Path) -> set[str]:
     return {block.kind for block in blocks_of(_content(path))}
 
 
+def is_incidental(file: Path, named: Sequence[Path]) -> bool:
+    """Return whether a file was found by a rare suffix, such as ``.cer`` or ``.CRT``.
+
+    Such files often belong to other programs, so a problem with one does not stop a command.
+    """
+    return file.suffix not in CERTIFICATE_SUFFIXES and file not in named
+
+
+def _read_error(file: Path) -> str:
+    try:
+        read_chain(file)
+    except (CtlError, OSError) as error:
+        return str(error)
+    return ""
+
+
 def _certificate_files(path: Path) -> list[Path]:
-    if not path.is_dir():
-        return [path]
-    others = [file for file in find(path, _AMBIGUOUS_SUFFIXES) if _kinds_in(file).intersection(_KINDS)]
-    return sorted([*find(path, CERTIFICATE_SUFFIXES), *others])
+    found = find(path, _SEARCHED_SUFFIXES)
+    return [file for file in found if not (is_incidental(file, [path]) and _read_error(file))]
 
 
 def report_other_files(paths: Sequence[Path]) -> None:
@@ -68,7 +81,9 @@ def report_other_files(paths: Sequence[Path]) -> None:
         file for path in paths if path.is_dir() for file in find(path) if ".until-" not in file.name
     ):
         kinds = _kinds_in(file)
-        if kinds.intersection(_KINDS):
+        if file.suffix.lower() in _SEARCHED_SUFFIXES and file.resolve() not in used:
+            print(f"skipped {file}: {_read_error(file)}", file=sys.stderr)
+        elif kinds.intersection(_KINDS):
             if file.resolve() not in used:
                 print(f"skipped {file}: its suffix is unknown; give its path to include it", file=sys.stderr)
         elif "TRUSTED CERTIFICATE" in kinds or file.suffix.lower() in (".cer", ".der", ".p12", ".pfx"):
@@ -128,8 +143,10 @@ def read_revocation_lists(path: Path) -> Iterator[x509.CertificateRevocationList
         try:
             yield from map(x509.load_der_x509_crl, lists or [data])
         except (ValueError, x509.InvalidVersion) as error:
-            if lists or file.suffix.lower() == ".crl":
+            if file.suffix.lower() == ".crl" or (lists and file.suffix.lower() == ".pem"):
                 raise CtlError(EXIT_ERROR, f"cannot read {file}: {error}") from None
+            if lists:
+                print(f"skipped {file}: its revocation list is damaged", file=sys.stderr)
 
 
 def substitute(path: Path, replacements: Mapping[bytes, ChainLink]) -> bytes:

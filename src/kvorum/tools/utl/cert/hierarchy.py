@@ -65,11 +65,10 @@ class Hierarchy:
                         raise ValueError(f"it would no longer be valid: {reason}")
 
 
-def check_usable(certificate: ChainLink, ca: ChainLink) -> None:
-    """Raise ValueError if a member that trusts the CA would refuse a certificate for its own purpose."""
-    for usage in _USAGES:
-        if (reason := _refusal([certificate], ca, usage)) not in ("", WRONG_USAGE):
-            raise ValueError(f"a member would refuse it: {reason}")
+def member_refusal(certificate: ChainLink, ca: ChainLink) -> str:
+    """Return why a member that trusts the CA would refuse a certificate for its own purpose, or ""."""
+    reasons = (_refusal([certificate], ca, usage) for usage in _USAGES)
+    return next((reason for reason in reasons if reason not in ("", WRONG_USAGE)), "")
 
 
 def key_identifier(certificate: ChainLink) -> bytes | None:

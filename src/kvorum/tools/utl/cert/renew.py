@@ -16,11 +16,12 @@ from kvorum.net.tls.chain_link import ChainLink
 from kvorum.net.tls.der import SEQUENCE, fields
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.utl.cert import files
-from kvorum.tools.utl.cert.hierarchy import Hierarchy, check_usable, key_identifier
+from kvorum.tools.utl.cert.hierarchy import Hierarchy, key_identifier, member_refusal
 from kvorum.tools.utl.cert.listing import EXTEND, check_ca_expiry, expiry, subject, warn_of_ca_expiry
 from kvorum.tools.utl.cert.signing import Authority
 
 _REVOKED: Final = "a certificate for its key is revoked"
+_UNUSED: Final = "no renewed certificate needs this CA; to extend it, name a file that begins with it"
 
 
 def renew(directory: Path, paths: Sequence[Path], lifetime: timedelta | None, *, extends_cas: bool) -> None:
@@ -29,12 +30,14 @@ def renew(directory: Path, paths: Sequence[Path], lifetime: timedelta | None, *,
     chosen, stored = files.read_certificates(paths), files.certificates_in(directory)
     renewal = _Renewal(directory, stored | chosen, _revoked_keys([directory, *paths], stored | chosen))
     if extends_cas:
-        renewal.extend_cas([certificate for chain in chosen.values() for certificate in chain])
-    renewal.renew_leaves(chosen, lifetime)
+        renewal.extend_cas(chosen, paths)
+    renewal.renew_leaves(chosen, paths, lifetime)
     if not renewal.cas and not renewal.leaves:
         raise CtlError(EXIT_ERROR, "found nothing to renew; a CA needs --ca, and its key in --certs-dir")
     renewal.verify()
     _write(stored, chosen, renewal.cas, renewal.leaves)
+    if extends_cas:
+        renewal.check_extension()
 
 
 @final
@@ -50,23 +53,34 @@ class _Renewal:
         self.cas: Final[dict[bytes, ChainLink]] = {}
         self.leaves: Final[dict[bytes, ChainLink]] = {}
 
-    def extend_cas(self, chosen: Sequence[ChainLink]) -> None:
-        """Extend the chosen CAs, and those above the chosen certificates."""
-        wanted = {_identity(ca) for one in chosen for ca in (one, *self._known.ancestors(one))}
-        cas = [ca for ca in self._known.all if self._known.is_ca(ca) and _identity(ca) in wanted]
+    def extend_cas(self, chosen: Mapping[Path, list[ChainLink]], named: Sequence[Path]) -> None:
+        """Extend the roots of the chosen certificates, and the intermediate CAs that are in use or named.
+
+        Any other intermediate CA may have been retired by letting it expire.
+        """
+        certificates = [one for chain in chosen.values() for one in chain]
+        related = {_identity(ca) for one in certificates for ca in (one, *self._known.ancestors(one))}
+        wanted = {_identity(chosen[path][0]) for path in named if path in chosen}
+        for first, *_ in chosen.values():
+            if not self._known.is_ca(first) and not self._obstacle(first):
+                wanted.update(map(_identity, self._known.ancestors(first)))
         extended: dict[object, ChainLink] = {}
-        for ca in cas:
-            if not self._obstacle(ca):
+        for ca in self._known.all:
+            if not self._known.is_ca(ca) or _identity(ca) not in related:
+                continue
+            if obstacle := self._obstacle(ca):
+                _skip(self._label(ca), f"{obstacle}; unless it is reissued, it expires at {expiry(ca)}")
+            elif not ca.is_self_signed and _identity(ca) not in wanted:
+                _skip(self._label(ca), _UNUSED)
+            else:
                 with _renewing(self._paths[ca.der]):
                     new = self._authority(ca).extend(ca)
                 self.cas[ca.der] = extended.setdefault(_identity(ca), new)
-        for ca in cas:
-            if not self.cas:
-                raise self._not_extended(ca)
-            if ca.der not in self.cas:
-                _skip(f"{self._paths[ca.der]} ({subject(ca)})", self._obstacle(ca))
+                self._warn_of_refusal(ca, new.defect)
 
-    def renew_leaves(self, chosen: Mapping[Path, list[ChainLink]], lifetime: timedelta | None) -> None:
+    def renew_leaves(
+        self, chosen: Mapping[Path, list[ChainLink]], named: Sequence[Path], lifetime: timedelta | None
+    ) -> None:
         """Renew the first certificate of each file, unless it is a CA."""
         for path, (old, *_) in chosen.items():
             if self._known.is_ca(old) or old.der in self.leaves:
@@ -75,11 +89,12 @@ class _Renewal:
                 _skip(str(path), _REVOKED)
                 continue
             with _renewing(path):
-                authority = self._authority(old)
-                has_one_identifier = len(set(map(key_identifier, self._known.issuers(old)))) == 1
-                new = self.leaves[old.der] = authority.renew(old, lifetime, names_ca_key=has_one_identifier)
-                self._check_expiry(old, new)
-                check_usable(new, authority.certificate)
+                try:
+                    self.leaves[old.der] = self._renewed(old, lifetime)
+                except (ValueError, CtlError) as error:
+                    if not files.is_incidental(path, named):
+                        raise
+                    _skip(str(path), str(error))
         for path, (_, *others) in chosen.items():
             for old in others:
                 if old.der not in self.leaves and not self._known.is_ca(old):
@@ -92,14 +107,43 @@ class _Renewal:
             with _renewing(self._paths[old.der]):
                 self._known.check(old, replacements)
 
+    def check_extension(self) -> None:
+        """Raise CtlError if a CA that was not extended cuts every chain of a renewed certificate short."""
+        for old in self._known.all:
+            if old.der in self.leaves and (ca := self._limiting_ca(old)):
+                problem = f"cannot extend {self._label(ca)}, which expires before {subject(old)}"
+                raise CtlError(EXIT_ERROR, f"{problem}: {self._obstacle(ca)}; the listed files were renewed")
+
+    def _limiting_ca(self, old: ChainLink) -> ChainLink | None:
+        limiting, reached = None, list(self._known.issuers(old))
+        for ca in reached:
+            if ca.der not in self.cas and expiry(ca) < expiry(self.leaves[old.der]):
+                limiting = limiting or ca
+            elif ca.is_self_signed or not self._known.issuers(ca):
+                return None
+            else:
+                reached.extend(one for one in self._known.issuers(ca) if one not in reached)
+        return limiting
+
+    def _renewed(self, old: ChainLink, lifetime: timedelta | None) -> ChainLink:
+        authority = self._authority(old)
+        has_one_identifier = len(set(map(key_identifier, self._known.issuers(old)))) == 1
+        new = authority.renew(old, lifetime, names_ca_key=has_one_identifier)
+        self._check_expiry(old, new)
+        self._warn_of_refusal(old, member_refusal(new, authority.certificate))
+        return new
+
+    def _warn_of_refusal(self, old: ChainLink, reason: str) -> None:
+        """Other programs may accept the certificate, and ``verify`` ensures that it does not get worse."""
+        if reason:
+            print(f"warning: a member of Kvorum would refuse {self._label(old)}: {reason}", file=sys.stderr)
+
     def _check_expiry(self, old: ChainLink, new: ChainLink) -> None:
         """Report the CAs that expire before a renewed certificate, with a remedy that works."""
         by_expiry = sorted(self._known.ancestors(old), key=lambda ca: expiry(self._current(ca)))
         for ca in {(ca.subject, ca.key_info): ca for ca in by_expiry}.values():
             if ca.der in self.cas:
                 remedy = "choose fewer --days"
-            elif self.cas and expiry(ca) < expiry(new):
-                raise self._not_extended(ca)
             else:
                 remedy = "have it reissued" if self._obstacle(ca) else EXTEND
             # Members may trust the issuer itself, and then do not need the CAs above it.
@@ -109,17 +153,16 @@ class _Renewal:
     def _current(self, ca: ChainLink) -> ChainLink:
         return self.cas.get(ca.der, ca)
 
-    def _not_extended(self, ca: ChainLink) -> CtlError:
-        what = f"{self._paths[ca.der]} ({subject(ca)})"
-        return CtlError(EXIT_ERROR, f"cannot extend {what}: {self._obstacle(ca)}; no file was changed")
+    def _label(self, certificate: ChainLink) -> str:
+        return f"{self._paths[certificate.der]} ({subject(certificate)})"
 
-    def _obstacle(self, ca: ChainLink) -> str:
-        """Return why a CA cannot be extended, or ""."""
+    def _obstacle(self, certificate: ChainLink) -> str:
+        """Return why a certificate cannot be signed again, or ""."""
         try:
-            self._authority(ca)
+            self._authority(certificate)
         except ValueError as error:
             return str(error)
-        return _REVOKED if ca.key_info in self._revoked else ca.defect
+        return _REVOKED if certificate.key_info in self._revoked else ""
 
     def _authority(self, certificate: ChainLink) -> Authority:
         """Return the CA that signed a certificate, with its key. Raises ValueError."""
@@ -178,11 +221,13 @@ def _write(
     for found, replacements in ((stored, cas), (chosen, cas | leaves)):
         for path, chain in found.items():
             if replaced := [old for old in chain if old.der in replacements]:
-                changes[path.resolve()] = (path, replaced[0], files.substitute(path, replacements))
-    for path, old, data in changes.values():
+                changes[path.resolve()] = (path, replaced, files.substitute(path, replacements))
+    for path, replaced, data in changes.values():
+        old = replaced[0]
         # The old certificate stays valid, and can be revoked only by its serial number.
         backup = Path(f"{path}.until-{old.parsed.not_valid_after_utc:%Y%m%d}-{old.serial:x}")
         if not backup.exists():
             files.create_file(backup, path.read_bytes(), 0o600)
         files.replace_file(path, data)
-        print(f"renewed {path} ({subject(old)}) until {expiry((cas | leaves)[old.der])}", flush=True)
+        for old in replaced:
+            print(f"renewed {path} ({subject(old)}) until {expiry((cas | leaves)[old.der])}", flush=True)
