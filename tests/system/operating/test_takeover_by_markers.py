@@ -45,12 +45,33 @@ def test_a_purged_log(start_member, tmp_path, kept):
     assert main(["convert", f"--data-dir={old.data_dir}", f"--out={tmp_path / 'out'}"]) == 0
     with closing(successor(old, process.kvorum())) as interrupted:
         assert not starts(interrupted, "takeover_before_rename=kill")
+    with closing(successor(old, process.kvorum())) as interrupted:
+        assert not starts(interrupted, "snap_before_write=kill@2")  # the database is already replaced
     for directory in (tmp_path / "out", old.data_dir):
         with closing(successor(old, process.kvorum(), at=directory)) as new:
             with Client(new.start().endpoint) as client:
                 assert client.get(b"key") == b"last"
             new.stop()
         assert main(["verify", str(directory)]) == 0
+
+
+def test_etcd_starts_after_an_interrupted_takeover(start_member):
+    old = start_member(process.etcd36(), flags=OFTEN)
+    wait_until(lambda: "updated storage version" in old.log_tail(200), "the storage version")
+    with Client(old.endpoint) as client:
+        for number in range(10):
+            client.put(b"key", b"%d" % number)
+    wait_until(lambda: list(old.data_dir.glob("member/snap/*.snap")), "a snapshot")
+    old.stop()
+    remove_snap_files(old.data_dir)
+    with closing(successor(old, process.kvorum())) as interrupted:
+        assert not starts(interrupted, "takeover_before_rename=kill")
+    with Client(old.start().endpoint) as client:
+        assert client.get(b"key") == b"9"
+        client.put(b"key", b"later")
+    old.stop()
+    with closing(successor(old, process.kvorum())) as new, Client(new.start().endpoint) as client:
+        assert client.get(b"key") == b"later"
 
 
 def test_a_cluster_whose_members_have_changed(tmp_path):

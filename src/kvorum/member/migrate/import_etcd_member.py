@@ -11,8 +11,9 @@ A directory without ``db`` is from a time before the v3 store, or from ``etcdctl
 from the ``.snap`` and the log. But unless the ``.snap`` is from etcd 2, the file was lost, and the
 directory is refused.
 
-In place, the last step renames the new database over etcd's. Until then the member is etcd's, and after a
-crash the next start begins again. ``etcd_original.py`` keeps the way back.
+In place, the decisive step renames the new database over etcd's. Until then the member is etcd's, and after a
+crash the next start begins again. ``etcd_original.py`` keeps the way back. A ``.snap`` file that is made from
+a marker waits in another folder until after that step, because etcd 3.6 cannot start on one without a tree.
 
 Source: etcd ``server/etcdserver/server.go`` (NewServer), ``backend.go`` (recoverSnapshotBackend),
 ``api/snap/snapshotter.go``, ``etcdutl/backup_command.go`` for backups of the v2 store.
@@ -33,11 +34,13 @@ from kvorum.member.migrate.member_folders import (
     TakeoverError,
     creating,
     locked,
+    remove_folder,
     replacing_database,
 )
 from kvorum.member.migrate.old_layout import upgrade_layout
 from kvorum.member.migrate.v2_replay import ReplayError, replay
 from kvorum.raft.types import Snapshot
+from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage import layout
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.errors import BackendError
@@ -48,7 +51,7 @@ from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import BboltReader, is_bbolt_file
 from kvorum.storage.snapshot.import_bbolt import IMPORT_ERRORS, import_database
 from kvorum.storage.snapshot.schema import META, STORAGE_VERSION, SchemaError, etcds_position
-from kvorum.storage.snapshot.snap_file import Snapshotter
+from kvorum.storage.snapshot.snap_file import Snapshotter, read_snap_file
 from kvorum.storage.v2.dump import load_v2
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import OsDisk
@@ -100,6 +103,9 @@ def convert_if_needed(data_dir: str, wal_dir: str, log: Logger) -> None:
         raise TakeoverError(
             f"`kvorumutl` was interrupted and left {unfinished}: convert or restore the directory again"
         )
+    if layout.unfinished(folders.snap).exists() and is_lmdb_file(str(folders.database)):
+        with locked(folders.member):
+            _install_waiting_snapshot(folders)
     _check_wal_dir(folders, log)
     if not is_etcd_member(folders):
         return
@@ -120,10 +126,14 @@ def _take_over(folders: MemberFolders, log: Logger) -> None:
     with replacing_database(folders) as database:
         done = _Conversion(folders, database).run(entries)
         keep_original(folders)
-        snapshot, snapshotter = entries.snapshot, Snapshotter(str(folders.snap))
-        snapshotter.remove_newer(snapshot.metadata)
+        snapshot, waiting = entries.snapshot, layout.unfinished(folders.snap)
+        Snapshotter(str(folders.snap)).remove_newer(snapshot.metadata)
+        remove_folder(waiting)
         if not snapshot.is_empty() and folders.saved_snapshot(snapshot.metadata) is None:
-            snapshotter.save(snapshot)
+            OsDisk().make_dirs(str(waiting))
+            Snapshotter(str(waiting)).save(snapshot)
+        sync_path(folders.member)
+    _install_waiting_snapshot(folders)
     for bucket in done.left_out:
         log.warn("skipped an unknown bucket", bucket=bucket)
     log.info(
@@ -139,6 +149,15 @@ def _take_over(folders: MemberFolders, log: Logger) -> None:
             "took": f"{time.monotonic() - started:.3f}s",
         },
     )
+
+
+def _install_waiting_snapshot(folders: MemberFolders) -> None:
+    """Complete a takeover whose database is in place. After a crash, this can be repeated."""
+    waiting = layout.unfinished(folders.snap)
+    for path in waiting.glob("*.snap"):
+        Snapshotter(str(folders.snap)).save(read_snap_file(str(path)))
+    remove_folder(waiting)
+    sync_path(folders.member)
 
 
 def _read_log(folders: MemberFolders) -> MemberLog:
