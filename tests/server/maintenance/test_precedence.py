@@ -89,11 +89,73 @@ def test_a_defragmentation_gives_way_to_writes_and_begins_again(inside, client, 
 @pytest.mark.parametrize("size", [QUOTA // 20, QUOTA // 3], ids=["small writes", "large writes"])
 def test_a_hash_that_always_gives_way_fails_with_the_cause(inside, client, size):
     hashing = begin_hash(inside, inside.node.background_jobs.hashes.run(EndlessHash))
-    for _ in range(precedence.ATTEMPTS):
-        wait_until(lambda: hashing.done() or bool(inside.node.store.pinned_revisions))
+    while not hashing.done():
         write_until_compacted(inside, client, size)
     with pytest.raises(EtcdError, match="gave way to a compaction 5 times"):
         hashing.result(WAIT_SECONDS)
+
+
+def used_share(store):
+    return store.backend.quota_used_bytes / QUOTA
+
+
+def fill(inside, client, share):
+    while inside.call(lambda: used_share(inside.node.store)) < share:
+        client.put(b"hot", bytes(QUOTA // 50))
+
+
+def test_a_job_keeps_its_work_while_writes_fit_and_begins_again_with_space(inside, client, monkeypatch):
+    monkeypatch.setattr(precedence, "NEXT_COMPACTION_SECONDS", WAIT_SECONDS, raising=False)
+    jobs, shares = inside.node.background_jobs, []
+
+    def begin(store):
+        shares.append(used_share(store))
+        return EndlessHash(store)
+
+    hashing = begin_hash(inside, jobs.hashes.run(begin))
+    fill(inside, client, 0.05)
+    client.compact(2)  # it frees nothing, so that another compaction must follow
+    fill(inside, client, 0.6)
+    wait_until(lambda: jobs.precedence._urgent_bytes)
+    for _ in range(15):
+        client.put(b"hot", bytes(QUOTA // 50))
+    wait_until(lambda: inside.call(lambda: jobs.precedence.is_urgent or len(shares) > 1))
+    assert inside.call(lambda: len(shares) == 1 and not jobs.precedence._holds[0].must_give_way)
+    client.put(b"hot", bytes(QUOTA // 15))
+    wait_until(lambda: len(shares) > 1)
+    assert shares[1] < 0.75
+    hashing.cancel()
+
+
+def test_a_job_gives_way_early_and_at_once_if_writes_cannot_wait(tmp_path, monkeypatch):
+    monkeypatch.setattr(precedence, "GRACE_SECONDS", 1e6)
+    monkeypatch.setattr(precedence, "LEAD_SECONDS", 1e6, raising=False)
+    with running_inside(tmp_path, FLAGS[:1], replay=False) as inside, Client(inside.endpoint) as client:
+        jobs, store = inside.node.background_jobs, inside.node.store
+        hashing = begin_hash(inside, jobs.hashes.run(EndlessHash))
+        fill(inside, client, 0.6)
+        client.compact(store.revision)
+        wait_until(lambda: jobs.precedence._urgent_bytes)
+        client.put(b"hot", bytes(QUOTA // 4))
+        wait_until(lambda: not store.compacting)
+        client.put(b"hot", bytes(QUOTA // 4))
+        hashing.cancel()
+
+
+def test_a_defragmentation_that_waits_for_a_compaction_leaves_the_processes_to_others(inside, client):
+    async def take_all_turns():
+        async with process.turn_for("one"), process.turn_for("another"):
+            pass
+
+    jobs = inside.node.background_jobs
+    inside.call(lambda: process.limit_jobs(0))
+    hashing = begin_hash(inside, jobs.hashes.run(EndlessHash))
+    client.compact(client.put(b"key", b"").header.revision)
+    defragmenting = asyncio.run_coroutine_threadsafe(jobs.defragmenter.run(), inside.loop)
+    wait_until(lambda: len(jobs.precedence._waits) == 2)
+    inside.run(take_all_turns())
+    hashing.cancel()
+    defragmenting.result(WAIT_SECONDS)
 
 
 def test_the_hash_of_a_scrub_gives_way_to_writes(inside, client):

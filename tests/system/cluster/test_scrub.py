@@ -351,6 +351,16 @@ def test_members_of_different_origins_are_equal(form, scrub, release):
 
 
 @pytest.mark.slow
+def test_a_store_without_keys_is_compared_with_etcd(form, scrub):
+    cluster = form([process.kvorum(), process.etcd37()])
+    member, etcd = cluster.members
+    client = cluster.client(etcd)
+    client.compact(client.put(b"key", b"").header.revision, physical=True)
+    client.compact(client.delete(b"key").header.revision, physical=True)
+    assert scrub(member)[0]["result"] == "intact"
+
+
+@pytest.mark.slow
 def test_members_of_etcd_are_compared(form, scrub):
     cluster = form([process.kvorum(), process.etcd37(), process.etcd36()])
     member, etcd, _ = cluster.members

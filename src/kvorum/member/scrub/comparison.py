@@ -30,6 +30,8 @@ _LEAST_WAIT_SECONDS: Final = 60.0
 _SLOWER_FACTOR: Final = 100
 """How much longer than this member another one may hash. It may be busy, or read from its disk."""
 _REQUEST_SECONDS: Final = 24 * 3600.0
+_EMPTY_HASH: Final = 0x40A4756D
+"""The hash of a store without records, which is the CRC-32C of the table's name."""
 
 _Answer: TypeAlias = Digest | PeerHash | NoHash
 _Difference: TypeAlias = tuple[tuple[str, object], ...]
@@ -75,7 +77,9 @@ class PeerComparison:
         """
         suspicion: Agreement | None = None
         self._suspects = set()
-        for _ in range(ATTEMPTS):
+        for number in range(ATTEMPTS):
+            if number and suspicion is None:
+                await self._node.background_jobs.precedence.wait_for_space()
             try:
                 agreement = await self._attempt()
             except EtcdError as error:
@@ -169,13 +173,17 @@ class PeerComparison:
         """Ask a member that has no digests.
 
         For the revision of a compaction, etcd sends the hash from before it, which this member may not have.
-        For revision 0, it hashes its present keys.
+        For revision 0, it hashes its present keys. Without keys, that also covers what it has yet to remove.
         """
         node = self._node
         hashes = PeerHashes(self._client, node.cluster.id, self._log, timeout_seconds=_REQUEST_SECONDS)
-        if revision == node.store.compact_revision and len(node.store.index):
+        if revision == node.store.compact_revision:
             (present,) = await hashes.ask([member], 0)
-            if isinstance(present, PeerHash) and present.revision == present.compact_revision == revision:
+            if (
+                isinstance(present, PeerHash)
+                and present.revision == present.compact_revision == revision
+                and (len(node.store.index) or present.hash == _EMPTY_HASH)
+            ):
                 return present
         return await hashes.ask_when_applied(member, revision, node.timers)
 
@@ -184,6 +192,8 @@ class PeerComparison:
         if peer.revision > latest_revision:
             return (("revision", "higher"),)
         keys = own.keys if peer.compact_revision == own.compact_revision else None
+        if keys == NO_KEYS and own.revision == own.compact_revision and peer.hash == _EMPTY_HASH:
+            return ()
         stored = self._node.store.compaction_hashes.get(own.revision)
         if stored is not None and stored.is_comparable and stored.compact_revision == peer.compact_revision:
             keys = stored.hash  # for the revision of a compaction, members send the hash from before it

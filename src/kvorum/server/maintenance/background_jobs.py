@@ -21,7 +21,7 @@ from kvorum.runtime.tasks import checkpoint
 from kvorum.runtime.timers import Timers, pause
 from kvorum.server.fair_lock import FairLock
 from kvorum.server.maintenance.defragmentation import Defragmenter, database_sizes
-from kvorum.server.maintenance.precedence import Precedence, until_finished
+from kvorum.server.maintenance.precedence import Precedence
 from kvorum.server.options import NodeOptions
 from kvorum.server.reads.long_reads import LongReads
 from kvorum.state.watch.hub import WatchHub
@@ -155,7 +155,7 @@ class Hashes:
                         seconds.observe(self._timers.time() - began)
                     return job.result
 
-        return await until_finished(attempt)
+        return await self._precedence.until_finished(attempt)
 
     def _step(self, job: Job[R]) -> bool:
         """Run one step. Returns True when complete. Raises ERR_STOPPED, also if the disk has failed."""
@@ -272,7 +272,7 @@ class BackgroundJobs:
 
     def stop(self) -> None:
         """Stop all jobs, because the store is about to be closed."""
-        self._stopped = True
+        self._stopped = self.precedence.is_stopped = True
         self.reads.stop()
 
     # --- compaction ---------------------------------------------------------------------------------------

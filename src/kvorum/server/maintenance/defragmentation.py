@@ -11,6 +11,7 @@ import tempfile
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack
 from typing import Final, final
 
 from kvorum.base import limits
@@ -21,7 +22,7 @@ from kvorum.runtime.helpers import process
 from kvorum.runtime.helpers.child import DATABASE_DAMAGED, NICENESS
 from kvorum.runtime.scheduler import Lane, scheduler_of
 from kvorum.runtime.timers import Timers, pause
-from kvorum.server.maintenance.precedence import Hold, Precedence, until_finished
+from kvorum.server.maintenance.precedence import Hold, Precedence
 from kvorum.storage.mvcc.backend import Backend
 from kvorum.storage.mvcc.defragment import AT_ONCE, Change, DatabaseCopy, Defragmentation, ReplacedError
 from kvorum.storage.mvcc.errors import BackendError, fault_in
@@ -139,8 +140,7 @@ class Defragmenter:
         before = backend.size
         self._log.info("defragmenting", {"path": backend.path, **database_sizes(backend)})
         try:
-            async with process.turn_for(_PROGRAM):  # first, so that no compaction waits for this queue
-                await until_finished(self._defragment)
+            await self._precedence.until_finished(self._defragment)
         except EtcdError as error:
             if not self._is_stopped():
                 self._log.warn("failed to defragment", error=error)
@@ -160,17 +160,31 @@ class Defragmenter:
 
     async def _defragment(self, earlier_attempts: int) -> None:
         store = self._store
-        with self._precedence.waiting("a defragmentation waits for compactions, a hash or a snapshot"):
-            while store.compacting or store.must_wait() or store.backend.restarted_readers:
-                store.check_can_compact()
-                self._check_running()
-                await pause(self._timers, limits.HASH_POLL_SECONDS)
-        self._check_running()
-        with room_for_copy(os.path.dirname(store.backend.path), store.backend.size_in_use):
-            # A process cannot raise its priority later, so only a new attempt can hurry.
-            await self._replace_by_copy(0 if earlier_attempts else NICENESS)
+        async with AsyncExitStack() as turn:
+            await self._wait_to_begin(turn)
+            with room_for_copy(os.path.dirname(store.backend.path), store.backend.size_in_use):
+                # A process cannot raise its priority later, so only a new attempt can hurry.
+                await self._replace_by_copy(turn, 0 if earlier_attempts else NICENESS)
 
-    async def _replace_by_copy(self, niceness: int) -> None:
+    async def _wait_to_begin(self, turn: AsyncExitStack) -> None:
+        """Wait until the store is ready and ``turn`` allows a process. Neither wait holds up another job."""
+        store = self._store
+
+        def is_busy() -> bool:
+            self._check_running()
+            return bool(store.compacting or store.must_wait() or store.backend.restarted_readers)
+
+        with self._precedence.waiting("a defragmentation waits for compactions, a hash or a snapshot"):
+            while True:
+                while is_busy():
+                    store.check_can_compact()
+                    await pause(self._timers, limits.HASH_POLL_SECONDS)
+                await turn.enter_async_context(process.turn_for(_PROGRAM))
+                if not is_busy():
+                    return
+                await turn.aclose()
+
+    async def _replace_by_copy(self, turn: AsyncExitStack, niceness: int) -> None:
         store = self._store
         directory = tempfile.mkdtemp(prefix=TEMPORARY_PREFIX, dir=os.path.dirname(store.backend.path))
         thread = ThreadPoolExecutor(1, "kvorum-defragment")
@@ -180,6 +194,7 @@ class Defragmenter:
             with self._precedence.holding("a defragmentation") as hold:
                 path = os.path.join(directory, "db")
                 await self._copy(work, hold, path, niceness)
+                await turn.aclose()
                 await self._catch_up(work, hold, path, thread)
         finally:
             work.close()

@@ -1,7 +1,8 @@
 """The rule between a member's background jobs: work that a client waits for goes first.
 
 1. A job for which another one waits *hurries*: it no longer rests.
-2. A job *gives way* if writes need the compaction that it holds back: it drops its work, and begins again.
+2. A job *gives way* if it holds back a compaction while the quota is nearly full. It drops its work, and
+   begins again once compactions have freed space.
 3. Neither is a problem. But a job fails once it has given way ``ATTEMPTS`` times, and its caller
    reports that. A very long wait is the problem ``job-waiting``.
 
@@ -9,7 +10,7 @@ These jobs can make others wait:
 
 - A hash of the keys (scrub, corruption check, HashKV, archive) and a defragmentation hold back compactions.
   They do so under a ``Hold``.
-- A compaction's own hash reads all keys before anything is freed. It gives way as well, and the next
+- A compaction's own hash reads all keys before anything is freed. It gives way earlier, because the next
   compaction has a hash again.
 - Long reads, RangeStream among them, and watchers that catch up hold back compactions, too. They are the work
   of clients, so they never give way. A read does not wait for its client, and watchers get a few seconds.
@@ -23,13 +24,15 @@ These processes and the hashes of whole tables also keep a read transaction open
 holds back nothing, because the quota does not count free pages.
 """
 
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from math import inf
 from typing import Final, TypeVar, final
 
+from kvorum.base import limits
 from kvorum.errors import UNKNOWN, EtcdError
-from kvorum.runtime.timers import Timers
+from kvorum.runtime.timers import Timers, pause
 from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problems import Problems
@@ -37,8 +40,14 @@ from kvorum.telemetry.problems import Problems
 ATTEMPTS: Final = 5
 """How often a job begins. If it never fits between two compactions, more attempts would only add load."""
 GRACE_SECONDS: Final = 2.0
-"""How long jobs may still hold an urgent compaction, so that short ones finish under any load. It leaves the
-compaction most of ``QUOTA_WAIT_SECONDS``."""
+"""How long jobs may still hold a compaction at a nearly full quota, so that short ones finish under any load.
+It leaves the compaction most of ``QUOTA_WAIT_SECONDS``."""
+FULL_SHARE: Final = 0.95
+"""The use at which the quota is nearly full. A lasting use above it pages an operator."""
+LEAD_SECONDS: Final = 2.0
+"""How long before that jobs give way if writes cannot wait. A compaction frees nothing at first."""
+NEXT_COMPACTION_SECONDS: Final = 5.0
+"""How long a job waits for the proposal of a compaction near the quota. With much live data, none comes."""
 LONG_WAIT_SECONDS: Final = 600.0
 """A wait that is a problem. A job that hurries reads the largest database in less time."""
 
@@ -69,18 +78,6 @@ class Hold:
             raise GaveWayError
 
 
-async def until_finished(attempt: Callable[[int], Awaitable[T]]) -> T:
-    """Run a job, and again if it gives way. It gets the number of earlier attempts. Raises EtcdError."""
-    for number in range(ATTEMPTS):
-        with suppress(GaveWayError):
-            return await attempt(number)
-    raise EtcdError(
-        UNKNOWN,
-        f"gave way to a compaction {ATTEMPTS} times, because writes fill the quota faster than this job runs;"
-        " raise --quota-backend-bytes",
-    )
-
-
 @final
 class Precedence:
     """Applies the rule on one member. The slices of a compaction drive it, so it is idle without one."""
@@ -95,12 +92,58 @@ class Precedence:
         self._log: Final = log
         self._holds: Final[list[Hold]] = []
         self._finished = store.finished_compact_revision
-        """The compaction before the one that the next two fields describe."""
+        """The compaction before the one that the next four fields describe."""
         self._urgent_bytes = 0
         self._urgent_since = inf
+        self._give_way_at = inf
+        self._sizes: Final[deque[tuple[float, int]]] = deque()
+        """Times within ``LEAD_SECONDS``, each with the use of the quota."""
         self._waits: Final[dict[object, tuple[float, str]]] = {}
         """When each wait becomes a problem, and its description, oldest first."""
         self._has_timer = False
+        self.can_writes_wait: Callable[[], bool] = lambda: False
+        """Whether the member compacts near its quota, so that a full one delays writes and fails none."""
+        self.is_stopped = False
+        """Whether the store is about to be closed."""
+
+    async def until_finished(self, attempt: Callable[[int], Awaitable[T]]) -> T:
+        """Run a job, and again if it gives way. It gets the number of earlier attempts. Raises EtcdError."""
+        for number in range(ATTEMPTS):
+            if number:
+                await self.wait_for_space()
+            with suppress(GaveWayError):
+                return await attempt(number)
+        raise EtcdError(
+            UNKNOWN,
+            f"gave way to a compaction {ATTEMPTS} times, because writes fill the quota faster than this job"
+            " runs; raise --quota-backend-bytes",
+        )
+
+    async def wait_for_space(self) -> None:
+        """Return when a job that begins again has the most time.
+
+        A compaction that was held back frees nothing that was written meanwhile, so another one may be due
+        at once. Later ones are not awaited, because they may follow each other without end.
+        """
+        store, now = self._store, self._timers.time
+        held, near_bytes = store.compact_revision, int(self._quota_bytes * limits.NEAR_QUOTA_START_SHARE)
+        with self.waiting("a job waits for compactions before it begins again"):
+            await self._wait_while(lambda: store.finished_compact_revision < held)
+            if self.can_writes_wait():
+                end = now() + NEXT_COMPACTION_SECONDS
+                await self._wait_while(
+                    lambda: (
+                        store.compact_revision == held
+                        and now() < end
+                        and store.backend.quota_used_bytes >= near_bytes
+                    )
+                )
+            following = store.compact_revision
+            await self._wait_while(lambda: store.finished_compact_revision < following)
+
+    async def _wait_while(self, condition: Callable[[], bool]) -> None:
+        while not self.is_stopped and not self._store.compaction_fault and condition():
+            await pause(self._timers, limits.HASH_POLL_SECONDS)
 
     @contextmanager
     def holding(self, job: str) -> Iterator[Hold]:
@@ -129,21 +172,41 @@ class Precedence:
 
     def make_urgent(self) -> None:
         """Note that writes wait for the oldest compaction, or soon will."""
-        self._urgent_since = min(self._urgent_since, self._timers.time())
+        self._give_way_in(GRACE_SECONDS)
+
+    def _give_way_in(self, seconds: float) -> None:
+        now = self._timers.time()
+        self._urgent_since = min(self._urgent_since, now)
+        self._give_way_at = min(self._give_way_at, now + seconds)
+
+    def _note_use(self, used: int) -> None:
+        now, sizes, quota = self._timers.time(), self._sizes, self._quota_bytes
+        self._urgent_bytes = self._urgent_bytes or (used + quota) // 2
+        if used >= self._urgent_bytes:
+            self._urgent_since = min(self._urgent_since, now)
+        sizes.append((now, used))
+        growth = used - sizes[0][1]
+        while sizes[0][0] < now - LEAD_SECONDS:
+            sizes.popleft()
+        if not self.can_writes_wait() and used + growth >= quota * FULL_SHARE:
+            self._give_way_in(0)
+        elif used >= quota * FULL_SHARE:
+            self._give_way_in(GRACE_SECONDS)
 
     def after_slice(self) -> None:
         """Apply the rule after a slice of a compaction, also if that could do nothing."""
         store, backend, quota = self._store, self._store.backend, self._quota_bytes
         if self._finished != store.finished_compact_revision or not store.compacting:
             self._finished, self._urgent_bytes, self._urgent_since = store.finished_compact_revision, 0, inf
+            self._give_way_at = inf
+            self._sizes.clear()
         if not store.compacting or store.compaction_fault:
             return
         if 0 < quota < 2 * backend.size:
-            self._urgent_bytes = self._urgent_bytes or (backend.quota_used_bytes + quota) // 2
-            if not backend.has_room_for(0, self._urgent_bytes):
-                self.make_urgent()
-        is_overdue = self._timers.time() >= self._urgent_since + GRACE_SECONDS
-        if is_overdue and store.skip_compaction_hash():
+            self._note_use(backend.quota_used_bytes)
+        now = self._timers.time()
+        is_overdue = now >= self._give_way_at
+        if (is_overdue or now >= self._urgent_since + GRACE_SECONDS) and store.skip_compaction_hash():
             self._log.info(_GIVES_WAY, job="the compaction's hash")
         for hold in self._holds:
             if hold.revision < store.compact_revision and hold not in self._waits:

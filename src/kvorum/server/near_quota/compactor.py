@@ -77,6 +77,7 @@ class QuotaCompactor:
         self._next_survey = -math.inf
         self._surveyed_share = 0.0
         self._had_alarm = False
+        node.background_jobs.precedence.can_writes_wait = lambda: node.quota.delay is not None
 
     def start(self) -> None:
         """Begin the checks."""
