@@ -7,10 +7,19 @@ from collections.abc import Sequence
 import pytest
 
 from kvorum.cluster.membership import MemberInfo
-from kvorum.server.maintenance.corruption import WHOLE_CLUSTER, find_corrupt, without_wrong_hashes
+from kvorum.proto.rpc_pb2 import CompactionRequest, PutRequest
+from kvorum.server.maintenance.background_jobs import Hashes
+from kvorum.server.maintenance.corruption import (
+    WHOLE_CLUSTER,
+    CorruptionChecks,
+    find_corrupt,
+    without_wrong_hashes,
+)
 from kvorum.server.maintenance.peer_hashes import NoHash, PeerHash, PeerHashes
+from kvorum.state import request_numbers
 from tests.support.clients.peer_port import Answer, UnexpectedRequests
 from tests.support.logs import silent_log
+from tests.support.simulated import leader_of, propose, simulate
 
 
 @pytest.mark.parametrize(
@@ -75,6 +84,31 @@ def test_a_wrong_hash_of_an_older_release_does_not_count() -> None:
     equal = PeerHash(member(7), 7, 1, 9)
     left = asyncio.run(without_wrong_hashes(7, [*peers, equal], Members(answers), silent_log()))
     assert [peer.member.id for peer in left] == [2, 4, 7]
+
+
+def test_members_are_compared_although_a_compaction_comes_during_each_hash(tmp_path, monkeypatch):
+    async def scenario(cluster):
+        leader = await leader_of(cluster)
+        node, run = leader.require().node, Hashes._run
+
+        class EqualMembers(UnexpectedRequests):
+            async def request(self, *_, body, **__):
+                own = node.store.hash_kv(json.loads(body)["revision"])
+                answer = {"hash": own.hash, "compact_revision": own.compact_revision}
+                return Answer(200, json.dumps(answer).encode())
+
+        async def outlast_a_compaction(*arguments):
+            own = await run(*arguments)
+            await propose(leader, request_numbers.PUT, PutRequest(key=b"key"))
+            await propose(leader, request_numbers.COMPACTION, CompactionRequest(revision=own.hash_revision))
+            return own
+
+        monkeypatch.setattr(Hashes, "_run", outlast_a_compaction)
+        checks = CorruptionChecks(node, EqualMembers(), silent_log(), timeout_seconds=1)
+        own, answers = await checks._hash_everywhere()
+        assert [one.hash for one in answers if isinstance(one, PeerHash)] == [own.hash] * 2
+
+    simulate(scenario, tmp_path)
 
 
 def test_answers_of_members() -> None:

@@ -36,7 +36,8 @@ from kvorum.server.maintenance.precedence import ATTEMPTS
 from kvorum.server.node import Node
 from kvorum.server.versions.cluster_version import Version, ask_versions, parse_version
 from kvorum.state import request_numbers
-from kvorum.storage.mvcc.hash import HashKvResult
+from kvorum.storage.mvcc.hash import HashKvJob, HashKvResult
+from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger, hex_id
 from kvorum.telemetry.problems import Problems
 
@@ -246,20 +247,40 @@ class CorruptionChecks:
 
     async def _hash_everywhere(self) -> tuple[HashKvResult, list[PeerHash | NoHash]]:
         """Return the hashes of all members. Begin again if a compaction has come between them."""
-        timers = self._timers
-        for _ in range(ATTEMPTS):
-            began = timers.time()
-            own = await self._hash()
-            seconds = self._timeout.seconds + _SLOWER_FACTOR * (timers.time() - began)
-            peers = PeerHashes(self._client, self._cluster.id, self._log, timeout_seconds=seconds)
-            asked = await asyncio.gather(
-                *(peers.ask_when_applied(one, own.hash_revision, timers) for one in self._cluster.others())
-            )
-            late = [peer for peer in asked if self._has_compacted_since(own, peer)]
-            if not late:
+        began = self._timers.time()
+        own = await self._hash()
+        seconds = self._timeout.seconds + _SLOWER_FACTOR * (self._timers.time() - began)
+        asked = await self._ask_others(own.hash_revision, seconds)
+        for _ in range(ATTEMPTS - 1):
+            if not any(self._has_compacted_since(own, peer) for peer in asked):
                 break
+            own, asked = await self._hash_at_once(seconds)
         reason = "a compaction has come between the hashes at each attempt"
-        return own, [NoHash(peer.member, reason) if peer in late else peer for peer in asked]
+        return own, [
+            NoHash(one.member, reason) if self._has_compacted_since(own, one) else one for one in asked
+        ]
+
+    async def _ask_others(self, revision: int, seconds: float) -> list[PeerHash | NoHash]:
+        peers = PeerHashes(self._client, self._cluster.id, self._log, timeout_seconds=seconds)
+        return await asyncio.gather(
+            *(peers.ask_when_applied(one, revision, self._timers) for one in self._cluster.others())
+        )
+
+    async def _hash_at_once(self, seconds: float) -> tuple[HashKvResult, list[PeerHash | NoHash]]:
+        """Ask the others when this member's hash begins, because it may never fit between two compactions."""
+        asking: list[asyncio.Task[list[PeerHash | NoHash]]] = []
+
+        def begin(store: Store) -> HashKvJob:
+            if asking:  # the hash has given way
+                asking.pop().cancel()
+            asking.append(asyncio.create_task(self._ask_others(store.revision, seconds)))
+            return store.hash_kv_job()
+
+        try:
+            return await self._background_jobs.hashes.run(begin), await asking[0]
+        finally:
+            for task in asking:
+                task.cancel()
 
     def _has_compacted_since(self, own: HashKvResult, peer: PeerHash | NoHash) -> bool:
         if isinstance(peer, NoHash):
