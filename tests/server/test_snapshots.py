@@ -28,6 +28,7 @@ from kvorum.state import request_numbers
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problems import Problems
 from tests.support.client import Client
 from tests.support.inside import running_inside
 from tests.support.memory import limit_pool
@@ -63,6 +64,7 @@ def snapshots_of(
     markers: list[Callable[[], None]] | None = None,
     *,
     in_flight: bool = False,
+    timers=None,
     **options: int,
 ) -> Snapshots:
     """Return snapshots that work at once, and append to ``markers`` what each waits for."""
@@ -83,6 +85,8 @@ def snapshots_of(
             count=10, catchup_entries=2, log_bytes=MemoryBudget().raft_log.limit, **options
         ),
         log=Logger(()),
+        problems=Problems(Logger(())),
+        timers=timers,
         in_flight=lambda: in_flight,
     )
 
@@ -216,6 +220,25 @@ def test_a_slow_follower_gets_large_entries_and_no_snapshot(
             await propose(leader, request_numbers.DELETE_RANGE, DeleteRangeRequest(key=bytes(100_000)))
         await asyncio.sleep(0.1)
         assert leader.require().parts.raft.first_index <= slow.require().node.position.applied_index + 1
+
+    simulate(scenario, tmp_path)
+
+
+def test_a_follower_that_needs_snapshot_after_snapshot_is_a_problem_until_it_has_caught_up(tmp_path):
+    async def scenario(cluster):
+        leader = await leader_of(cluster)
+        behind = next(member for member in cluster.members if member is not leader)
+        parts = leader.require().parts
+        snapshots = snapshots_of(parts.raft, parts.store, Files(), timers=asyncio.get_running_loop())
+        progress = parts.raft._raft.progress[behind.require().parts.raft.id]
+        for pending in range(50, 55):
+            assert not snapshots._problems.current()
+            progress.become_snapshot(pending)
+            snapshots._note_sent(100)
+        assert [one.kind for one in snapshots._problems.current()] == ["snapshot-loop"]
+        progress.become_replicate()
+        await asyncio.sleep(2)
+        assert not snapshots._problems.current()
 
     simulate(scenario, tmp_path)
 

@@ -219,6 +219,8 @@ class _Parts:
                 memory.total // 2,
             ),
             log=self._log,
+            problems=self.problems,
+            timers=self._host.timers,
             in_flight=self._host.is_sending_snapshot,
         )
 

@@ -238,6 +238,10 @@ KINDS: Final = {
         "Check that the other members run: it serves again once a majority has the same data. Also check the"
         " disk. If no majority can return and you trust this member's data, delete the file and restart it.",
     ),
+    "snapshot-loop": Kind(
+        "A follower needs one snapshot after another, and does not catch up",
+        "Check its log, disk and network. Write less until it has caught up, or raise --memory-budget-bytes.",
+    ),
     "take-leadership": Kind(
         "The member with the higher --leader-priority cannot take the leadership",
         "It retries by itself. Check its disk, and its network to the other members.",

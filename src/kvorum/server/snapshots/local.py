@@ -28,12 +28,17 @@ from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ConfState, Snapshot, SnapshotMetadata
 from kvorum.runtime import failpoint
 from kvorum.runtime.memory import SHARES
+from kvorum.runtime.timers import Timers
 from kvorum.state.lease.lessor import Lessor
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.store import LoadedTree
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.telemetry.logging import Logger, hex_id
+from kvorum.telemetry.problems import Problems
 
+_LOOP_SNAPSHOTS: Final = 5
+"""So many snapshots in a row for one follower are a problem. Before that, a longer log may still help."""
+_LOOP_CHECK_SECONDS: Final = 1.0
 _OUTRUN: Final = (
     "a follower needs another snapshot, so more of the log stays in memory than the budget allows;"
     " write less until it has caught up, or raise --memory-budget-bytes"
@@ -111,6 +116,8 @@ class Snapshots:
         write_marker: Callable[[WalSnapshot, Callable[[], None]], None],
         options: SnapshotOptions,
         log: Logger,
+        problems: Problems,
+        timers: Timers,
         in_flight: Callable[[], bool] = lambda: False,
     ) -> None:
         """``in_flight`` returns whether a snapshot is being sent to another member."""
@@ -122,6 +129,9 @@ class Snapshots:
         self._options: Final = options
         self._half_bytes: Final = options.log_bytes // 2
         self._log: Final = log
+        self._problems: Final = problems
+        self._timers: Final = timers
+        self._has_loop = False
         self._in_flight: Final = in_flight
         self._index = last_index
         self._truncated_to = last_index
@@ -288,6 +298,21 @@ class Snapshots:
                 sent.add(follower.pending_snapshot)
                 if self._catch_up_bytes() > before:
                     self._log.warn(_OUTRUN, member_id=hex_id(member), kept_bytes=self._catch_up_bytes())
+        if not self._has_loop:
+            self._report_loops()
+
+    def _report_loops(self) -> None:
+        """Report the followers that many snapshots have not brought up to the log, until that ends."""
+        causes = [
+            f"member {hex_id(member)} has needed {count} snapshots in a row"
+            for member, one in self._raft.status().progress.items()
+            if (count := len(self._sent.get(member, ()))) >= _LOOP_SNAPSHOTS
+            and (one.pending_snapshot or one.match + 1 < self._raft.first_index)
+        ]
+        self._problems.update("snapshot-loop", "; ".join(causes))
+        self._has_loop = bool(causes)
+        if causes:
+            self._timers.call_later(_LOOP_CHECK_SECONDS, self._report_loops)
 
     def _catch_up_bytes(self) -> int:
         """Return how much of the log a follower may need. With more, a snapshot is cheaper.
