@@ -275,7 +275,32 @@ def test_duplicates_and_old_appends_do_not_shorten_the_log() -> None:
         follower.take()
         responses += follower.persist()
     # Below the commit index, the response contains the commit index.
-    assert [m.index for m in responses] == [5, 4, 5, 5]
+    assert [m.index for m in responses] == [5, 4, 5]
+
+
+@pytest.mark.parametrize("size", [3, 5])
+def test_a_lone_write_takes_three_messages_for_each_follower(size: int) -> None:
+    cluster = Cluster(size)
+    cluster.campaign(1)
+    cluster.sent.clear()
+    cluster.propose(1, b"a")
+    assert cluster.agreed() == [b"a"]
+    assert len(cluster.sent) == 3 * (size - 1)
+
+
+@pytest.mark.parametrize("is_probed", [False, True])
+def test_a_heartbeat_repairs_an_acknowledgement_that_was_lost_before_the_commit(is_probed: bool) -> None:
+    cluster = Cluster(3)
+    cluster.campaign(1)
+    leader = cluster[1].raft
+    cluster.cut(3, 1)
+    cluster.propose(1, b"a")
+    if is_probed:
+        leader.report_unreachable(3)
+    assert leader.status().progress[3].match < cluster[3].raft.commit
+    cluster.heal()
+    cluster.tick()
+    assert leader.status().progress[3] == leader.status().progress[2]
 
 
 def test_one_acknowledgement_for_all_appends_of_a_write() -> None:

@@ -531,9 +531,13 @@ class Raft:
         count = len(m.entries)
         if count and (m.entries[0].index != m.index + 1 or m.entries[-1].index != m.index + count):
             return
+        committed = log.committed
         last_new = log.maybe_append(m.index, m.log_term, m.commit, m.entries)
         if last_new != NOT_MATCHING:
-            self._send(Message(MSG_APP_RESP, to=m.from_, index=last_new))
+            # An append that only commits entries of this leader needs no response, because they had one. If
+            # that was lost, a heartbeat leads to another append, which commits nothing new and is answered.
+            if count or log.committed == committed or m.log_term != m.term:
+                self._send(Message(MSG_APP_RESP, to=m.from_, index=last_new))
             return
         # The leader's terms up to m.index are ≤ m.log_term, so the logs differ wherever ours are higher.
         hint = log.find_conflict_by_term(min(m.index, log.last_index), m.log_term)
@@ -731,6 +735,8 @@ class Raft:
 
     def maybe_commit(self) -> bool:
         """Commit this term's entries that a majority has (Raft §5.4.2, Figure 8); True if any are new."""
+        if self.log.committed == self.log.last_index:
+            return False
         matched = {member: pr.match for member, pr in self.progress.items()}
         index = quorum.joint_committed_index(self.config.voters, self.config.voters_outgoing, matched)
         if index <= self.log.committed or self.log.term(index) != self.term:
