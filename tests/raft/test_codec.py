@@ -190,6 +190,23 @@ def test_message(message: Message) -> None:
     assert codec.decode_message(data) == message
 
 
+def test_a_usual_message_with_any_damage_is_decoded_as_by_the_protobuf_runtime() -> None:
+    def outcome(decode, data):
+        try:
+            return decode(data)
+        except codec.CodecError:
+            return None
+
+    entries = [Entry(7, 301, data=b"put"), Entry(7, 302)]
+    message = Message(types.MSG_APP, 2**64 - 2, 2**63 - 5, 7, 7, 300, entries, 299, context=b"read")
+    whole = codec.encode_message(message)
+    assert codec._usual_message(whole) == message
+    for at in range(len(whole) + 1):
+        for new in (b"", *(bytes([byte]) for byte in (0, 1, 2, 0x13, 0x3A, 0x62, 0x7F, 0x80, 0xFF))):
+            for data in (whole[:at] + new + rest for rest in (b"", whole[at:], whole[at + 1 :])):
+                assert outcome(codec.decode_message, data) == outcome(codec._any_message, data), data.hex()
+
+
 @pytest.mark.parametrize(
     ("encoded", "expected"),
     [

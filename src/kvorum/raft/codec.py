@@ -3,7 +3,7 @@
 etcd's generated code (gogo-proto, etcd ``raft/raftpb/raft.pb.go``) writes every non-nullable field, including
 zeros, in the order of the field numbers. It omits only absent bytes fields. Protobuf's own encoder would need
 every field to be set explicitly, at several times the cost, so this module encodes by itself. It also decodes
-the usual form of an entry, as written by Kvorum and etcd. Everything else is left to the protobuf runtime.
+the usual forms of an entry and of a message. Everything else is left to the protobuf runtime.
 
 Wire format: https://protobuf.dev/programming-guides/encoding/
 """
@@ -17,11 +17,12 @@ from google.protobuf.message import Message as ProtobufMessage
 from kvorum.base.limits import RAFT_MAX_FIELDS_PER_MESSAGE, RAFT_MAX_SIZE_PER_MESSAGE
 from kvorum.proto import raft_pb2
 from kvorum.proto.elements import has_more_fields
-from kvorum.proto.wire import SHORT, SHORT_VARINTS, varint
+from kvorum.proto.wire import SHORT, SHORT_VARINTS, read_varint, varint
 from kvorum.raft.types import (
     EMPTY_SNAPSHOT,
     ENTRY_CONF_CHANGE,
     ENTRY_CONF_CHANGE_V2,
+    MSG_PRE_VOTE_RESP,
     ConfChange,
     ConfChangeSingle,
     ConfChangeV2,
@@ -42,6 +43,15 @@ _EMPTY_SNAPSHOT_FIELD: Final = b"\x4a\x0a" + _EMPTY_SNAPSHOT
 """Field 9 of a message without a snapshot; the field is not nullable, so an empty snapshot is written."""
 _MAX_CONF_CHANGE_STEPS: Final = 1000
 """Members write one step, and a million would take seconds (etcd: no bound)."""
+_USUAL_END: Final = _EMPTY_SNAPSHOT_FIELD + b"\x50\x00\x58\x00"
+"""Fields 9 to 11 of a message that has no snapshot and rejects nothing."""
+_USUAL_ENTRIES: Final = 1000
+"""A message with more entries is left to the protobuf runtime, after its fields were counted."""
+
+_ENCODED_IDS: Final[dict[int, bytes]] = {}
+_DECODED_IDS: Final[dict[bytes, int]] = {}
+"""Caches for member IDs. Arithmetic with 64 bits is slow in Python, and each message has two IDs."""
+_CACHED_IDS: Final = 256
 
 
 class CodecError(ValueError):
@@ -126,7 +136,7 @@ def encode_hard_state(state: HardState) -> bytes:
     """Encode term, vote and commit index, including zeros."""
     return b"\x08%b\x10%b\x18%b" % (
         varint(state.term),
-        varint(state.vote),
+        _encode_id(state.vote),
         varint(state.commit),
     )
 
@@ -303,14 +313,23 @@ def encode_message(message: Message) -> bytes:
     return b"".join(message_parts(message))
 
 
+def _encode_id(member_id: int) -> bytes:
+    encoded = _ENCODED_IDS.get(member_id)
+    if encoded is None:
+        if len(_ENCODED_IDS) >= _CACHED_IDS:
+            _ENCODED_IDS.clear()
+        encoded = _ENCODED_IDS[member_id] = varint(member_id)
+    return encoded
+
+
 def message_parts(message: Message) -> list[bytes]:
     """Return the parts of ``encode_message``. The data of a snapshot is one of them, and is not copied."""
     parts = [
         b"\x08%b\x10%b\x18%b\x20%b\x28%b\x30%b"
         % (
             varint(message.type),
-            varint(message.to),
-            varint(message.from_),
+            _encode_id(message.to),
+            _encode_id(message.from_),
             varint(message.term),
             varint(message.log_term),
             varint(message.index),
@@ -320,15 +339,18 @@ def message_parts(message: Message) -> list[bytes]:
         head = entry_head(entry)
         parts.append(b"\x3a%b%b" % (varint(len(head) + len(entry.data)), head))
         parts.append(entry.data)
-    parts += (b"\x40", varint(message.commit))
+    commit = varint(message.commit)
+    reject = b"\x50\x01" if message.reject else b"\x50\x00"
     if message.snapshot is EMPTY_SNAPSHOT:
-        parts.append(_EMPTY_SNAPSHOT_FIELD)
+        parts.append(
+            b"\x40%b%b%b\x58%b" % (commit, _EMPTY_SNAPSHOT_FIELD, reject, varint(message.reject_hint))
+        )
     else:
         snapshot = _snapshot_parts(message.snapshot)
-        parts += (b"\x4a", varint(sum(map(len, snapshot))), *snapshot)
-    parts += (b"\x50\x01\x58" if message.reject else b"\x50\x00\x58", varint(message.reject_hint))
+        parts += (b"\x40", commit, b"\x4a", varint(sum(map(len, snapshot))), *snapshot)
+        parts += (reject, b"\x58", varint(message.reject_hint))
     if message.context:
-        parts += (b"\x62", varint(len(message.context)), message.context)
+        parts.append(b"\x62%b%b" % (varint(len(message.context)), message.context))
     return parts
 
 
@@ -349,6 +371,62 @@ def decode_message(data: bytes) -> Message:
     Raises:
         CodecError: the bytes are not a message, or decoding it would take so long that it blocks the member.
     """
+    try:
+        return _usual_message(data)
+    except IndexError:
+        return _any_message(data)
+
+
+def _usual_message(data: bytes) -> Message:
+    """Decode what ``encode_message`` writes, but no snapshot or rejection. IndexError for anything else."""
+    kind, at = _number_field(data, 0, 0x08)
+    to, at = _id_field(data, at, 0x10)
+    sender, at = _id_field(data, at, 0x18)
+    term, at = _number_field(data, at, 0x20)
+    log_term, at = _number_field(data, at, 0x28)
+    index, at = _number_field(data, at, 0x30)
+    entries: list[Entry] = []
+    while data[at] == 0x3A:
+        size, start = _varint(data, at + 1)
+        at = start + size
+        if at > len(data) or len(entries) == _USUAL_ENTRIES:
+            raise IndexError
+        entries.append(entry_at(data, start, at))
+    commit, at = _number_field(data, at, 0x40)
+    end = at + len(_USUAL_END)
+    if kind > MSG_PRE_VOTE_RESP or data[at:end] != _USUAL_END:
+        raise IndexError
+    context = b""
+    if end < len(data):
+        size, at = _number_field(data, end, 0x62)
+        if at + size != len(data):
+            raise IndexError
+        context = data[at:]
+    return Message(kind, to, sender, term, log_term, index, entries, commit, context=context)
+
+
+def _number_field(data: bytes, at: int, tag: int) -> tuple[int, int]:
+    if data[at] != tag:
+        raise IndexError
+    return _varint(data, at + 1)
+
+
+def _id_field(data: bytes, at: int, tag: int) -> tuple[int, int]:
+    if data[at] != tag:
+        raise IndexError
+    last = at + 1
+    while data[last] > 0x7F and last < at + 10:
+        last += 1
+    encoded = data[at + 1 : last + 1]
+    member_id = _DECODED_IDS.get(encoded)
+    if member_id is None:
+        if len(_DECODED_IDS) >= _CACHED_IDS:
+            _DECODED_IDS.clear()
+        member_id = _DECODED_IDS[encoded] = read_varint(encoded, 0)[0]
+    return member_id, last + 1
+
+
+def _any_message(data: bytes) -> Message:
     if has_more_fields(data, RAFT_MAX_FIELDS_PER_MESSAGE):
         raise CodecError("a Raft message with too many fields")
     message = _parse(raft_pb2.Message(), data, "a Raft message")

@@ -112,7 +112,7 @@ def _follow(append: Message, entries: Sequence[Entry]) -> bool:
 
 def _is_valid_request(message: Message) -> bool:
     """Return whether a proposal or a read is valid. Thousands of them may have to wait."""
-    if message.term or message.snapshot != EMPTY_SNAPSHOT:
+    if message.term or (message.snapshot is not EMPTY_SNAPSHOT and message.snapshot != EMPTY_SNAPSHOT):
         return False
     if message.type == MSG_PROP:
         changes = [entry for entry in message.entries if entry.type != ENTRY_NORMAL]
