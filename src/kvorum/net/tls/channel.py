@@ -76,7 +76,7 @@ class Channel:
     __slots__ = (
         "_at", "_feed", "_handshake_bytes", "_has_changed_cipher", "_is_established", "_missing", "_outgoing",
         "_read", "_received", "_take", "_useful", "_useless", "_write", "context", "ended", "has_more",
-        "session",
+        "may_have_output", "session",
     )  # fmt: skip
 
     def __init__(self, context: ssl.SSLContext, *, server_side: bool, server_name: str | None = None) -> None:
@@ -106,6 +106,8 @@ class Channel:
         """Whether the peer has announced that it sends no more (close_notify)."""
         self.has_more = False
         """Whether `decrypt` has left records for the next call."""
+        self.may_have_output = False
+        """Whether the last `decrypt` has met a record without data, to which OpenSSL may have responded."""
 
     def handshake(self, data: bytes) -> bool:
         """Continue the handshake. Returns True when it is complete. Raises ssl.SSLError if it fails.
@@ -157,9 +159,11 @@ class Channel:
         anyway.
         """
         pieces: list[bytes] = []
+        self.may_have_output = False
         while len(pieces) < _RECORDS_PER_CALL:
             is_start = not self._missing
-            if not (encrypted := self._next_piece()):
+            encrypted = self._next_piece()
+            if len(encrypted) == 0:
                 break
             if encrypted[0] == _HANDSHAKE and is_start:
                 self._missing = 0  # OpenSSL has no part of this record
@@ -169,8 +173,10 @@ class Channel:
                 break
             self._feed(encrypted)
             try:
-                piece = self._read(RECORD_BYTES)
+                # Python allocates as much as it is asked for, and no content is longer than its record.
+                piece = self._read(len(encrypted) if is_start else RECORD_BYTES)
             except ssl.SSLWantReadError:
+                self.may_have_output = True
                 if not self._missing:
                     self._count_useless()
                 continue
@@ -188,8 +194,7 @@ class Channel:
 
     def add(self, data: bytes) -> None:
         """Add received bytes for `decrypt`."""
-        rest = self._received[self._at :]
-        self._received = rest + data if rest else data
+        self._received = self._received[self._at :] + data if self._at < len(self._received) else data
         self._at = 0
 
     def _next_piece(self) -> bytes:
@@ -199,7 +204,7 @@ class Channel:
             if len(received) - at < _HEADER_BYTES:
                 return b""
             missing = _HEADER_BYTES + (received[at + 3] << 8) + received[at + 4]
-        piece = received[at : at + missing]
+        piece = received[at : at + missing] if at or missing < len(received) else received
         self._at = at + len(piece)
         self._missing = missing - len(piece)
         return piece

@@ -199,7 +199,8 @@ class TlsTransport(asyncio.Protocol):
             self._closing = True
             self._transport.close()
             return False
-        self._flush()
+        if channel.may_have_output:
+            self._flush()
         if plain and self._protocol is not None:
             self._protocol.data_received(plain)
         if channel.ended:
