@@ -3,7 +3,6 @@
 import asyncio
 import secrets
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, final
@@ -50,6 +49,7 @@ from kvorum.net.grpc.reflection import ReflectionService
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.tls.identity import common_name
+from kvorum.runtime.system.background_thread import BackgroundThread
 from kvorum.runtime.system.cpu_wait import waited_for_cpu
 from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision, Periodic
 from kvorum.server.near_quota.compactor import QuotaCompactor
@@ -100,8 +100,8 @@ class RunningMember:
         self.find_fault: Callable[[], Awaitable[str]]
         """Returns why ``/health`` fails, or ""."""
         versions.check_not_older(parts.cluster.version)
-        self._background: Final = ThreadPoolExecutor(1, "kvorum-background")
-        add("background thread", stop=self._background.shutdown)
+        background = BackgroundThread("kvorum-background", self._opening.fail)
+        add("background thread", stop=background.stop)
         self._syncs = SlowSyncs(parts.disk_metrics.fsync_seconds.observe, loop.time, waited_for_cpu)
         self._writer = WalWriter(parts.wal, loop, observe_write=parts.disk_metrics.write_seconds.observe)
         add("log writer", stop=self._writer.close)
@@ -115,8 +115,8 @@ class RunningMember:
             wal=parts.wal,
             writer=self._writer,
             files=MemberFiles(config, parts, callbacks.sink),
-            save_in_background=self._in_background,
-            sync_in_background=self._in_background,
+            save_in_background=background.submit,
+            sync_in_background=background.submit,
             sender=transport.notices,
             connections=transport.connections,
             is_sending_snapshot=callbacks.source.in_flight,
@@ -429,20 +429,6 @@ class RunningMember:
         if self.node.auth.store.enabled and common_name(request):
             return error_response(400, _CERTIFICATE_IGNORED)
         return None
-
-    def _in_background(self, work: Callable[[], None], done: Callable[[], None]) -> None:
-        loop = asyncio.get_running_loop()
-
-        def run() -> None:
-            then = done
-            try:
-                work()
-            except BaseException as error:
-                then = partial(self._opening.fail, error)
-            with suppress(RuntimeError):  # the loop is closed: the member has stopped
-                loop.call_soon_threadsafe(then)
-
-        self._background.submit(run)
 
 
 def _node_options(config: Config, starting: StartingMember) -> NodeOptions:

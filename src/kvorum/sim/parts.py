@@ -153,7 +153,7 @@ class ObservedSender:
 
 @final
 class BackgroundThread:
-    """The member's background thread, which runs one job after another (``RunningMember._in_background``)."""
+    """The member's background thread, which runs one job after another (``BackgroundThread``)."""
 
     def __init__(
         self, machine: SimulatedMachine, process: Process, failed: Callable[[BaseException], None]

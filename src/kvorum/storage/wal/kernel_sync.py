@@ -18,6 +18,7 @@ import platform
 import struct
 import sys
 from collections.abc import Callable
+from functools import partial
 from typing import Final, final
 
 _CALLS: Final = {
@@ -27,11 +28,8 @@ _CALLS: Final = {
 """Numbers of io_setup, io_destroy, io_getevents, io_submit (the kernel's ``unistd.h``)."""
 _IOCB: Final = struct.Struct("<QIIHhIQQqQII")
 """``struct iocb``: data, key, rw_flags, opcode, priority, file, buf, nbytes, offset, -, flags, resfd."""
-_IO_EVENT: Final = struct.Struct("<QQqq")
-"""``struct io_event``: data, object, result, second result."""
 _IOCB_CMD_FDSYNC: Final = 3
 _IOCB_FLAG_RESFD: Final = 1
-_ONE: Final = ctypes.c_long(1)
 
 
 @final
@@ -47,10 +45,13 @@ class KernelSync:
         "_context",
         "_event",
         "_events",
-        "_libc",
+        "_getevents",
+        "_handle",
         "_loop",
         "_numbers",
         "_on_done",
+        "_submit",
+        "_syscall",
     )
 
     def __init__(self, loop: asyncio.AbstractEventLoop, on_done: Callable[[OSError | None], None]) -> None:
@@ -66,15 +67,22 @@ class KernelSync:
         self._numbers: Final = numbers
         self._loop: Final = loop
         self._on_done: Final = on_done
-        self._libc: Final = ctypes.PyDLL(None, use_errno=True)
+        self._syscall: Final = ctypes.PyDLL(None, use_errno=True).syscall
         self._context: Final = ctypes.c_ulong(0)
         self._block: Final = ctypes.create_string_buffer(_IOCB.size)
         self._blocks: Final = (ctypes.c_void_p * 1)(ctypes.addressof(self._block))
-        self._events: Final = ctypes.create_string_buffer(_IO_EVENT.size)
-        if self._libc.syscall(numbers[0], 1, ctypes.byref(self._context)) != 0:
+        self._events: Final = (ctypes.c_int64 * 4)()
+        """``struct io_event``: data, object, result, second result."""
+        if self._syscall(numbers[0], 1, ctypes.byref(self._context)) != 0:
             os.close(event)
             raise self._error()
         self._event = event
+        self._handle = -1
+        """The file that ``_block`` names."""
+        context = self._context.value
+        blocks, events = ctypes.addressof(self._blocks), ctypes.addressof(self._events)
+        self._submit: Final = _prepared(self._syscall, numbers[3], context, 1, blocks)
+        self._getevents: Final = _prepared(self._syscall, numbers[2], context, 1, 1, events, 0)
         loop.add_reader(self._event, self._take_result)
 
     def submit(self, handle: int) -> None:
@@ -83,17 +91,18 @@ class KernelSync:
         Raises:
             OSError: the kernel rejected the request; no sync was started.
         """
-        _IOCB.pack_into(
-            self._block, 0, 0, 0, 0, _IOCB_CMD_FDSYNC, 0, handle, 0, 0, 0, 0, _IOCB_FLAG_RESFD, self._event
-        )
-        if self._libc.syscall(self._numbers[3], self._context, 1, self._blocks) != 1:
+        if handle != self._handle:
+            fields = 0, 0, 0, _IOCB_CMD_FDSYNC, 0, handle, 0, 0, 0, 0, _IOCB_FLAG_RESFD, self._event
+            _IOCB.pack_into(self._block, 0, *fields)
+            self._handle = handle
+        if self._submit() != 1:
             raise self._error()
 
     def close(self) -> None:
         """Release the kernel's context and the eventfd, after a running sync. A second call does nothing."""
         if self._event >= 0:
             self._loop.remove_reader(self._event)
-            self._libc.syscall(self._numbers[1], self._context)
+            self._syscall(self._numbers[1], self._context)
             os.close(self._event)
             self._event = -1
 
@@ -102,16 +111,20 @@ class KernelSync:
             os.read(self._event, 8)
         except BlockingIOError:
             return
-        taken = self._libc.syscall(self._numbers[2], self._context, _ONE, _ONE, self._events, None)
-        if taken != 1:
+        if self._getevents() != 1:
             self._on_done(self._error())
             return
-        result = _IO_EVENT.unpack(self._events.raw)[2]
+        result: int = self._events[2]
         self._on_done(None if result == 0 else OSError(-result, os.strerror(-result)))
 
     def _error(self) -> OSError:
         number = ctypes.get_errno()
         return OSError(number, os.strerror(number))
+
+
+def _prepared(function: Callable[..., int], *arguments: int) -> Callable[[], int]:
+    """Return a call whose arguments are converted already. That takes longer than the system call."""
+    return partial(function, *[ctypes.c_ulong.from_param(argument) for argument in arguments])
 
 
 def _new_eventfd() -> int:
