@@ -85,9 +85,10 @@ class ApplyTimes:
         if self.applied:
             average = (time.perf_counter() - self._began) / self.applied
             version, operation = "v2" if self.number == request_numbers.V2 else "v3", type_of(self.number)
-            for success, count in (("true", self.applied - self.failed), ("false", self.failed)):
-                if count:
-                    self.durations.observe((operation, success, version), average, count)
+            if self.applied != self.failed:
+                self.durations.observe((operation, "true", version), average, self.applied - self.failed)
+            if self.failed:
+                self.durations.observe((operation, "false", version), average, self.failed)
         self.number = _NOTHING
         self.applied = self.failed = 0
 
