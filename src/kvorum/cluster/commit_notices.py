@@ -5,14 +5,15 @@ carries the same information. Only a follower whose own clients are waiting need
 a follower has recently forwarded a proposal or a read. For all other followers, the notice is held briefly,
 and dropped if an append with entries follows. To Raft, a late or lost notice is harmless.
 
-Measured with three members and one client on two cores, with sequential puts through the leader: half of the
-messages between members were notices and their responses.
+That pays only while writes follow each other closely. Otherwise, the timer would cost the leader a wake-up,
+and watchers on the followers would wait for nothing.
 """
 
 from collections.abc import Sequence
+from math import inf
 from typing import Final, Protocol, final
 
-from kvorum.raft.types import MSG_APP, MSG_PROP, MSG_READ_INDEX, Message
+from kvorum.raft.types import MSG_APP, Message
 from kvorum.runtime.timers import Timers
 
 COMMIT_NOTICE_SECONDS: Final = 0.002
@@ -20,6 +21,8 @@ COMMIT_NOTICE_SECONDS: Final = 0.002
 that puts one value after another arrives within that time; a heartbeat takes far longer."""
 COMMIT_NOTICE_AWAITED_SECONDS: Final = 0.5
 """How long after a forwarded proposal or read a follower gets commit notices without delay."""
+_BUSY_SECONDS: Final = COMMIT_NOTICE_SECONDS + 0.0005
+"""``COMMIT_NOTICE_SECONDS`` on a clock that counts whole milliseconds."""
 
 
 class MessageTransport(Protocol):
@@ -41,36 +44,50 @@ class CommitNotices:
         self._timers: Final = timers
         self._held: Final[dict[int, Message]] = {}
         self._asked_at: Final[dict[int, float]] = {}
+        self._clock: Final = timers.time
+        self._noticed_at = -inf
+        self._is_busy = False
+        """Whether the last entries have followed a commit so soon that they could have carried its notice."""
         self._timer_runs = False
 
-    def received(self, message: Message) -> None:
-        """Record a message from another member, which shows whether its clients may be waiting."""
-        if message.type == MSG_PROP or message.type == MSG_READ_INDEX:
-            self._asked_at[message.from_] = self._timers.time()
+    def awaited_by(self, member_id: int) -> None:
+        """Record that a member has forwarded a proposal or a read, so that its clients may be waiting."""
+        self._asked_at[member_id] = self._clock()
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send messages; commit notices may be held briefly."""
-        held = self._held
-        now: list[Message] = []
+        at_once: list[Message] = []
+        now = -inf
         for message in messages:
-            if message.type != MSG_APP:
-                now.append(message)
-            elif message.entries or self._is_awaited(message.to):
-                held.pop(message.to, None)
-                now.append(message)
-            else:
-                held[message.to] = message
-        if now:
-            self._transport.send(now)
-        if held and not self._timer_runs:
+            if message.type == MSG_APP:
+                now = self._clock() if now == -inf else now
+                if self._holds(message, now):
+                    continue
+            at_once.append(message)
+        if at_once:
+            self._transport.send(at_once)
+        if self._held and not self._timer_runs:
             self._timer_runs = True
             self._timers.call_later(COMMIT_NOTICE_SECONDS, self._flush)
 
-    def _is_awaited(self, member_id: int) -> bool:
+    def _holds(self, append: Message, now: float) -> bool:
+        """Return whether an append is held. It replaces the one that was held for its follower."""
+        if append.entries:
+            self._is_busy = now - self._noticed_at <= _BUSY_SECONDS
+        else:
+            self._noticed_at = now
+            if self._is_busy and not self._is_awaited(append.to, now):
+                self._held[append.to] = append
+                return True
+        if self._held:
+            self._held.pop(append.to, None)
+        return False
+
+    def _is_awaited(self, member_id: int, now: float) -> bool:
         asked_at = self._asked_at.get(member_id)
         if asked_at is None:
             return False
-        if self._timers.time() - asked_at < COMMIT_NOTICE_AWAITED_SECONDS:
+        if now - asked_at < COMMIT_NOTICE_AWAITED_SECONDS:
             return True
         del self._asked_at[member_id]
         return False

@@ -440,6 +440,8 @@ class Reconfigure:
 
     def tick(self, now: float) -> None:
         """Propose the changes that found no leader, and time out the overdue ones; called on every tick."""
+        if self._promotion is None and not self._waiting:
+            return
         self._end_turn_of_promotion()
         for request_id, waiter in list(self._waiting.items()):
             if waiter.started + self._timeout_seconds <= now:

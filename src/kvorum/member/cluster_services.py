@@ -1,11 +1,8 @@
-"""A member's connections to the other members, and the services that depend on them.
-
-Source: etcd ``server/etcdserver/server.go`` (Process, IsIDRemoved, ReportUnreachable, ReportSnapshot).
-"""
+"""A member's connections to the other members, and the services that depend on them."""
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from typing import Final, final
 
 from kvorum.api.http.peers import PeerApi
@@ -14,22 +11,18 @@ from kvorum.base import limits
 from kvorum.cluster.commit_notices import CommitNotices
 from kvorum.cluster.forward import LeaderClient
 from kvorum.cluster.leader_transfer import LeaderTransfer
-from kvorum.cluster.peer.gate import PeerGate
 from kvorum.cluster.peer.headers import MemberIdentity
-from kvorum.cluster.peer.interfaces import SnapshotToSend
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.cluster.remote_lease_renewal import LeaderLeases
 from kvorum.config.settings import Config
+from kvorum.member.peer_callbacks import PeerCallbacks
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.member.start.fast_forward import FastForward
 from kvorum.net.host_names import Connect, connect
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.tls.dial import ClientTls
 from kvorum.raft.rawnode import RawNode
-from kvorum.raft.types import MSG_SNAP, Message
-from kvorum.runtime import failpoint
 from kvorum.runtime.tasks import Tasks
-from kvorum.runtime.timers import pause
 from kvorum.server.auto_maintenance.runner import AutomaticMaintenance, MaintenanceOptions
 from kvorum.server.driver import Driver
 from kvorum.server.maintenance.corruption import CorruptionChecks
@@ -39,96 +32,7 @@ from kvorum.server.v2.recovery import TreeHandlers, TreeRecovery
 from kvorum.server.versions.cluster_version import VersionMonitor
 from kvorum.state.lease.types import minimum_ttl
 from kvorum.storage.mvcc.store import Store
-from kvorum.storage.v2.dump import lacks_after
 from kvorum.telemetry.logging import Logger
-
-_POLL_SECONDS: Final = 0.01
-
-
-@final
-class PeerCallbacks:
-    """The transport's callbacks. ``driver`` and ``notices`` must be set before the first connection."""
-
-    driver: Driver
-    notices: CommitNotices
-
-    def __init__(
-        self, source: SnapshotSource, sink: SnapshotSink, is_restoring: Callable[[int], bool], gate: PeerGate
-    ) -> None:
-        """``is_restoring`` returns whether Raft waits for the installation of the snapshot at an index."""
-        self.source: Final = source
-        self.sink: Final = sink
-        self.applies_v2: Callable[[int], bool | None] = lambda _member_id: True
-        """Returns whether a member has the v2 store, or None if it has not connected yet."""
-        self._is_restoring: Final = is_restoring
-        self._gate: Final = gate
-
-    def receive(self, message: Message) -> None:
-        """Process a message.
-
-        A MsgSnap whose database is missing is ignored. Otherwise the log would start after entries that the
-        member doesn't have, and the member couldn't restart.
-        """
-        if message.from_ in self._gate.ignored:
-            return
-        if message.type == MSG_SNAP and not self.sink.has(message.snapshot.metadata.index):
-            return
-        if failpoint.enabled and failpoint.hit("raftDropHeartbeat"):
-            return
-        driver, node = self.driver, self.driver.node
-        if message.from_ in node.cluster.members:  # the notices keep state for each sender
-            self.notices.received(message)
-        node.ready.run_or_stop_member(lambda: driver.receive(message))
-
-    def is_removed(self, member_id: int) -> bool:
-        """Return whether a member was removed. Its ID can't return to the cluster."""
-        return self.driver.node.cluster.is_removed(member_id)
-
-    def unreachable(self, member_id: int) -> None:
-        """Note that messages to a member were lost."""
-        self.driver.unreachable(member_id)
-
-    def peer_exited(self, member_id: int) -> None:
-        """Begin an election early if that member is the leader."""
-        self.driver.peer_exited(member_id)
-
-    def not_sent(self, message: Message) -> None:
-        """Propose requests again that could not be forwarded to the leader."""
-        self.driver.not_sent(message)
-
-    def snapshot_sent(self, member_id: int, ok: bool) -> None:
-        """Note whether a snapshot has reached a member."""
-        self.driver.snapshot_sent(member_id, ok)
-
-    def removed_from_cluster(self) -> None:
-        """Handle another member's report that this one was removed from the cluster."""
-        self.driver.stop_after_removal()
-
-    async def open_snapshot(self, member_id: int, direct: bool) -> SnapshotToSend:
-        """Open this member's current state to send it to another one. Raises OSError.
-
-        A member of etcd 3.6 ends if it gets v2 keys, and one of 3.7 accepts only small v2 trees.
-        """
-        v2_keys = direct or self.applies_v2(member_id) is not False
-        return await self.source.open_for_member(v2_keys=v2_keys, direct=direct)
-
-    async def receive_snapshot(self, message: Message, pieces: AsyncIterator[bytes], direct: bool) -> None:
-        """Receive a database, then process the message that describes it. Raises OSError, ValueError.
-
-        Raft may ignore the message, for example if another leader has been elected. Then the database is
-        deleted. Otherwise this member could not receive the database that it needs, because the number of
-        waiting ones is limited.
-        """
-        has_no_v2 = not direct and self.applies_v2(message.from_) is False
-        keep_v2 = has_no_v2 or lacks_after(message.snapshot.data) is not None
-        while keep_v2 and self.driver.position.applied_index < self.driver.position.committed_index:
-            # The snapshot replaces the log, but lacks its v2 requests.
-            await pause(self.driver.node.timers, _POLL_SECONDS)
-        is_new = await self.sink.receive(message, pieces, keep_v2=keep_v2, direct=direct)
-        self.receive(message)
-        index = message.snapshot.metadata.index
-        if is_new and not self._is_restoring(index):
-            self.sink.discard(index)
 
 
 @final

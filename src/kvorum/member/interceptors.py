@@ -57,6 +57,7 @@ class MemberInterceptors:
             timers=node.timers,
             log=log,
             threshold_seconds=min(config.warning_apply_duration.seconds, unary_seconds),
+            heartbeat_seconds=node.options.heartbeat_seconds,
         )
         self.durations: Final = (
             Durations("grpc_server_handling_seconds") if config.metrics == "extensive" else None

@@ -230,7 +230,8 @@ class ApplyQueue:
             listener(index)
         self._raft.applied_to(index)
         self._store.commit_if_due(self._timers.time())
-        self._background_jobs.compact()
+        if self._store.compacting:
+            self._background_jobs.compact()
         self._snapshots.after_apply(index)
         if failpoint.enabled:
             failpoint.hit("apply_after")

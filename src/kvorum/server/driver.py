@@ -64,17 +64,23 @@ class Driver:
 
     # --- messages from other members ---------------------------------------------------------------------
 
-    def receive(self, message: Message) -> None:
-        """Handle a Raft message from another member."""
-        if self._stopped:
+    def receive(self, message: Message, is_alone: bool = False) -> None:
+        """Handle a Raft message from another member. ``is_alone``: no other one has arrived with it."""
+        if self._stopped or self._loop.has_failed:
             return
-        if message.type == MSG_PROP:
-            self._forwarded.receive(message, self.node.timers.time())
-        elif message.type == MSG_APP and message.entries and self.node.proposer.is_full():
-            return  # as if the message were lost: the leader sends the entries again
+        try:
+            if message.type == MSG_PROP:
+                self._forwarded.receive(message, self.node.timers.time())
+            elif message.type == MSG_APP and message.entries and self.node.proposer.is_full():
+                return  # as if the message were lost: the leader sends the entries again
+            else:
+                self._raft.step(message)
+        except Exception as error:
+            self._loop.fail(error)
+        if is_alone:
+            self._loop.run_round()
         else:
-            self._raft.step(message)
-        self._loop.schedule_round()
+            self._loop.schedule_round()
 
     def unreachable(self, member_id: int) -> None:
         """Record that the last message to a member could not be sent."""
@@ -214,8 +220,8 @@ class Driver:
 
     def _tick(self) -> None:
         if not self._stopped:
-            self._loop.run_or_stop_member(self._on_tick)
             self.node.timers.call_later(self.node.options.heartbeat_seconds, self._tick)
+            self._loop.run_or_stop_member(self._on_tick)
 
     def _on_tick(self) -> None:
         node = self.node
@@ -226,7 +232,8 @@ class Driver:
         self._raft.tick()
         if not self.position.leader and self.snapshots.is_alone():
             self._raft.campaign()  # no other member can lead, so there is no election timeout to wait for
-        node.leases.propose_due(node.leases.clock.time())
+        if node.lessor.has_timed_work:
+            node.leases.propose_due(node.leases.clock.time())
         self.watch_driver.tick(now)
         self._forwarded.retry(now)
         node.proposer.proposals.expire(now)
@@ -235,6 +242,8 @@ class Driver:
         node.v2.tick(now)
         node.stalls.check_disk()
         node.store.commit_if_due(now)
+        for listener in self.position.when_ticked:
+            listener(now)
         self._loop.tick()
 
     # --- the end -------------------------------------------------------------------------------------------

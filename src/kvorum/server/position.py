@@ -37,6 +37,8 @@ class MemberPosition:
         """Called when ``begun_term`` has changed."""
         self.when_applied: Final[list[Callable[[int], None]]] = []
         """Called with the applied index after each batch, while the log in memory has the batch."""
+        self.when_ticked: Final[list[Callable[[float], None]]] = []
+        """Called with the loop's time on each tick of Raft. Work done here needs no wake-up of its own."""
         self.former_leaders: Final[deque[tuple[int, float]]] = deque(maxlen=_FORMER_LEADERS)
         """The last leaders that another one has replaced, each with the time of that."""
         self._last_leader = raft.lead

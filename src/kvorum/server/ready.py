@@ -35,6 +35,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, Protocol, final
 
+from kvorum.base.limits import SLOW_SYNC_SECONDS
 from kvorum.raft.core import ProposalDropped
 from kvorum.raft.rawnode import RawNode, Ready, Write
 from kvorum.raft.types import EMPTY_SNAPSHOT, MSG_APP_RESP, MSG_VOTE_RESP, Entry, HardState, Message, Snapshot
@@ -219,7 +220,7 @@ class ReadyLoop:
         self._machine: StateMachine
         self._scheduled = False
         self._stopped = False
-        self._failed = False
+        self.has_failed = False
         self._gather_until = 0.0
         self._has_gather_timer = False
         self._is_writing = False
@@ -248,8 +249,13 @@ class ReadyLoop:
             self._scheduled = True
             self._call_soon(self._run)
 
+    def run_round(self) -> None:
+        """Run a round at once, unless one is scheduled. Call it from the event loop, never within a round."""
+        if not self._scheduled:
+            self._run_unless_stopped()
+
     def tick(self) -> None:
-        """Write a commit index that no batch has taken, and schedule a round.
+        """Write a commit index that no batch has taken, and run a round.
 
         etcd discards the entries after the commit index if it starts a new cluster from this member's log.
         There is no sync, because the next entries would wait for it.
@@ -258,7 +264,7 @@ class ReadyLoop:
             hard_state = self._raft.durable_state()
             if hard_state.commit > self._wal.state.commit:
                 self._wal.write_commit(hard_state)
-        self.schedule_round()
+        self.run_round()
 
     def write_marker(self, marker: WalSnapshot, done: Callable[[], None]) -> None:
         """Write the marker of the member's own snapshot to the log, and call ``done`` once it is durable."""
@@ -292,15 +298,16 @@ class ReadyLoop:
         turns later. Until then no further work runs: a commit of the database would mark the failed entry as
         applied.
         """
-        if self._failed:
+        if self.has_failed:
             return
         try:
             work()
         except Exception as error:
-            self._fail(error)
+            self.fail(error)
 
-    def _fail(self, error: BaseException) -> None:
-        self._stopped = self._failed = True
+    def fail(self, error: BaseException) -> None:
+        """Stop the member after an error in its own work (see ``run_or_stop_member``)."""
+        self._stopped = self.has_failed = True
         self._fatal(error)
         if not self._writer.busy:
             self._notify_idle()
@@ -309,8 +316,14 @@ class ReadyLoop:
 
     def _run(self) -> None:
         self._scheduled = False
+        self._run_unless_stopped()
+
+    def _run_unless_stopped(self) -> None:
         if not self._stopped:
-            self.run_or_stop_member(self._run_round)
+            try:
+                self._run_round()
+            except Exception as error:
+                self.fail(error)
 
     def _run_round(self) -> None:
         raft = self._raft
@@ -425,15 +438,17 @@ class ReadyLoop:
         """Handle the end of a write; called on the loop."""
         if error is not None:
             # The kernel may have dropped the pages that it failed to write, so no later write is safe either.
-            self._fail(error)
+            self.fail(error)
             return
         self._observe_fsync(fsync_seconds)
+        if fsync_seconds > SLOW_SYNC_SECONDS:
+            self.timeline.delayed_at = self._clock()
         self.run_or_stop_member(then)
         self._is_writing = False
         if self._stopped:
             self._finish_log()
         else:
-            self.run_or_stop_member(self._run_round)
+            self._run_unless_stopped()
 
     def _finish_write(self, write: Write) -> None:
         if failpoint.enabled:
@@ -496,4 +511,4 @@ class ReadyLoop:
         self._database_sync_started_at = None
         if not self._stopped:
             self.run_or_stop_member(self._database.synced)
-            self.schedule_round()
+            self.run_round()

@@ -23,7 +23,8 @@ from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.cluster.peer.snapshots import with_snapshot
 from kvorum.cluster.reconfigure import PeerConnections
 from kvorum.config.settings import Config
-from kvorum.member.cluster_services import ClusterServices, MemberTransport, PeerCallbacks
+from kvorum.member.cluster_services import ClusterServices, MemberTransport
+from kvorum.member.peer_callbacks import PeerCallbacks
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.net.http1.server import HttpServer, timed_server
 from kvorum.net.tls.dial import ClientTls

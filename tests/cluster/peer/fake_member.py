@@ -161,7 +161,7 @@ class FakeMember:
 
     # --- LocalMember ---------------------------------------------------------------------------------------
 
-    def receive(self, message: Message) -> None:
+    def receive(self, message: Message, is_alone: bool = False) -> None:
         """Record a message."""
         self.received.append(message)
         self.changed.set()

@@ -8,7 +8,6 @@ from hypothesis import strategies as st
 
 from kvorum.base import limits
 from kvorum.cluster.peer.codec import (
-    Decoder,
     Encoder,
     EntryFrames,
     MessageDecoder,
@@ -86,7 +85,7 @@ def cuts(draw: st.DrawFn) -> Callable[[bytes], Iterable[bytes]]:
     return cut
 
 
-def decode(decoder: Decoder, pieces: Iterable[bytes]) -> list[Message]:
+def decode(decoder: MessageDecoder | MsgAppDecoder, pieces: Iterable[bytes]) -> list[Message]:
     return [message for piece in pieces for message in decoder.feed(piece)]
 
 

@@ -19,7 +19,6 @@ behaviour: etcd ``rafthttp/msgappv2_codec.go``, ``rafthttp/msg_codec.go``.
 """
 
 from collections.abc import Sequence
-from struct import Struct
 from typing import Final, Protocol, final
 
 from kvorum.base import limits
@@ -33,10 +32,6 @@ from kvorum.raft.codec import (
 )
 from kvorum.raft.types import MSG_APP, MSG_HEARTBEAT, NONE, Entry, Message
 
-_LENGTH: Final = Struct(">Q")
-_pack: Final = _LENGTH.pack
-_unpack: Final = _LENGTH.unpack_from
-
 _HEARTBEAT: Final = 0
 _ENTRIES: Final = 1
 _MESSAGE: Final = 2
@@ -48,6 +43,16 @@ _NOTHING: Final[list[Message]] = []
 
 class StreamError(ValueError):
     """Invalid data on a stream. The stream cannot be used any more."""
+
+
+def _pack(number: int) -> bytes:
+    return number.to_bytes(8, "big")
+
+
+def _unpack(data: bytes, at: int) -> int:
+    """Return the number in eight bytes. Compiled, this is several times faster than ``struct``."""
+    high = data[at] << 24 | data[at + 1] << 16 | data[at + 2] << 8 | data[at + 3]
+    return high << 32 | data[at + 4] << 24 | data[at + 5] << 16 | data[at + 6] << 8 | data[at + 7]
 
 
 def link_heartbeat() -> Message:
@@ -78,13 +83,6 @@ class Encoder(Protocol):
 
     def encode(self, messages: Sequence[Message]) -> bytes:
         """Return the bytes of these messages."""
-
-
-class Decoder(Protocol):
-    """Decodes the bytes of a stream, in order."""
-
-    def feed(self, data: bytes) -> list[Message]:
-        """Add bytes. Returns the messages that are now complete, without heartbeats. Raises StreamError."""
 
 
 @final
@@ -140,7 +138,7 @@ class EntryFrames:
         parts: list[bytes] = []
         for entry in entries:
             head = entry_head(entry)
-            parts.append((len(head) + len(entry.data)).to_bytes(8, "big") + head)
+            parts.append(_pack(len(head) + len(entry.data)) + head)
             parts.append(entry.data)
         framed = b"".join(parts)
         if self._size > limits.PEER_ENTRY_FRAMES_BYTES:
@@ -237,7 +235,7 @@ class MessageDecoder:
         messages: list[Message] = []
         at, end, need = 0, len(data), 8
         while at + 8 <= end:
-            size: int = _unpack(data, at)[0]
+            size = _unpack(data, at)
             if size > self._limit:
                 raise StreamError("rafthttp: error limit exceeded")
             if at + 8 + size > end:
@@ -303,13 +301,13 @@ class MsgAppDecoder:
                 need = 9
                 break
             elif data[at] == _ENTRIES:
-                self._awaited = _unpack(data, at + 1)[0]
+                self._awaited = _unpack(data, at + 1)
                 if self._awaited > limits.RAFT_MAX_FIELDS_PER_MESSAGE:
                     raise StreamError("rafthttp: error limit exceeded")
                 self._size = 0
                 at += 9
             else:
-                size: int = _unpack(data, at + 1)[0]
+                size = _unpack(data, at + 1)
                 if size > self._limit:
                     raise StreamError("rafthttp: error limit exceeded")
                 if at + 9 + size > end:
@@ -334,7 +332,7 @@ class MsgAppDecoder:
             while awaited:
                 if at + 8 > end:
                     return at, 8
-                size: int = _unpack(data, at)[0]
+                size = _unpack(data, at)
                 if self._size + at - start + size > self._limit:
                     raise StreamError("rafthttp: error limit exceeded")
                 if at + 8 + size > end:
@@ -350,7 +348,7 @@ class MsgAppDecoder:
             self._size += at - start
         if at + 8 > end:
             return at, 8
-        commit: int = _unpack(data, at)[0]
+        commit = _unpack(data, at)
         term, index = self._term, self._index
         self._index = index + len(entries)
         if entries and (entries[0].index != index + 1 or entries[-1].index != self._index):

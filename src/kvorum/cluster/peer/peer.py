@@ -33,6 +33,7 @@ from kvorum.cluster.peer.probing import Prober
 from kvorum.cluster.peer.reader import StreamReader
 from kvorum.cluster.peer.snapshots import SnapshotSender
 from kvorum.cluster.peer.writer import PEER_STREAM_QUEUE, StreamWriter
+from kvorum.net.http1.client_connection import Sink
 from kvorum.raft.codec import entries_size
 from kvorum.raft.types import (
     MESSAGE_NAMES,
@@ -76,13 +77,42 @@ def refusal(
 
 
 @final
+class _Incoming:
+    """Passes the messages of one connection to the local member."""
+
+    def __init__(self, link: Link, decoder: MessageDecoder | MsgAppDecoder) -> None:
+        self._link: Final = link
+        self._decoder: Final = decoder
+        self._name: Final = link.name
+        self._local_id: Final = link.identity.member_id
+        self._received_bytes: Final = link.metrics.received_bytes
+        self._appends: Final = link.metrics.appends_received
+        self._is_removed: Final = link.member.is_removed
+        self._receive: Final = link.member.receive
+
+    def take(self, piece: bytes) -> None:
+        """Handle the messages that a piece of the stream completes. Raises StreamError."""
+        self._received_bytes[self._name] += len(piece)
+        messages = self._decoder.feed(piece)
+        for message in messages:
+            if message.type == MSG_APP:
+                self._appends.add(entries_size(message.entries))
+            elif message.type in LOCAL_TYPES:
+                continue
+            if message.to == self._local_id and not self._is_removed(message.from_):
+                self._receive(message, len(messages) == 1)
+            else:  # for the line in the log
+                refusal(message.to, message.from_, self._link.identity, self._link.member, self._link.log)
+
+
+@final
 class Peer:
     """Everything needed to talk to one member of the cluster."""
 
     def __init__(self, link: Link, frames: EntryFrames) -> None:
         link.log.info("starting remote peer", remote_peer_id=link.name)
         self.link: Final = link
-        local, remote = link.identity.member_id, link.peer_id
+        self._appends_sent: Final = link.metrics.appends_sent
         self.pipeline: Final = Pipeline(link, self._posted)
         self._large_append: Message | None = None
         """The large append that is being sent by POST."""
@@ -94,12 +124,8 @@ class Peer:
         self._snapshots: Final = SnapshotSender(link)
         self._decoder = MessageDecoder()
         self._readers: Final = (
-            StreamReader(
-                link, MSGAPP_STREAM, MSGAPP_PATH, lambda: MsgAppDecoder(local, remote), self._receive
-            ),
-            StreamReader(
-                link, MESSAGE_STREAM, MESSAGE_PATH, self._new_decoder, self._receive, self._port_closed
-            ),
+            StreamReader(link, MSGAPP_STREAM, MSGAPP_PATH, self._new_msgapp_sink),
+            StreamReader(link, MESSAGE_STREAM, MESSAGE_PATH, self._new_message_sink, self._port_closed),
         )
         self.prober: Final = Prober(link)
         self.applies_v2: bool | None = None
@@ -122,7 +148,7 @@ class Peer:
                     self._dropped(message, SOURCE)
                 return
             size = entries_size(message.entries)
-            self.link.metrics.appends_sent.add(size)
+            self._appends_sent.add(size)
         if kind == MSG_APP and self.msgapp_writer.is_connected:
             taken, name = self.msgapp_writer.push(message), "streamMsgAppV2"
         elif kind == MSG_SNAP:
@@ -204,22 +230,14 @@ class Peer:
         """Return the broken links in the member's last heartbeat, unless that stream has ended."""
         return decode_report(self._decoder.link_report) if self._readers[1].state.is_open else []
 
-    def _new_decoder(self) -> MessageDecoder:
+    def _new_msgapp_sink(self) -> Sink:
+        return _Incoming(self.link, MsgAppDecoder(self.link.identity.member_id, self.link.peer_id)).take
+
+    def _new_message_sink(self) -> Sink:
         if not self.message_writer.is_connected:
             self.is_kvorum = False  # etcd may have replaced it
         self._decoder = MessageDecoder()
-        return self._decoder
-
-    def _receive(self, messages: list[Message]) -> None:
-        link = self.link
-        member = link.member
-        for message in messages:
-            if message.type == MSG_APP:
-                link.metrics.appends_received.add(entries_size(message.entries))
-            if message.type in LOCAL_TYPES:
-                continue
-            if not refusal(message.to, message.from_, link.identity, member, link.log):
-                member.receive(message)
+        return _Incoming(self.link, self._decoder).take
 
     def _posted(self, message: Message, has_succeeded: bool) -> None:
         if message is not self._large_append:

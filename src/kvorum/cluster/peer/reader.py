@@ -6,23 +6,19 @@ their bytes arrive. Source of behaviour: etcd ``rafthttp/stream.go`` (streamRead
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.base.urls import Url
-from kvorum.cluster.peer.codec import Decoder
 from kvorum.cluster.peer.headers import CLUSTER_ID_MISMATCH, INCOMPATIBLE_VERSION, supports_streams
 from kvorum.cluster.peer.link_state import StreamState
 from kvorum.cluster.peer.peer_context import Link, MemberRemovedError
 from kvorum.net.http1.client import Response
 from kvorum.net.http1.client_connection import RequestError, Sink
-from kvorum.raft.types import Message
 from kvorum.telemetry.logging import hex_id
 
 PEER_DIAL_RETRY_SECONDS: Final = 0.1
 """Pause between two dials of one stream (etcd ``transport.go``: ``DialRetryFrequency``, ten a second)."""
-
-MakeDecoder: TypeAlias = Callable[[], Decoder]
 
 _END: Final = "EOF"
 _TIMEOUT: Final = "read: i/o timeout"
@@ -36,8 +32,7 @@ class StreamReader:
         link: the peer.
         stream_type: its name in etcd's log.
         path: the path of the request, without our id.
-        make_decoder: returns a new decoder for each connection.
-        receive: called with the messages of each piece of the stream.
+        make_sink: returns what decodes and handles the bytes of a new connection.
         port_closed: called each time that the peer's port refuses the connection.
     """
 
@@ -46,8 +41,7 @@ class StreamReader:
         link: Link,
         stream_type: str,
         path: str,
-        make_decoder: MakeDecoder,
-        receive: Callable[[list[Message]], None],
+        make_sink: Callable[[], Sink],
         port_closed: Callable[[], None] = lambda: None,
     ) -> None:
         self._link: Final = link
@@ -56,8 +50,7 @@ class StreamReader:
         self._type: Final = stream_type
         self._path: Final = f"{path}/{link.local_name}"
         self._headers: Final = (*link.identity.headers, ("X-Raft-To", link.name))
-        self._make_decoder: Final = make_decoder
-        self._receive: Final = receive
+        self._make_sink: Final = make_sink
         self.state: Final = StreamState()
         self._port_closed: Final = port_closed
         self._fields: Final = {"stream-reader-type": stream_type, **link.fields}
@@ -100,7 +93,7 @@ class StreamReader:
         async with response:
             self._status.activate()
             self._log.info("established TCP streaming connection with remote peer", self._fields)
-            response.into(self._sink())
+            response.into(self._make_sink())
             clock = asyncio.get_running_loop().time
             self.state.opened(clock())
             reason = await _lost(response)
@@ -108,19 +101,6 @@ class StreamReader:
         self._log.warn("lost TCP streaming connection with remote peer", {**self._fields, "error": reason})
         if not _is_end(reason):  # after a normal end, the next connection shows whether the peer is alive
             self._status.deactivate("read", self._type, reason)
-
-    def _sink(self) -> Sink:
-        decoder = self._make_decoder()
-
-        received_bytes, name = self._link.metrics.received_bytes, self._link.name
-
-        def take(piece: bytes) -> None:
-            received_bytes[name] += len(piece)
-            messages = decoder.feed(piece)
-            if messages:
-                self._receive(messages)
-
-        return take
 
     async def _dial(self, url: Url) -> Response:
         """Request the stream. Raises OSError, ValueError or MemberRemovedError."""

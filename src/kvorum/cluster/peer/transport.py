@@ -83,6 +83,7 @@ class PeerTransport:
         )
         self._member: Final = member
         self._gate: Final = gate or PeerGate()
+        self._ignored: Final = self._gate.ignored
         self._log: Final = log
         self._clock: Final = clock
         self._tasks: Final = Tasks(log)
@@ -106,14 +107,13 @@ class PeerTransport:
     def send(self, messages: Sequence[Message]) -> None:
         """Send each message to its member. Messages to unknown members and other histories are dropped."""
         touched: list[Peer] = []
-        peers, ignored = self._peers, self._gate.ignored
+        peers, ignored = self._peers, self._ignored
         for message in messages:
             to = message.to
             peer = peers.get(to)
             if peer is not None and not (ignored and to in ignored):
                 peer.send(message)
-                if peer not in touched:
-                    touched.append(peer)
+                touched.append(peer)
             elif to != NONE:
                 self._send_elsewhere(message)
         for peer in touched:

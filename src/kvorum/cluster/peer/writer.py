@@ -8,7 +8,6 @@ Source of behaviour: etcd ``rafthttp/stream.go`` (streamWriter).
 """
 
 import asyncio
-from collections import deque
 from collections.abc import Callable
 from time import perf_counter
 from typing import Final, TypeAlias, cast, final
@@ -25,6 +24,9 @@ PEER_WRITE_SECONDS: Final = 5.0
 """A stream whose peer receives nothing for this long is closed (etcd: ``DefaultConnWriteTimeout``)."""
 PEER_STREAM_QUEUE: Final = 4096
 """Messages queued for a stream whose peer does not read. Others are dropped (etcd: ``streamBufSize``)."""
+
+_HEXADECIMAL: Final = [b"%x" % size for size in range(128)]
+"""The sizes of short chunks. Compiled code formats only ``%b`` quickly."""
 
 MakeEncoder: TypeAlias = Callable[[], Encoder]
 
@@ -92,7 +94,9 @@ class OutgoingStream(asyncio.Protocol):
         busy for 5 more ms.
         """
         if self._transport is not None:
-            self._transport.write(b"%x\r\n%b\r\n" % (len(data), data))
+            size = len(data)
+            digits = _HEXADECIMAL[size] if size < len(_HEXADECIMAL) else b"%x" % size
+            self._transport.write(b"%b\r\n%b\r\n" % (digits, data))
 
     def is_stalled(self) -> bool:
         """Return whether the peer has not received a byte for too long. Write a heartbeat after each call.
@@ -144,8 +148,8 @@ class StreamWriter:
     the size of the queued entries.
     """
 
-    __slots__ = ("_encoder", "_fields", "_link", "_log", "_make_encoder", "_queue", "_queued_bytes",
-                 "_stats", "_stream", "_type")  # fmt: skip
+    __slots__ = ("_encoder", "_fields", "_link", "_log", "_make_encoder", "_name", "_queue",
+                 "_queued_bytes", "_sent_bytes", "_stats", "_stream", "_type")  # fmt: skip
 
     def __init__(
         self, link: Link, stream_type: str, make_encoder: MakeEncoder, stats: FollowerStats | None = None
@@ -166,7 +170,9 @@ class StreamWriter:
         self._fields: Final = {"stream-writer-type": stream_type, **link.fields}
         self._stream: OutgoingStream | None = None
         self._encoder = make_encoder()
-        self._queue: Final[deque[Message]] = deque()
+        self._name: Final = link.name
+        self._sent_bytes: Final = link.metrics.sent_bytes
+        self._queue: list[Message] = []
         self._queued_bytes = 0
         self._log.info("started stream writer with remote peer", link.fields)
 
@@ -203,18 +209,16 @@ class StreamWriter:
 
     def flush(self) -> None:
         """Write the queued messages until the connection's buffer is full."""
-        stream, queue = self._stream, self._queue
-        while queue and stream is not None and stream.is_writable:
-            batch: list[Message]
+        stream, stats = self._stream, self._stats
+        while self._queue and stream is not None and stream.is_writable:
             if self._queued_bytes == 0:
-                batch = list(queue)
-                queue.clear()
+                batch, self._queue = self._queue, []
             else:
                 batch = self._take_some()
-            began = perf_counter()
+            began = 0.0 if stats is None else perf_counter()
             self._write(stream, self._encoder.encode(batch))
-            if self._stats is not None:
-                self._stats.succeeded(len(batch), perf_counter() - began)
+            if stats is not None:
+                stats.succeeded(len(batch), perf_counter() - began)
 
     def send_heartbeat(self, special: bytes = b"") -> None:
         """Send a heartbeat, or close the stream if the peer has stopped reading. Call this regularly."""
@@ -239,16 +243,15 @@ class StreamWriter:
 
     def _write(self, stream: OutgoingStream, data: bytes) -> None:
         stream.write(data)
-        self._link.metrics.sent_bytes[self._link.name] += len(data)
+        self._sent_bytes[self._name] += len(data)
 
     def _take_some(self) -> list[Message]:
         """Take messages for about one full buffer; the others stay queued."""
-        batch: list[Message] = []
-        size = 0
-        while self._queue and size < limits.PEER_STREAM_BUFFER_BYTES:
-            message = self._queue.popleft()
-            batch.append(message)
-            size += entries_size(message.entries)
+        count = size = 0
+        while count < len(self._queue) and size < limits.PEER_STREAM_BUFFER_BYTES:
+            size += entries_size(self._queue[count].entries)
+            count += 1
+        batch, self._queue = self._queue[:count], self._queue[count:]
         self._queued_bytes = max(0, self._queued_bytes - size) if self._queue else 0
         return batch
 

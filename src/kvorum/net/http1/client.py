@@ -85,7 +85,6 @@ class Response:
         self._size = 0
         self._bound = _EARLY_BYTES
         self._has_paused = False
-        self._sink: Sink | None = None
         self._arrived: asyncio.Future[None] | None = None
 
     async def __aenter__(self) -> "Response":
@@ -137,7 +136,8 @@ class Response:
 
         If the sink raises, the connection is dropped, and ``ended`` contains the error.
         """
-        self._sink = sink
+        if not self.ended.done():
+            self.connection.sink = sink
         self._resume()
         while self._pieces:
             try:
@@ -152,12 +152,6 @@ class Response:
 
     def take(self, piece: bytes) -> None:
         """Add a piece of the body. The connection calls this."""
-        if failpoint.enabled and failpoint.listed("peerUnreachable", self._key.address):
-            self.connection.fail(RequestError("no route to host"))
-            return
-        if self._sink is not None:
-            self._sink(piece)
-            return
         self._pieces.append(piece)
         self._size += len(piece)
         if self._size > self._bound and not self._has_paused:
@@ -436,7 +430,7 @@ class HttpClient:
         """
         loop = asyncio.get_running_loop()
         host = key.host or "localhost"
-        connection = ClientConnection(loop, self._lost)
+        connection = ClientConnection(loop, self._lost, key.address)
         handshake: ClientHandshake | None = None
         if key.secure:
             if self._tls is None:

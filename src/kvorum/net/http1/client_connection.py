@@ -13,7 +13,9 @@ from typing import Any, Final, TypeAlias, cast, final
 import httptools
 
 from kvorum.base import limits
+from kvorum.base.subclasses import mypyc_attr
 from kvorum.net.paced_reading import PacedReading
+from kvorum.runtime import failpoint
 from kvorum.runtime.tasks import lanes
 
 PEER_SNAPSHOT_PIECE_BYTES: Final = 256 * 1024
@@ -31,10 +33,12 @@ _NO_PARSER: Final = httptools.HttpResponseParser(object())
 """Stands in before the first exchange and after the last one. A connection and its own parser are a cycle."""
 
 
+@mypyc_attr(native_class=False)
 class RequestError(ConnectionError):
     """A request got no complete answer. The text is one line with the reason."""
 
 
+@mypyc_attr(native_class=False)
 class NotSentError(RequestError):
     """There was no connection for the request, so the peer has not received it."""
 
@@ -63,18 +67,24 @@ class ClientConnection(asyncio.Protocol):
     one may follow. ``failure`` is set once, when the connection has failed.
     """
 
-    __slots__ = ("_bytes_without_body", "_ended", "_head", "_headers", "_informational", "_loop", "_lost",
-                 "_parser", "_pieces", "_reading", "_sink", "_transport", "_unparsed", "_until_eof",
-                 "_writable", "_write_paused", "answered", "failure", "received_at", "reusable",
-                 "spoiled")  # fmt: skip
+    __slots__ = ("_address", "_bytes_without_body", "_clock", "_ended", "_head", "_headers", "_informational",
+                 "_loop", "_lost", "_parsed", "_parser", "_pieces", "_reading", "_received", "_transport",
+                 "_until_eof", "_writable", "_write_paused", "answered", "failure", "received_at", "reusable",
+                 "sink", "spoiled")  # fmt: skip
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, lost: Callable[["ClientConnection"], None]) -> None:
-        """``lost`` is called when the connection, once established, is lost."""
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, lost: Callable[["ClientConnection"], None], address: str
+    ) -> None:
+        """``lost`` is called when the connection, once established, is lost. ``address`` is the peer's."""
+        self._address: Final = address
+        self._clock: Final = loop.time
         self._loop: Final = loop
         self._lost: Final = lost
         self._transport: asyncio.Transport | None = None
         self._reading: PacedReading | None = None
-        self._unparsed = memoryview(b"")
+        self._received = b""
+        self._parsed = 0
+        """How much of the last read is parsed."""
         self._parser = _NO_PARSER
         self._head: asyncio.Future[ResponseHead] | None = None
         self._headers: list[tuple[str, str]] = []
@@ -83,7 +93,7 @@ class ClientConnection(asyncio.Protocol):
         self._informational = False
         self._until_eof = False
         self._pieces: list[bytes] = []
-        self._sink: Sink | None = None
+        self.sink: Sink | None = None
         self._ended: Ended | None = None
         self._write_paused = False
         self._writable: asyncio.Future[None] | None = None
@@ -107,10 +117,10 @@ class ClientConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Begin to parse the bytes."""
         assert self._reading is not None
-        self.received_at = self._loop.time()
+        self.received_at = self._clock()
         self.answered = True
         self._wake()
-        self._unparsed = memoryview(data)
+        self._received, self._parsed = data, 0
         self._reading.received()
 
     def eof_received(self) -> bool:
@@ -175,7 +185,7 @@ class ClientConnection(asyncio.Protocol):
         """Start an exchange. Pieces of the body are passed to ``sink``, and its end to ``ended``."""
         assert self._ended is None, "an exchange is under way"
         self._parser = httptools.HttpResponseParser(self)
-        self._sink, self._ended = sink, ended
+        self.sink, self._ended = sink, ended
         self._headers, self._bytes_without_body, self._pieces = [], 0, []
         self.answered = self.reusable = self._until_eof = False
         self._head = self._loop.create_future()
@@ -257,35 +267,42 @@ class ClientConnection(asyncio.Protocol):
 
     def _parse_piece(self) -> bool:
         """Parse some bytes, and pass their part of the body to the sink. Returns whether there are more."""
-        piece, rest = self._unparsed[:_PIECE_BYTES], self._unparsed[_PIECE_BYTES:]
-        self._unparsed = rest or memoryview(b"")
+        piece, start = self._received, self._parsed
+        self._parsed = start + _PIECE_BYTES
+        has_more = self._parsed < len(piece)
+        if start or has_more:
+            piece = piece[start : self._parsed]
+        if not has_more:
+            self._received = b""
         if self._ended is None:
             self.fail(RequestError("unsolicited response from peer"))
             return False
         self._bytes_without_body += len(piece)
         try:
             self._parser.feed_data(piece)
-            if self._bytes_without_body > limits.PEER_RESPONSE_HEADER_BYTES:
+            if self._bytes_without_body and self._bytes_without_body > limits.PEER_RESPONSE_HEADER_BYTES:
                 raise RequestError("response headers are too large")
             self._deliver()
-        except httptools.HttpParserCallbackError as error:
-            self.fail(error.__context__ or error)
-        except httptools.HttpParserError as error:
-            self.fail(RequestError(f"malformed HTTP response: {error}"))
+        except httptools.HttpParserCallbackError as wrapper:
+            self.fail(wrapper.__context__ or wrapper)
+        except httptools.HttpParserError as reason:
+            self.fail(RequestError(f"malformed HTTP response: {reason}"))
         except httptools.HttpParserUpgrade:
             self.fail(RequestError("malformed HTTP response: it switches to another protocol"))
         except Exception as error:
             self.fail(error)
-        return bool(rest)
+        return has_more
 
     def _deliver(self) -> None:
         if self._pieces:
             pieces, self._pieces = self._pieces, []
-            if self._sink is not None:
-                self._sink(pieces[0] if len(pieces) == 1 else b"".join(pieces))
+            if failpoint.enabled and failpoint.listed("peerUnreachable", self._address):
+                self.fail(RequestError("no route to host"))
+            elif self.sink is not None:
+                self.sink(pieces[0] if len(pieces) == 1 else b"".join(pieces))
 
     def _finish(self, error: BaseException | None) -> None:
-        ended, self._ended, self._sink = self._ended, None, None
+        ended, self._ended, self.sink = self._ended, None, None
         head = self._head
         if head is not None and not head.done():
             head.set_exception(error or RequestError("no response"))

@@ -207,13 +207,22 @@ class Leases:
                 self.lessor.prolong(lease_id, now)
         self.lessor.continue_election()
         self._allow_retries()
-        expired = [lease_id for lease_id in self.lessor.expired(now) if lease_id not in self._revoking]
+        expired = self.lessor.expired(now)
+        batch = self._revocations(expired) if expired or self._postponed else []
+        due = self.lessor.due_checkpoints(now, self._may_get_new_deadline)
+        if due:
+            batch.append((request_numbers.LEASE_CHECKPOINT, _checkpoints(due), _ignore))
+        if batch:
+            self._propose_as_leader(batch)
+
+    def _revocations(self, expired: list[int]) -> list[tuple[int, bytes, Done]]:
+        """Return the proposals for those expired leases that need one now."""
         self._postponed = {
             one: index for one, index in self._postponed.items() if self.lessor.has_expired(one)
         }
-        expired = [lease_id for lease_id in expired if not self._must_wait(lease_id)]
+        expired = [one for one in expired if one not in self._revoking and not self._must_wait(one)]
         self._revoking.update(expired)
-        batch: list[tuple[int, bytes, Done]] = [
+        return [
             (
                 request_numbers.LEASE_REVOKE,
                 LeaseRevokeRequest(ID=lease_id).SerializeToString(),
@@ -221,11 +230,6 @@ class Leases:
             )
             for lease_id in expired
         ]
-        due = self.lessor.due_checkpoints(now, self._may_get_new_deadline)
-        if due:
-            batch.append((request_numbers.LEASE_CHECKPOINT, _checkpoints(due), _ignore))
-        if batch:
-            self._propose_as_leader(batch)
 
     def _must_wait(self, lease_id: int) -> bool:
         """Return whether an expiry must wait, because it might end a new lease with the same ID.

@@ -6,6 +6,7 @@ committed, and each batch of reads records its confirmation. ``steps.py`` divide
 
 from collections import deque
 from collections.abc import Callable
+from math import inf
 from typing import Final, final
 
 MERGED_SECONDS: Final = 0.002
@@ -36,7 +37,7 @@ class Spans:
 class Timeline:
     """The records of one member, with the times of its event loop."""
 
-    __slots__ = ("_clock", "_marked_at", "_read_at", "held", "marks", "reads", "stalls")
+    __slots__ = ("_clock", "_marked_at", "_read_at", "delayed_at", "held", "marks", "reads", "stalls")
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock: Final = clock
@@ -48,6 +49,8 @@ class Timeline:
         """When committed entries have waited for a sync of the database."""
         self.stalls: Final = Spans()
         """When the event loop was late, so that it could not notice a sync or a message."""
+        self.delayed_at = -inf
+        """When a sync, a call or a timer was last slow. For a while, ``stalls`` is then more precise."""
         self._marked_at = self._read_at = -1.0
 
     def mark(self, now: float, appended: int, synced: int, committed: int) -> None:

@@ -14,8 +14,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from kvorum.cluster.peer.gate import PeerGate
-from kvorum.member.cluster_services import PeerCallbacks
 from kvorum.member.migrate import force_new_cluster
+from kvorum.member.peer_callbacks import PeerCallbacks
 from kvorum.member.scrub import record
 from kvorum.member.self_repair import (
     admission_planner,

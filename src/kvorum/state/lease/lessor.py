@@ -443,6 +443,11 @@ class Lessor:
         self._revoke_allowance -= len(found)
         return found
 
+    @property
+    def has_timed_work(self) -> bool:
+        """Whether a tick may find something to do: a lease to expire, or the rest of an election."""
+        return self.primary or bool(self._old_deadlines)
+
     def has_expired(self, lease_id: int) -> bool:
         """Return whether ``expired`` has returned a lease that is not revoked yet."""
         return name_of(lease_id) in self._expired

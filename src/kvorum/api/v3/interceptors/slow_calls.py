@@ -3,6 +3,9 @@
 A fast call costs nothing here, not even a reading of the clock: a timer moves ``Meter.slow_before``, and only
 calls that began before that time, or whose response has to wait for the client, are seen. The log line has
 the form of etcd's traces. Source: etcd ``pkg/traceutil``, ``etcdserver/v3_server.go``.
+
+A quiet member uses Raft's tick as that timer. A faster timer of its own runs only under load, where fewer
+calls must be seen, and for a while after any delay, so that the steps of further slow calls are precise.
 """
 
 import time
@@ -46,11 +49,13 @@ _OPERATIONS: Final = {
 }
 """The methods that have steps, with their names in the log. Others, such as Lock, may wait on purpose."""
 _TICK_SECONDS: Final = 0.025
-"""Longest time between two ticks. The end of sending is found with this precision."""
+"""Longest time between two ticks of the faster timer. The end of sending is found with this precision."""
 _LEAST_PERIOD_SECONDS: Final = 0.01
 """Shortest time between two ticks. With a threshold that would need a shorter one, each call is timed."""
 _LATE_SECONDS: Final = 0.01
 """A timer that is later than this shows that the event loop was busy."""
+_PRECISE_SECONDS: Final = 10.0
+"""How long the faster timer runs after a delay."""
 _UNREAD_OF_CONNECTION: Final = 4
 
 
@@ -78,6 +83,7 @@ class SlowCalls(Interceptor):
         timers: Timers,
         log: Logger,
         threshold_seconds: float,
+        heartbeat_seconds: float,
     ) -> None:
         self._requests: Final = requests
         self._meter: Final = meter
@@ -97,6 +103,8 @@ class SlowCalls(Interceptor):
         self._due = inf
         """When the next tick is expected."""
         self._period_seconds: Final = threshold_seconds / 4
+        self._heartbeat_seconds: Final = heartbeat_seconds
+        self._has_timer = False
         self._stopped = False
 
     def for_method(self, path: str, is_stream: bool) -> Interceptor | None:
@@ -108,8 +116,9 @@ class SlowCalls(Interceptor):
         return self if path.startswith(V2_KEYS) else None
 
     def start(self) -> None:
-        """Start the timer."""
-        self._tick()
+        """Begin to look for slow calls."""
+        self._position.when_ticked.append(self._follow_raft)
+        self.move()
 
     def stop(self) -> None:
         """Stop the timer."""
@@ -117,18 +126,39 @@ class SlowCalls(Interceptor):
 
     def move(self) -> None:
         """Let all interceptors see the calls that will have taken too long before the next tick."""
-        before = self._timers.time() - self._threshold_seconds + self._period_seconds
-        self._meter.slow_before = before if self._period_seconds >= _LEAST_PERIOD_SECONDS else inf
+        self._move(self._timers.time())
+
+    def _move(self, now: float) -> None:
+        period = self._period_seconds if self._has_timer else self._heartbeat_seconds
+        before = now - self._threshold_seconds + period
+        self._meter.slow_before = before if period >= _LEAST_PERIOD_SECONDS else inf
+
+    def _follow_raft(self, now: float) -> None:
+        if not self._has_timer:
+            self._note_stall(now)
+            self._due = now + self._heartbeat_seconds
+            self._move(now)
+            self._start_timer_if_needed(now)
+
+    def _needs_timer(self, now: float) -> bool:
+        was_delayed = now - self._timeline.delayed_at < _PRECISE_SECONDS
+        return not self._stopped and (was_delayed or bool(self._unread) or self._meter.requests.is_sampling)
+
+    def _start_timer_if_needed(self, now: float) -> None:
+        if not self._has_timer and self._needs_timer(now):
+            self._tick()
 
     def _tick(self) -> None:
         """Notice slow calls, a late event loop, and responses that have left."""
-        if self._stopped:
-            return
-        self.move()
         now, period = self._timers.time(), self._period_seconds
+        self._note_stall(now)
+        self._has_timer = self._needs_timer(now)
+        self._move(now)
+        if not self._has_timer:
+            self._due = now + self._heartbeat_seconds
+            return
         seconds = period if _LEAST_PERIOD_SECONDS <= period < _TICK_SECONDS else _TICK_SECONDS
         self._timers.call_later(seconds, self._tick)
-        self._note_stall(now)
         self._due = now + seconds
         if self._unread:
             sent = [one for one in self._unread if one.call.outgoing is None]
@@ -148,6 +178,7 @@ class SlowCalls(Interceptor):
         assert isinstance(call, UnaryCall)
         if call.outgoing is not None and call.code == OK and self._can_follow(call):
             self._unread.append(_Unread(call, self._describe_v3(call, now), now))
+            self._start_timer_if_needed(now)
         elif self._admits(now - call.started, now):
             self._keep(self._describe_v3(call, now))
 
@@ -166,6 +197,8 @@ class SlowCalls(Interceptor):
     def _note_stall(self, now: float) -> None:
         if now - self._due > _LATE_SECONDS:
             self._timeline.stalls.add(self._due, now)
+            if now - self._due > _TICK_SECONDS:
+                self._timeline.delayed_at = now
 
     def _can_follow(self, call: UnaryCall) -> bool:
         same = sum(one.call.connection is call.connection for one in self._unread)
@@ -176,6 +209,7 @@ class SlowCalls(Interceptor):
         if seconds <= self._threshold_seconds:
             return False
         self._total += 1
+        self._timeline.delayed_at = now
         if int(now) != self._second:
             self._second, self._in_second, self._slowest_in_second = int(now), 0, 0.0
         if self._in_second >= limits.SLOW_CALLS_PER_SECOND and seconds <= 2 * self._slowest_in_second:
