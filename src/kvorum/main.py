@@ -5,33 +5,37 @@ other errors (logged). Source of behaviour: etcd ``server/etcdmain/etcd.go``.
 """
 
 import os
-import platform
 import socket
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from importlib import import_module
 from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
 from kvorum import ETCD_VERSION, __version__
-from kvorum.base.golang import quote
-from kvorum.cluster.discovery.errors import FullClusterError
-from kvorum.config.flag_table import DOCUMENTED, FLAGS
-from kvorum.config.flags import CommandLine, Flag, FlagError, parse_command_line
-from kvorum.config.settings import UNSET_ADVERTISE_CLIENT_URLS, Config, ConfigError, ShadowedVariableError
-from kvorum.config.sources import load
-from kvorum.runtime import garbage
-from kvorum.runtime.system.build import build_kind
-from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, AddressSpaceError, require_64_bits
-from kvorum.runtime.system.process_name import drop_interpreter_from_command_line
-from kvorum.runtime.system.signals import handle_signals_like_go
-from kvorum.runtime.system.standard_streams import open_standard_streams
-from kvorum.telemetry.log_outputs import FdOutput
-from kvorum.telemetry.logging import WARN, Logger, capture_standard_logging
-from kvorum.telemetry.redaction import without_credentials, without_secrets
+from kvorum.runtime.quick_imports import quick_imports
+
+with quick_imports():
+    from kvorum.base.golang import quote
+    from kvorum.cluster.discovery.errors import FullClusterError
+    from kvorum.config.flag_table import DOCUMENTED, FLAGS
+    from kvorum.config.flags import CommandLine, Flag, FlagError, parse_command_line
+    from kvorum.config.settings import UNSET_ADVERTISE_CLIENT_URLS, Config, ConfigError, ShadowedVariableError
+    from kvorum.config.sources import load
+    from kvorum.runtime import garbage
+    from kvorum.runtime.system import kept_files
+    from kvorum.runtime.system.build import build_kind
+    from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, AddressSpaceError, require_64_bits
+    from kvorum.runtime.system.process_name import drop_interpreter_from_command_line
+    from kvorum.runtime.system.signals import handle_signals_like_go
+    from kvorum.runtime.system.standard_streams import open_standard_streams
+    from kvorum.telemetry.log_outputs import FdOutput
+    from kvorum.telemetry.logging import WARN, Logger, capture_standard_logging
+    from kvorum.telemetry.redaction import without_credentials, without_secrets
 
 USAGE: Final = """Usage:
 
@@ -167,6 +171,8 @@ def _wants_version(line: CommandLine) -> bool:
 
 def version_text() -> str:
     """Return the output of ``--version``. The first line is etcd's, because scripts parse it."""
+    import platform  # imported late, because a member does not need it
+
     machine = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
     return (
         f"etcd Version: {ETCD_VERSION}\n"
@@ -279,9 +285,13 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
 
         return run_proxy(config, log)
     require_64_bits()  # --proxy has no effect on the directory of a member
-    with garbage.paused():  # imports leave little garbage, and collections take a tenth of their time
+    with quick_imports():
+        kept_files.keep(log.warn)  # first, so that the imports need not search folders
         from kvorum.member.process.lifecycle import run
 
+        if not (config.peer_tls.empty and config.client_tls.empty):
+            with suppress(ImportError):  # reported when a certificate is loaded
+                import_module("kvorum.net.tls.verification")
         garbage.own_process()
         garbage.freeze(None)
     try:

@@ -1,7 +1,7 @@
 """A member starts without needless waits and imports."""
 
+import json
 import socket
-import subprocess
 import sys
 from contextlib import ExitStack
 
@@ -9,7 +9,7 @@ import pytest
 
 from tests.support import process
 from tests.support.cluster import forming
-from tests.support.process import Member
+from tests.support.process import Member, Program
 
 
 def test_a_new_cluster_does_not_wait_for_an_election_timeout(tmp_path):
@@ -33,9 +33,37 @@ def test_a_founder_that_waits_for_others_does_not_make_them_wait(tmp_path):
         assert member.running
 
 
+COUNTING = """
+import json, os, sys
+
+before, methods = set(sys.modules), []
+sys.addaudithook(lambda event, args: event == "compile" and methods.append("__create_fn__" in str(args[0])))
+from kvorum.main import main
+from kvorum.runtime.system import systemd
+
+def report():
+    with open(os.environ["REPORT"], "w") as file:
+        json.dump([list(sys.modules.keys() - before), sum(methods)], file)
+    os.write(2, b'{"level":"info","msg":"counted"}\\n')
+
+systemd.notify_ready = report
+main()
+"""
+NEEDLESS = {
+    "argparse", "cryptography", "decimal", "difflib", "email", "html", "importlib.metadata", "websockets",
+    "kvorum.archive.archiver", "kvorum.client", "kvorum.cluster.discovery.v2",
+}  # fmt: skip
+MOST_OWN_MODULES = 550
+MOST_COMPILATIONS = 110
+"""Compiling every method of every dataclass takes more than 500. From Python 3.13 on, a class needs one."""
+
+
 @pytest.mark.long
-def test_a_member_does_not_import_what_only_flags_ask_for():
-    program = "import sys, kvorum.main, kvorum.member.process.lifecycle; print(*sys.modules)"
-    modules = set(subprocess.check_output([sys.executable, "-c", program], text=True).split())
-    optional = {"kvorum.archive.archiver", "kvorum.cluster.discovery.v2", "kvorum.client", "cryptography"}
-    assert not modules & optional
+def test_a_default_start_imports_and_compiles_only_what_it_needs(tmp_path, start_member):
+    report = tmp_path / "report"
+    program = Program("kvorum", ("env", f"REPORT={report}", sys.executable, "-c", COUNTING))
+    start_member(program).wait_log("counted")
+    modules, compilations = json.loads(report.read_text())
+    assert not NEEDLESS.intersection(modules)
+    assert sum(name.startswith("kvorum.") for name in modules) <= MOST_OWN_MODULES
+    assert 0 < compilations <= MOST_COMPILATIONS

@@ -13,6 +13,7 @@ import pytest
 from kvorum.client import Client
 from kvorum.runtime.system import kept_files
 from tests.support.clients.console import console_of
+from tests.support.clients.websocket import connect
 from tests.support.process import Member, Program
 
 
@@ -56,6 +57,9 @@ def test_a_member_outlives_its_installed_files(tmp_path, start_member):
 
         shutil.rmtree(folder)
         client.maintenance.defragment(member.endpoint)
+        with connect(f"ws://127.0.0.1:{member.client_port}/v3/kv/range") as socket:
+            socket.send('{"key": "Y29sb3Vy"}')
+            assert "Z3JlZW4=" in socket.recv(120)
         client.users.add("ada", "lovelace")
         assert client.get("colour").text == "green"
         assert console.call("check_yaml", text="a:    1", indent=True)["indented"].strip() == "a: 1"
@@ -72,3 +76,15 @@ def test_every_dependency_is_kept():
     providers = packages_distributions()
     kept = {one.lower() for name in kept_files.PACKAGES for one in providers.get(name.split(".")[0], ())}
     assert needed - kept == {"uvloop"}  # it is loaded at the start, and no child process uses it
+
+
+def test_kept_modules_import_nothing_that_is_left_out():
+    source = Path(find_spec("kvorum").origin).parent
+    imports = re.compile(rf"(?:from|import) ({'|'.join(kept_files.UNUSED)})\b")
+    found = {
+        (path.name, name)
+        for path in source.rglob("*.py")
+        if f"kvorum.{path.relative_to(source).parts[0]}" not in kept_files.UNUSED
+        for name in imports.findall(path.read_text())
+    }
+    assert found == {("main.py", "kvorum.demo")}  # the demo's own process keeps no files

@@ -8,7 +8,6 @@ error. Source of behaviour: etcd ``server/etcdmain/config.go`` and ``pkg/flags``
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import fields
-from difflib import get_close_matches
 from typing import Any, Final
 
 from kvorum.base import limits
@@ -155,6 +154,8 @@ def _from_environment(
 
 def _nearest_variable(variable: str) -> dict[str, str]:
     """Return a field of the log for a misspelled variable. Many others are meant for other programs."""
+    from difflib import get_close_matches  # imported late, because correct settings do not need it
+
     known = [flag.environment for flag in FLAGS.values()]
     found = get_close_matches(variable, known, n=1, cutoff=0.85)
     return {"nearest-variable": found[0]} if found and found[0] != variable else {}

@@ -25,6 +25,8 @@ def stray_text_warnings(values: Mapping[str, object], prefix: str = "") -> Itera
     """Yield a warning for each such value. It has the name after ``prefix``, but no part of the value."""
     for name, value in values.items():
         texts = [part for part in (value if isinstance(value, tuple) else [value]) if isinstance(part, str)]
+        if not texts:
+            continue
         if not _PASSWORD_NAME.search(name) and (found := invisible_character("".join(texts))):
             yield f"{prefix}{name} contains {found}; that counts as a part of the value, so remove it"
             continue

@@ -2,7 +2,6 @@
 
 from typing import Final, final
 
-from kvorum.api.audit.calls import AuditLog
 from kvorum.api.audit.file import AuditFile
 from kvorum.api.caller import Callers
 from kvorum.api.gate import Gate
@@ -42,7 +41,11 @@ class MemberInterceptors:
         clock = counters.clock = node.timers.time
         unary_seconds = config.warning_unary_request_duration.seconds
         requests = KvRequests(config.max_txn_ops)
-        audit = None if audit_file is None else AuditLog(audit_file, callers, requests, node.lessor)
+        audit = None
+        if audit_file is not None:
+            from kvorum.api.audit.calls import AuditLog  # imported late, because few members need it
+
+            audit = AuditLog(audit_file, callers, requests, node.lessor)
         self.meter: Final = Meter()
         self.load: Final = LoadCounter(
             callers, requests, Budgets(clock), None if audit is None else audit.rate_limited

@@ -1,7 +1,7 @@
 """Connects the member's counters to ``/metrics`` and the charts, and its state to the health endpoints."""
 
 import asyncio
-import platform
+import sys
 import time
 from collections.abc import Mapping, Sequence
 from itertools import count, permutations
@@ -181,7 +181,7 @@ def bind_metrics(
     bind("etcd_server_id", lambda: {(hex_id(node.position.member_id),): 1})
     bind("etcd_server_version", lambda: {(ETCD_VERSION,): 1})
     bind("etcd_cluster_version", lambda: {(_short(node.cluster.version),): 1} if node.cluster.version else {})
-    bind("etcd_server_go_version", lambda: {(f"python{platform.python_version()}",): 1})
+    bind("etcd_server_go_version", lambda: {(f"python{sys.version.split()[0]}",): 1})
     for name in _PROXY_METRICS:
         bind(f"etcd_grpc_proxy_{name}", lambda: 0)
     _bind_scrapes(metrics)

@@ -19,13 +19,12 @@ from kvorum.api.json.from_json import JsonError, first_value, parse
 from kvorum.api.json.json_errors import error_response
 from kvorum.api.json.json_stream import JsonStream
 from kvorum.api.json.loopback import LoopbackConnection, Metadata
-from kvorum.api.json.websocket import converse, converse_once, credentials
+from kvorum.api.json.websocket import WebSocketImport, converse, converse_once, credentials
 from kvorum.api.json.write_steps import write_in_steps
 from kvorum.base.limits import GRPC_OVERHEAD_BYTES
 from kvorum.net.grpc.server import GrpcServer, StatusError
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
-from kvorum.net.http1.websocket import WebSocket, handshake_refusal, wants_websocket
 from kvorum.proto import rpc_pb2, v3election_pb2, v3lock_pb2
 from kvorum.proto.descriptors import message_class
 from kvorum.proto.pool import POOL
@@ -174,6 +173,7 @@ class JsonGateway:
 
     def install(self, http: HttpServer) -> None:
         """Register the routes."""
+        late_import = WebSocketImport()
         for service, methods in ROUTES.items():
             found = POOL.FindServiceByName(service)
             for name, paths in methods.items():
@@ -185,7 +185,7 @@ class JsonGateway:
                     if streams
                     else partial(self._unary, method, message_class(method.input_type), path)
                 )
-                over_websocket = partial(self._websocket, http, method, path)
+                over_websocket = partial(late_import.before, partial(self._websocket, http, method, path))
                 for place in paths.split():
                     self._methods[PREFIX + place] = method
                     http.route("GET", PREFIX + place, over_websocket)
@@ -293,7 +293,11 @@ class JsonGateway:
         self, http: HttpServer, method: MethodDescriptor, path: str, request: HttpRequest
     ) -> HttpResponse | None:
         """Serve a method over WebSocket. Refuse all other requests that are not a POST."""
-        if request.method != "GET" or not wants_websocket(request):
+        if request.method != "GET" or request.header("upgrade") is None:
+            return error_response(errors.UNIMPLEMENTED, "Method Not Allowed")
+        from kvorum.net.http1.websocket import WebSocket, handshake_refusal, wants_websocket
+
+        if not wants_websocket(request):
             return error_response(errors.UNIMPLEMENTED, "Method Not Allowed")
         refusal = self._gate(request) or handshake_refusal(request)
         if refusal is not None:

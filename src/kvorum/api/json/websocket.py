@@ -6,8 +6,10 @@ its token, or has a cookie.
 """
 
 import asyncio
+from collections.abc import Callable, Coroutine
 from contextlib import aclosing
-from typing import Final
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final, final
 
 from google.protobuf.descriptor import MethodDescriptor
 
@@ -19,13 +21,41 @@ from kvorum.api.json.loopback import Metadata
 from kvorum.api.json.write_steps import write_in_steps
 from kvorum.errors import OK
 from kvorum.net.grpc.server import GrpcServer, StatusError
-from kvorum.net.http1.types import HttpRequest
-from kvorum.net.http1.websocket import WebSocket
+from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.piece_reader import PieceReader
+from kvorum.runtime.system.own_thread import in_own_thread
+
+if TYPE_CHECKING:
+    from kvorum.net.http1.websocket import WebSocket
 
 _BEARER: Final = "Bearer"
 _COOKIE: Final = "token"
+
+
+@final
+class WebSocketImport:
+    """Imports ``websockets`` for its first client, in a thread, so that no other client waits."""
+
+    def __init__(self) -> None:
+        self._import: asyncio.Future[Any] | None = None
+
+    def before(
+        self, handler: Callable[[HttpRequest], HttpResponse | None], request: HttpRequest
+    ) -> Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None:
+        """Call a handler, after the import if the request asks for another protocol."""
+        if request.header("upgrade") is None:
+            return handler(request)
+        if self._import is None or (self._import.done() and self._import.exception()):
+            self._import = in_own_thread(lambda: import_module("kvorum.net.http1.websocket"), "kvorum-import")
+        elif self._import.done():
+            return handler(request)
+
+        async def wait_for(imported: asyncio.Future[Any]) -> HttpResponse | None:
+            await asyncio.shield(imported)
+            return handler(request)
+
+        return wait_for(self._import)
 
 
 def credentials(request: HttpRequest) -> tuple[str, Metadata]:
@@ -41,7 +71,7 @@ def credentials(request: HttpRequest) -> tuple[str, Metadata]:
     return _BEARER if offered.startswith(_BEARER) else "", login
 
 
-async def converse(socket: WebSocket, stream: JsonStream) -> None:
+async def converse(socket: "WebSocket", stream: JsonStream) -> None:
     """Pass on the messages of both sides, until one of them ends the call."""
     try:
         stream.begin(socket)
@@ -58,7 +88,11 @@ async def converse(socket: WebSocket, stream: JsonStream) -> None:
 
 
 async def converse_once(
-    socket: WebSocket, grpc: GrpcServer, method: MethodDescriptor, metadata: Metadata, max_request_bytes: int
+    socket: "WebSocket",
+    grpc: GrpcServer,
+    method: MethodDescriptor,
+    metadata: Metadata,
+    max_request_bytes: int,
 ) -> None:
     """Call a method with one answer. That answer has no ``result`` around it, and may have any size."""
     connection = DirectConnection(grpc, socket.extra_info)

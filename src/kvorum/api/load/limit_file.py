@@ -11,7 +11,6 @@ import codecs
 import ipaddress
 import math
 import re
-from fractions import Fraction
 from typing import Final, NamedTuple, TypeAlias
 
 from kvorum.base.golang import quote
@@ -132,7 +131,8 @@ def _limit_of(text: str) -> Limit:
             raise ValueError(f"{what} is given twice")
         if _GROUPED.fullmatch(number) or not _NUMBER.fullmatch(number):
             raise ValueError(f"{_shown(number)} is ambiguous or too long; write a number such as 1500 or 1.5")
-        given[what] = float(Fraction(number) * _UNITS[unit or "b"])
+        whole, _, decimals = number.partition(".")  # integers, so that the result is rounded only once
+        given[what] = int(whole + decimals) * _UNITS[unit or "b"] / 10 ** len(decimals)
         text = text[found.end() :]
     return Limit(given.get("requests", math.inf), given.get("bytes", math.inf))
 

@@ -24,7 +24,6 @@ from kvorum.member.start.catch_up_check import CatchUpCheckError
 from kvorum.net.sockets import ListenError
 from kvorum.runtime.garbage import collect_all, keep_collections_short
 from kvorum.runtime.out_of_memory import has_ended_callback
-from kvorum.runtime.system import kept_files
 from kvorum.runtime.system.health_socket import answer_health_checks
 from kvorum.runtime.system.process_end import end_at, end_process
 from kvorum.runtime.system.systemd import notify_ready
@@ -76,7 +75,6 @@ def run(config: Config, log: Logger, ready: Callable[[Config], None] | None = No
         from kvorum.member import gofail
 
         gofail.serve(failpoints_at)
-    kept_files.keep(log.warn)
     faulthandler.enable()  # print the stacks at a crash that ``crashes.py`` does not explain
     sys.setswitchinterval(SWITCH_INTERVAL_SECONDS)
     keep_collections_short()

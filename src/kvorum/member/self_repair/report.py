@@ -10,8 +10,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, final
 
-from google.protobuf.json_format import MessageToDict
-
 from kvorum.config.settings import Config
 from kvorum.member.self_repair.shell import SelfRepair
 from kvorum.member.self_repair.states import PROBLEMS
@@ -82,6 +80,8 @@ class RepairReporter:
 
     def answer(self, _request: HttpRequest) -> HttpResponse:
         """Answer ``/self-repair``. A member without a node cannot know whether authentication is enabled."""
+        from google.protobuf.json_format import MessageToDict  # imported late, because few ask for this
+
         is_root = self.node is not None and not self.node.auth.store.enabled
         status = self.status(is_root=is_root)
         status.problems.extend(problem_messages(self.problems, self.problems.now(), is_root=is_root))

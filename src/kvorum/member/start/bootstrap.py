@@ -21,7 +21,7 @@ from kvorum.cluster import request_ids
 from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.cluster.peer.gate import PeerGate
 from kvorum.config.settings import Config
-from kvorum.member.migrate import copied_backup, force_new_cluster
+from kvorum.member.migrate import force_new_cluster
 from kvorum.member.migrate.member_folders import MemberFolders
 from kvorum.member.start.catch_up_check import expect_members, is_joining
 from kvorum.member.start.file_system import warn_if_on_nfs
@@ -345,6 +345,8 @@ class Bootstrap:
 
     def _restore_copied_backup(self, *, may_restore: bool) -> None:
         """Create a log for a database that has none, if it is a backup and the flags ask for that."""
+        from kvorum.member.migrate import copied_backup  # imported late, because few starts need it
+
         config = self._config
         folders = MemberFolders(config.member_path, config.wal_path)
         backup = copied_backup.find_backup(folders) if may_restore else None

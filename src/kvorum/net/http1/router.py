@@ -6,7 +6,6 @@ A path that contains ``//``, ``.`` or ``..`` is redirected to its clean form. ``
 """
 
 from collections.abc import Callable, Coroutine, Iterable
-from html import escape
 from typing import Any, Final, TypeAlias, final
 from urllib.parse import quote
 
@@ -170,5 +169,7 @@ def redirect(method: str, path: str, query: str) -> HttpResponse:
     location = quote(path, safe="/$&+,:;=@!~*'()", errors="surrogateescape") + query
     if method not in ("GET", "HEAD"):
         return HttpResponse(307, b"", (("Location", location),))
+    from html import escape  # imported late, because redirects are rare
+
     body = f'<a href="{escape(location)}">Temporary Redirect</a>.\n\n'.encode()
     return HttpResponse(307, body, (("Content-Type", "text/html; charset=utf-8"), ("Location", location)))

@@ -22,7 +22,6 @@ Protection against hostile or broken clients:
 import asyncio
 import time
 from collections.abc import Callable, Iterable
-from email.utils import formatdate
 from math import inf
 from typing import Final, TypeAlias, final
 
@@ -136,7 +135,8 @@ class HttpServer:
         second = int(self._clock())
         if second != self._date_second:
             self._date_second = second
-            self._date = f"Date: {formatdate(second, usegmt=True)}\r\n".encode()
+            weekday, month, day, clock, year = time.asctime(time.gmtime(second)).split()  # in any locale
+            self._date = f"Date: {weekday}, {day.zfill(2)} {month} {year} {clock} GMT\r\n".encode()
         return self._date
 
     async def shutdown(self, grace_seconds: float) -> None:

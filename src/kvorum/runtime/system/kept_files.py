@@ -24,12 +24,19 @@ PACKAGES: Final = (
     "lmdb", "websockets", "cryptography", "_cffi_backend", "dns", "idna", "jwt", "yaml",
 )  # fmt: skip
 """What a member may import late or in a child process. Other packages are loaded during its start."""
+UNUSED: Final = (
+    "kvorum.demo", "kvorum.embed", "kvorum.etcd3", "kvorum.testing", "kvorum.tools",
+    "websockets.asyncio", "websockets.legacy", "websockets.sync", "websockets.trio",
+)  # fmt: skip
+"""The parts of these packages that no member, proxy or console imports."""
 SUFFIXES: Final = [*machinery.EXTENSION_SUFFIXES, *machinery.SOURCE_SUFFIXES]
 """The endings of modules, in the order of preference."""
 _METADATA: Final = ".dist-info/METADATA"
 _NAMESPACES: Final = ("google", "google._upb")
 _LARGEST_COPY: Final = 256 * 1024
 """A larger extension module is held open instead of copied, which costs a file descriptor but no space."""
+_BUFFER_BYTES: Final = 120 * 1024
+"""Most modules are small, and one write for many of them costs less."""
 
 _BEGIN: Final = """
 import marshal, os, sys
@@ -73,14 +80,15 @@ class _Release:
         """Return how to load a kept module, or None for another one."""
         if (home := self.homes.get(name.partition(".")[0])) is None:
             return None
-        base = os.path.join(home, *name.split("."))
-        for stem, folders in ((os.path.join(base, "__init__"), [base]), (base, None)):
-            for file in (stem + suffix for suffix in SUFFIXES):
-                if file in self.files:
+        base = f"{home}/{name.replace('.', '/')}"
+        for stem, folders in ((f"{base}/__init__", [base]), (base, None)):
+            for suffix in SUFFIXES:
+                if (file := stem + suffix) in self.files:
                     loader = (_SourceLoader if file.endswith(".py") else _ExtensionLoader)(name, file)
-                    return util.spec_from_file_location(
-                        name, file, loader=loader, submodule_search_locations=folders
-                    )
+                    spec = machinery.ModuleSpec(name, loader, origin=file)
+                    spec.has_location, spec.submodule_search_locations = True, folders
+                    spec.cached = ""  # the loader computes this path anyway, and once is enough
+                    return spec
         if name in _NAMESPACES:  # other distributions may have modules in them
             empty = machinery.ModuleSpec(name, None, is_package=True)
             return machinery.PathFinder.find_spec(name, path) or empty
@@ -109,7 +117,8 @@ class _SourceLoader(machinery.SourceFileLoader):
     def get_data(self, path: str) -> bytes:
         if path in _kept[0].files:
             return _kept[0].read(path)
-        data = super().get_data(path)
+        with open(path, "rb", buffering=0) as file:
+            data = file.readall()
         if not _kept[0].is_installed(self.path):  # checked after the read, because an upgrade may be running
             raise FileNotFoundError(path)
         return data
@@ -172,22 +181,28 @@ def _copy(*, in_memory: bool) -> _Release:
             on_failure.callback(os.close, held)
             return held
 
-        own = hold(copy.fileno())
+        own, offset = hold(copy.fileno()), 0
         for name, location in _locations():
             homes[name.partition(".")[0]] = location.rsplit(os.sep, name.count(".") + 1)[0]
-            for path in _files_at(location):
-                with open(path, "rb", buffering=0) as file:
-                    status = os.fstat(file.fileno())
-                    if status.st_size > _LARGEST_COPY and path.endswith(tuple(machinery.EXTENSION_SUFFIXES)):
-                        files[path] = (hold(file.fileno()), 0, status.st_size), _stamp(status)
-                    else:
-                        files[path] = (own, copy.tell(), copy.write(file.readall())), _stamp(status)
+            for path in _files_at(name, location):
+                file = os.open(path, os.O_RDONLY)  # a file object would double the system calls
+                try:
+                    _, size, _ = stamp = _stamp(os.fstat(file))
+                    if size > _LARGEST_COPY and path.endswith(tuple(machinery.EXTENSION_SUFFIXES)):
+                        files[path] = (hold(file), 0, size), stamp
+                        continue
+                    begin = offset
+                    while offset - begin < size and (piece := os.read(file, size)):
+                        offset += copy.write(piece)
+                    files[path] = (own, begin, offset - begin), stamp
+                finally:
+                    os.close(file)
         # A virtual environment may be removed, or created again for another version of Python.
         python = os.path.realpath(getattr(sys, "_base_executable", sys.executable))
         search_path = [os.path.dirname(os.__file__), *map(str, sys.path)]
         state = {"python": python, "path": search_path, "homes": homes, "files": files}
         with open(__file__, "rb") as source:
-            release = _Release(state, (own, copy.tell(), copy.write(marshal.dumps((source.read(), state)))))
+            release = _Release(state, (own, offset, copy.write(marshal.dumps((source.read(), state)))))
         copy.flush()
         on_failure.pop_all()
     return release
@@ -195,11 +210,11 @@ def _copy(*, in_memory: bool) -> _Release:
 
 def _unnamed_file(*, in_memory: bool) -> IO[bytes]:
     if in_memory and (create := getattr(os, "memfd_create", None)):
-        return open(create("kvorum-release"), "wb")
+        return open(create("kvorum-release"), "wb", _BUFFER_BYTES)
     import tempfile  # imported late, because it would delay every child process
 
     # Without ``dir``, tempfile would remember its choice, also for forks that have another environment.
-    return tempfile.TemporaryFile("wb", dir=os.environ.get("TMPDIR") or "/tmp")  # noqa: S108
+    return tempfile.TemporaryFile("wb", _BUFFER_BYTES, dir=os.environ.get("TMPDIR") or "/tmp")  # noqa: S108
 
 
 def _locations() -> Iterator[tuple[str, str]]:
@@ -212,17 +227,26 @@ def _locations() -> Iterator[tuple[str, str]]:
                     yield name, location
 
 
-def _files_at(location: str) -> Iterator[str]:
-    """Yield the paths of a package's modules, of its metadata, and of the console's pages."""
-    from glob import escape, glob  # imported late, because child processes do not need it
+def _files_at(name: str, location: str) -> list[str]:
+    """Return the paths of a package's modules, of the console's pages, and of the metadata of crc32c."""
+    paths = [location] if os.path.isfile(location) else _files_below(name, location, tuple(SUFFIXES))
+    if name == "crc32c":
+        from glob import escape, glob  # imported late, because child processes do not need it
 
-    yield from glob(f"{escape(location)}-*{_METADATA}")
-    if os.path.isfile(location):
-        yield location
-    for folder, folders, names in os.walk(location):
-        folders[:] = [name for name in folders if name != "__pycache__"]
-        endings = "" if "static" in folder.removeprefix(location).split(os.sep) else tuple(SUFFIXES)
-        yield from (folder + os.sep + name for name in names if name.endswith(endings))
+        paths += glob(f"{escape(location)}-*{_METADATA}")
+    return paths
+
+
+def _files_below(package: str, folder: str, endings: tuple[str, ...]) -> list[str]:
+    paths = []
+    with suppress(PermissionError), os.scandir(folder) as entries:
+        for entry in entries:
+            if not entry.is_dir():
+                if entry.name.endswith(endings):
+                    paths.append(entry.path)
+            elif entry.name != "__pycache__" and (inner := f"{package}.{entry.name}") not in UNUSED:
+                paths += _files_below(inner, entry.path, ("",) if entry.name == "static" else endings)
+    return paths
 
 
 def _stamp(status: os.stat_result) -> _Stamp:

@@ -14,7 +14,6 @@ import asyncio
 import ctypes
 import errno
 import os
-import platform
 import struct
 import sys
 from collections.abc import Callable
@@ -60,7 +59,7 @@ class KernelSync:
         Raises:
             OSError: the system does not support this.
         """
-        numbers = _CALLS.get(platform.machine())
+        numbers = _CALLS.get(os.uname().machine)
         if numbers is None or struct.calcsize("P") != 8:
             raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
         event = _new_eventfd()
