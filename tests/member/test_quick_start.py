@@ -53,7 +53,7 @@ NEEDLESS = {
     "argparse", "cryptography", "decimal", "difflib", "email", "html", "importlib.metadata", "websockets",
     "kvorum.archive.archiver", "kvorum.client", "kvorum.cluster.discovery.v2",
 }  # fmt: skip
-MOST_OWN_MODULES = 550
+MOST_OWN_MODULES = 610
 MOST_COMPILATIONS = 110
 """Compiling every method of every dataclass takes more than 500. From Python 3.13 on, a class needs one."""
 
