@@ -47,7 +47,7 @@ _SIZES: Final[dict[str, float]] = {
     "_STEP_REMOVED": 1,
     "_STEP_FREED": 1,
     "_STEP_EXPIRED": 1,
-    "_KEYS_PER_CHANGE": 1,
+    "_CHANGES_PER_KEY": 1,
 }
 _SHARES: Final = {"consensus": scheduler.Share(0.0, 0.0), "long": scheduler.Share(0.0, 0.0, rest_turns=1)}
 _LIMITS: Final = {"MAX_GAP_BETWEEN_APPLY_AND_COMMIT": 10}

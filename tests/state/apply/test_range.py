@@ -215,12 +215,13 @@ def test_a_count_continues_when_its_revision_is_compacted(tmp_path: Path) -> Non
         txn.put(b"old", b"")
     old = store.revision
     with store.write() as txn:
-        for number in range(3 * STEP_KEYS):  # too many to derive the count from the current one
+        for number in range(3 * STEP_KEYS):
             txn.put(b"new%04d" % number, b"")
     for _ in range(4):
         with store.write() as txn:
             for number in range(3 * STEP_KEYS):
                 txn.put(b"new%04d" % number, b"")
+    store.index.created.clear()  # as after very many creations, so that the count visits each key
     request = RangeRequest(key=b"\0", range_end=b"\0", revision=old, count_only=True)
     steps = ranges.execute_in_steps(store.read(), range_of(request))
     next(steps)

@@ -1,7 +1,7 @@
 """The multi-version store: applied changes are written here, and reads are answered from here.
 
 - ``store``: the keyspace and its revisions; ``write``: its transactions
-- ``index``: key -> revisions, in memory and sans-IO
+- ``index``: key -> revisions, in memory and sans-IO; ``key_log``: its recent creations and deletions
 - ``backend``: revision -> KeyValue, in LMDB, and the tables of other packages
 - ``records``: verifies every record that is read; ``checksum``, ``file_format``: what it verifies
 - ``revision``, ``keyvalue``: the byte formats that the index and the backend share

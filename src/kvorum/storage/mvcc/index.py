@@ -18,8 +18,8 @@ from its creation to its deletion. They are not stored here, because each one en
 generation's create revision and version are needed only at the head; each older KeyValue contains its own.
 
 A read at an old revision R needs the newest revision up to R of each key in its range. Pages find their keys
-lazily. Counts are exact. Where few keys have changed since R, a count does not visit the whole range: it
-corrects the current count by those changes (``scan.py``).
+lazily. Counts are exact. They rarely visit the whole range, because ``created`` and ``deleted`` have the
+recent changes of ``_live`` (``key_log.py``).
 
 Invariants (``check_invariants``): ``_live`` = keys of ``_head``; ``_dead`` = keys of ``_past`` less those of
 ``_head``; a past ascends, is never empty, and is older than its head; a dead key's past ends with a
@@ -39,6 +39,7 @@ from kvorum.base.large_dict import MASK, LargeDict
 from kvorum.base.steps import interruptible
 from kvorum.proto.wire import varint
 from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES
+from kvorum.storage.mvcc.key_log import KeyLog
 from kvorum.storage.mvcc.keyvalue import key_end, key_of, lease_field, parse_after_key
 from kvorum.storage.mvcc.revision import REVISION_BYTES, after_main, is_tombstone
 from kvorum.storage.mvcc.revision_list import RevisionList
@@ -123,13 +124,15 @@ def _loaded_state(revision: bytes, kv: bytes, at: int, end: int) -> tuple[bytes,
 class KeyIndex:
     """Keys in order, each with its revisions. A range is [key, end); ``end`` None means no upper bound."""
 
-    __slots__ = ("_dead", "_forgotten", "_head", "_live", "_past", "largest_bytes")
+    __slots__ = ("_dead", "_forgotten", "_head", "_live", "_past", "created", "deleted", "largest_bytes")
 
     def __init__(self) -> None:
         self._head: LargeDict[bytes] = LargeDict()
         self._past: LargeDict[bytes | bytearray] = LargeDict()
         self._live = KeySet()
         self._dead = KeySet()
+        self.created = KeyLog()
+        self.deleted = KeyLog()
         self._forgotten: Final[list[bytes]] = []
         self.largest_bytes = 0
         """The size of the largest KeyValue that has been loaded or written."""
@@ -146,6 +149,7 @@ class KeyIndex:
             if key in self._past.parts[part]:
                 self._dead.remove(key)
             self._live.add(key)
+            self.created.add(key, revision)
             return state
         if len(state) < UPDATED_BYTES:
             self._append_past(key, state if len(state) == REVISION_BYTES else state[:12])
@@ -177,6 +181,7 @@ class KeyIndex:
             added = heads[part].pop(key)[:REVISION_BYTES] + revisions[at]
             if pasts[part].setdefault(key, added) is not added:
                 self._append_past(key, added)
+            self.deleted.add(key, revisions[at])
         self._live.remove_page(keys)
         self._dead.add_sorted(keys)
 
@@ -200,6 +205,7 @@ class KeyIndex:
             self._past[key] = past
         if was_live != is_live:
             (self._live.add if is_live else self._live.remove)(key)
+            (self.deleted if is_live else self.created).clear()
         was_dead, is_dead = not was_live, bool(past) and not is_live
         if was_dead != is_dead:
             (self._dead.add if is_dead else self._dead.remove)(key)
@@ -377,6 +383,12 @@ class KeyIndex:
             pasts[key] = bytes(past[cut:])
         return gone
 
+    def forget_changes(self, main: int) -> None:
+        """Shorten the logs of created and deleted keys, because no further read is before this revision."""
+        if main > 0:
+            self.created.forget_before(after_main(main))
+            self.deleted.forget_before(after_main(main))
+
     def prune_finished(self) -> None:
         """Forget the deleted keys that have lost their last revision, at once if they were a range."""
         keys = self._forgotten
@@ -426,10 +438,13 @@ class KeyIndex:
             if revision[11] & 1:
                 # If the key has no head, an interrupted compaction has left only the tombstone.
                 self._append_past(key, revision if state is None else state[:12] + revision)
-                head.pop(key, None)
+                if head.pop(key, None) is not None:
+                    self.deleted.add(key, revision)
                 leases.pop(key)
                 continue
-            if state is not None:
+            if state is None:
+                self.created.add(key, revision)
+            else:
                 self._append_past(key, state[:12])
                 if len(state) not in (REVISION_BYTES, UPDATED_BYTES):
                     leases.pop(key)
@@ -452,10 +467,14 @@ class KeyIndex:
         self._past, other._past = other._past, self._past
         self._live, other._live = other._live, self._live
         self._dead, other._dead = other._dead, self._dead
+        self.created, other.created = other.created, self.created
+        self.deleted, other.deleted = other.deleted, self.deleted
         self.largest_bytes, other.largest_bytes = other.largest_bytes, self.largest_bytes
 
     def clear_gradually(self) -> None:
         """Remove all keys one by one: to drop a million keys at once takes a fraction of a second."""
+        self.created.clear()
+        self.deleted.clear()
         for keys in (self._live, self._dead):
             keys.clear_gradually()
         self._head.clear_gradually()

@@ -38,7 +38,7 @@ class RevisionList:
         found = b""
         while number < len(self._parts) and len(found) < size:
             part = self._parts[number]
-            found += part if found else part[_offset_in(part, start) :]
+            found += part if found else part[offset_in(part, start) :]
             number += 1
         return found[:size]
 
@@ -50,7 +50,7 @@ class RevisionList:
         elif following != packed:
             number = self._part_of(packed)
             part = self._parts[number]
-            at = _offset_in(part, packed)
+            at = offset_in(part, packed)
             self._parts[number] = part[:at] + packed + part[at:]
 
     def remove(self, revisions: list[bytes]) -> None:
@@ -96,7 +96,7 @@ def _without(data: bytes, revisions: list[bytes]) -> bytes:
     return b"".join(kept)
 
 
-def _offset_in(part: bytes, start: bytes) -> int:
+def offset_in(part: bytes, start: bytes) -> int:
     """Return the offset of the first revision of a part from ``start`` on."""
     low, high = 0, len(part) // REVISION_BYTES
     while low < high:

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Final, final
 from kvorum.base.steps import Steps
 from kvorum.storage.mvcc.backend import take_batch
 from kvorum.storage.mvcc.index import key_value_in
-from kvorum.storage.mvcc.keyvalue import is_creation, key_of, without_value
+from kvorum.storage.mvcc.key_log import count_within
+from kvorum.storage.mvcc.keyvalue import key_of, without_value
 from kvorum.storage.mvcc.revision import REVISION_BYTES, after_main, is_tombstone
 
 if TYPE_CHECKING:
@@ -25,8 +26,8 @@ STEP_BYTES: Final = 1024 * 1024
 """A step ends after this many bytes of KeyValues, or of keys."""
 FETCHED_AT_ONCE: Final = 64
 """The maximum number of KeyValues in a small range, which is read without a scan."""
-_KEYS_PER_CHANGE: Final = 5
-"""A count at an old revision visits this many keys in the index in the time in which it reads one change."""
+_CHANGES_PER_KEY: Final = 8
+"""A count at an old revision compares this many created or deleted keys in the time that one lookup takes."""
 _SAMPLE_DISTANCE: Final = 31
 _RECORDS_PER_KEY: Final = 3
 """An unordered scan reads all records of the store if there are at most this many per key of its range.
@@ -302,8 +303,8 @@ class Scan:
             StoreReplacedError: a snapshot has replaced the store; begin again.
         """
         total = self._count_now
-        if total is not None and self.main != self.current:
-            total = yield from self._count_before_changes(total, limit)
+        if total is None or self.main != self.current:
+            total = yield from self._count_before_changes(limit)
         if total is not None:
             return total
         range_end = b"\0" if self._end is None else self._end
@@ -315,32 +316,29 @@ class Scan:
                 return scan.seen
             yield
 
-    def _count_before_changes(self, total: int, limit: int) -> Steps[int | None]:
-        """Derive the key count at ``main`` from the current ``total`` and the keys created and deleted since.
+    def _count_before_changes(self, limit: int) -> Steps[int | None]:
+        """Derive the key count at ``main`` from that of the index, and the keys created and deleted since.
 
-        Returns None if visiting each key of the range is less work.
+        Returns None if these are forgotten, or if visiting each key of the range is less work.
         """
-        most = self.store.index.count_known(self._start, self._end) // _KEYS_PER_CHANGE
-        if self.current - self.main > most:
+        self._check_replaced()
+        index, start, end = self.store.index, self._start, self._end
+        created, deleted = index.created.since(self._bound), index.deleted.since(self._bound)
+        if created is None or deleted is None:
             return None
-        position, until = self._bound, after_main(self.current)
-        start, end = self._start, self._end
-        while True:
-            self._check_replaced()
-            records, last = take_batch(self.store.records(position), min(limit, most + 1))
-            for packed, kv in records:
-                if packed >= until:
-                    return total
-                change = 1 if is_tombstone(packed) else -1 if is_creation(kv) else 0
-                if change and (key := key_of(kv)) >= start and (end is None or key < end):
-                    total += change
-            most -= len(records)
-            if last:
-                return total
-            if most < 0:
-                return None
-            position = records[-1][0] + b"\0"
-            yield
+        groups = created + deleted
+        if sum(map(len, groups)) > _CHANGES_PER_KEY * index.count_known(start, end):
+            return None
+        total, compared = index.count(start, end), 0
+        for number, keys in enumerate(groups):
+            if compared >= _CHANGES_PER_KEY * limit:
+                compared = 0
+                yield
+                self._check_replaced()
+            found = count_within(keys, start, end)
+            total += -found if number < len(created) else found
+            compared += len(keys)
+        return total
 
     def _check_replaced(self) -> None:
         if self._generation != self.store.generation:

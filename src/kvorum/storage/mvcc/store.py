@@ -255,6 +255,7 @@ class Store:
         self.finished_compact_revision = self._marker(FINISHED_COMPACT)
         scheduled = self._marker(SCHEDULED_COMPACT)
         self.compact_revision = self.intact_revision = max(self.finished_compact_revision, scheduled)
+        self.index.forget_changes(self.compact_revision)
         # The newest records may all have been tombstones that a compaction removed.
         self.revision = max(1, self.compact_revision, newest_revision)
         if scheduled > self.finished_compact_revision:
@@ -526,6 +527,7 @@ class Store:
             raise FutureRevisionError
         previous = None if self._compactions else self.compact_revision
         self.compact_revision = revision
+        self.index.forget_changes(revision)
         self._meta.put(SCHEDULED_COMPACT, _marker_bytes(revision))
         self._compactions.append(Compaction(self, revision, on_done, previous))
 
