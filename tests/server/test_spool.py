@@ -209,3 +209,21 @@ def test_a_damaged_block_is_not_sent(spool: Spool) -> None:
     os.pwrite(spool._file.fileno(), b"x", 70_000)
     with pytest.raises(errors.EtcdError, match="wrong checksum"):
         joined([piece])
+
+
+def test_streams_use_the_file_only_beyond_their_share_of_memory(tmp_path):
+    memory = MemoryBudget(256 << 20)
+    spool = Spool(str(tmp_path), memory, lambda: 0, silent_log(), time.monotonic)
+    size = 300_000
+    fitting = int(limits.STREAM_MEMORY_SHARE * memory.responses.limit) // size
+    parts = [bytes([number]) * size for number in range(fitting + 3)]
+    streams = spool.for_stream(), spool.for_stream()
+    pieces = [streams[0](part, LATE) for part in parts[:fitting]]
+    assert (spool.memory_bytes, spool.file_bytes) == (fitting * size, 0)
+    pieces += [streams[number % 2](part, LATE) for number, part in enumerate(parts[fitting:])]
+    assert spool.memory_bytes == fitting * size
+    assert spool.for_read()(parts[0], size) is parts[0], "other responses still stay in memory"
+    memory.responses.used = memory.responses.limit
+    spool.return_space()
+    assert joined(pieces) == b"".join(parts), "a full pool ends no stream"
+    assert spool.memory_bytes == spool.file_bytes == 0

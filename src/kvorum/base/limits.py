@@ -63,6 +63,9 @@ KEPT_WRITE_RESPONSE_BYTES: Final = 1024 * 1024
 """The same for the response to a write, which no pool counts while it is applied."""
 KEPT_STREAM_BYTES: Final = 1024 * 1024
 """The same for a RangeStream, because a client may leave many of them unread while it makes other calls."""
+STREAM_MEMORY_SHARE: Final = 0.125
+"""The further chunks of all RangeStreams need no file up to this share of the pool ``responses``. Other
+responses stay in memory up to a quarter of it, so unread streams leave room for them."""
 SPOOL_BYTES: Final = 4 * 1024 * 1024 * 1024
 """The size of the spool: two of the largest responses (etcd: all responses are in memory, without bound)."""
 STALLED_RESPONSE_SECONDS: Final = 60.0

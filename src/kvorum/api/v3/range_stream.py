@@ -1,7 +1,7 @@
 """The method RangeStream of the KV service. Source: etcd ``server/etcdserver/v3_server.go``.
 
 etcd reads each chunk when it has sent the last one, so a compaction ends its stream. Here all chunks are read
-first, and wait in the spool.
+first, and wait in the spool, which keeps them in memory while there is room.
 """
 
 import asyncio
@@ -181,7 +181,7 @@ class RangeStreams:
             pieces.insert(0, self.responder.header(revision))
             call.queue_pieces([_RANGE_RESPONSE_TAG + varint(sum(map(len, pieces))), *pieces])
             return True
-        chunks = _Chunks(spool.for_read(limits.KEPT_STREAM_BYTES), self.chunk_bytes)
+        chunks = _Chunks(spool.for_stream(), self.chunk_bytes)
         revision, count, more = yield from ranges.find_in_steps(view, request, chunks.add)
         chunks.end_chunk(self.responder.header(revision), count, more)
         while chunks.messages and chunks.messages[0].is_in_memory:

@@ -12,8 +12,9 @@ While the disk is nearly full or fails, blocks stay in memory instead, as far as
 room. A call whose room is taken by other responses gives up its blocks and waits (``NoRoomYetError``).
 Two incomplete responses therefore cannot wait for each other.
 
-A RangeStream is read completely before its first chunk is sent, too. That costs two more copies than in etcd,
-but in return no compaction can end it.
+A RangeStream is read completely before its first chunk is sent, too. So no compaction can end it. Its chunks
+are blocks in memory while these and the pool ``responses`` take at most ``STREAM_MEMORY_SHARE`` of that
+pool's limit.
 
 Blocks stay in memory if the disk has less than twice its minimum free (``LOW_DISK_BYTES``, or a tenth of a
 small disk), or if a write to the file has failed within the last minute. They may take three quarters of the
@@ -28,7 +29,7 @@ the responses of reads, beginning with the one that has been idle for longest, i
 - The disk has less than that minimum free. This also ends reads that make progress, if they use the file,
   because a full disk would stop the member.
 - The responses that stay in memory instead of the file, together with the pool ``responses``, exceed the
-  limit of that pool.
+  limit of that pool. This ends only those that are in memory because of the disk.
 """
 
 import errno
@@ -98,6 +99,7 @@ class _Response:
     failure: str = ""
     uses_file: bool = False
     uses_memory: bool = False
+    avoids_disk: bool = False
 
     def check(self) -> None:
         if self.failure:
@@ -156,6 +158,19 @@ class Spool:
             self._keep, _Response(), limits.KEPT_RESPONSE_BYTES if most_bytes is None else most_bytes
         )
 
+    def for_stream(self) -> Keep:
+        """Do the same for a RangeStream, whose chunks no connection counts until they are sent."""
+        return partial(self._keep_chunk, _Response())
+
+    def _keep_chunk(self, response: _Response, data: bytes, size: int) -> Piece:
+        is_tight = self._memory_used + len(data) > limits.STREAM_MEMORY_SHARE * self._memory.responses.limit
+        if is_tight or size <= limits.KEPT_STREAM_BYTES or not self._is_within_limit(len(data)):
+            return self._keep(response, limits.KEPT_STREAM_BYTES, data, size)
+        response.check()
+        response.progress_at = self._clock()
+        self._reads[response] = None
+        return self._store_in_memory(response, data, len(data))
+
     def _keep(self, response: _Response, most_bytes: int, data: bytes, size: int) -> Piece:
         response.check()
         response.progress_at = self._clock()
@@ -167,7 +182,8 @@ class Spool:
                 raise self._no_room(cause, size, whole)
             self._reads[response] = None
             if self._has_memory(len(data), size) and self._should_avoid_disk(len(data)):
-                return self._store_in_memory(response, data)
+                response.avoids_disk = True
+                return self._store_in_memory(response, data, _BLOCK_BYTES)
             return self._store(response, data)
         except OSError as error:
             cause = str(error.strerror)
@@ -233,8 +249,9 @@ class Spool:
         if size <= _ALWAYS_KEPT_BYTES or len(data) <= _SHORT_PIECE_BYTES:
             return True
         responses = self._memory.responses
-        used = self._memory_used + max(self._memory.partial_responses.used, size)
-        return size <= most_bytes and used <= min(responses.limit // 4, limits.MAX_UNSENT_BYTES // 2)
+        used = responses.used + max(self._memory.partial_responses.used, size)
+        room = min(responses.limit // 4 - self.memory_bytes, limits.MAX_UNSENT_BYTES // 2)
+        return size <= most_bytes and used <= room
 
     @property
     def _limit(self) -> int:
@@ -282,8 +299,11 @@ class Spool:
                 break
         return cause
 
+    def _is_within_limit(self, more: int) -> bool:
+        return self.used_bytes + self.memory_bytes + self.reserved_bytes + more <= self._limit
+
     def _lack_of_room(self, more: int, size: int) -> str:
-        if self.used_bytes + self.memory_bytes + self.reserved_bytes + more > self._limit:
+        if not self._is_within_limit(more):
             return f"unread responses would exceed {human_bytes(self._limit)}"
         if self._has_memory(more, size) or self._has_disk(more):
             return ""
@@ -345,7 +365,7 @@ class Spool:
                 idle_seconds = 0 if free < spare else limits.STALLED_RESPONSE_SECONDS
                 self._end_a_read(idle_seconds, _DISK_IS_LOW, lambda read: read.uses_file)
             if self._memory_used > self._memory.responses.limit:
-                self._end_a_read(0, "the memory for responses is full", lambda read: read.uses_memory)
+                self._end_a_read(0, "the memory for responses is full", lambda read: read.avoids_disk)
         self._close_if_empty()
         with self._lock:
             postponed = self._postponed = []
@@ -373,8 +393,8 @@ class Spool:
         os.ftruncate(handle, self.file_bytes)
         return True
 
-    def _store_in_memory(self, response: _Response, data: bytes) -> Piece:
-        parts = [data[at : at + _BLOCK_BYTES] for at in range(0, len(data), _BLOCK_BYTES)]
+    def _store_in_memory(self, response: _Response, data: bytes, block_bytes: int) -> Piece:
+        parts = [data[at : at + block_bytes] for at in range(0, len(data), block_bytes)]
         blocks = [_Block(0, len(part), 0, part) for part in parts]
         with self._lock:
             self.memory_bytes += len(data)
