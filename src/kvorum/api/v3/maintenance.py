@@ -215,13 +215,16 @@ class MaintenanceService:
             digest = hashlib.sha256()
             remaining = outgoing.size
             async for piece in outgoing.pieces():
+                digest.update(piece)
+                messages = []
                 for at in range(0, len(piece), BLOB_BYTES):
                     blob = piece[at : at + BLOB_BYTES]
-                    digest.update(blob)
                     remaining -= len(blob)
                     part = SnapshotResponse(remaining_bytes=remaining, blob=blob, version=version)
-                    await call.write(part.SerializeToString())
-                    download.sent_bytes += len(blob)
+                    messages.append(part.SerializeToString())
+                while not call.write_batch(messages):
+                    await call.drained()
+                download.sent_bytes += len(piece)
             await call.write(SnapshotResponse(blob=digest.digest(), version=version).SerializeToString())
         except OSError as error:
             self.log.warn(_SNAPSHOT_FAILED, error=error, client=call.peer)

@@ -366,7 +366,7 @@ class SnapshotSource:
         return exported.position.index, v2
 
     async def _export(self, v2_form: str, file: IO[bytes] | None = None) -> tuple[ExportResult, bytes]:
-        """Write the database to a file, if there is one. Returns the v2 tree (``export_bbolt.V2_FORMS``)."""
+        """Write the database to a file, if there is one. Returns the v2 tree (``export_bbolt.v2_tree``)."""
         files = [] if file is None else [file.fileno()]
         applied = self._store.revision, self._store.consistent_index
         done = await _run_reader(self._store, "kvorum.storage.snapshot.export_bbolt", [v2_form], files)

@@ -15,12 +15,13 @@ The bbolt file is written to an inherited file descriptor. Standard output recei
 it is damaged; 1: any other error. The last two come with a line on standard error.
 """
 
+import gc
 import json
 import os
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
-from typing import BinaryIO, Final
+from typing import BinaryIO
 
 from kvorum.raft.codec import CodecError, decode_conf_state, encode_conf_state
 from kvorum.runtime.helpers.child import DATABASE_DAMAGED, DATABASE_REPLACED, end_as_damaged, end_with_member
@@ -39,16 +40,6 @@ from kvorum.storage.snapshot.schema import (
     with_storage_version,
     without_v3,
 )
-from kvorum.storage.v2.dump import check_size, pack_records, save_json
-
-V2_FORMS: Final[dict[str, Callable[[CommittedReader], bytes]]] = {
-    "json": save_json,
-    "members": lambda view: save_json(view, members_only=True),
-    "records": pack_records,
-    "none": lambda _view: b"",
-}
-"""How the v2 tree is exported: for another member's snapshot, with or without clients' keys; for
-``server/v2/recovery.py``; or not at all, for a client's snapshot."""
 
 
 @dataclass(frozen=True)
@@ -101,6 +92,23 @@ def export(view: CommittedReader, file: BinaryIO, *, with_v3: bool = True) -> in
     return writer.finish()
 
 
+def v2_tree(view: CommittedReader, form: str) -> bytes:
+    """Return the v2 tree. Raises OSError if it is too large.
+
+    The form is ``json`` or ``members`` for another member's snapshot, with or without clients' keys;
+    ``records`` for ``server/v2/recovery.py``; or ``none`` for a client's snapshot.
+    """
+    if form == "none":
+        return b""
+    from kvorum.storage.v2 import dump  # imported late, because imports are half of a small backup's cost
+
+    v2 = (
+        dump.pack_records(view) if form == "records" else dump.save_json(view, members_only=form == "members")
+    )
+    dump.check_size(len(v2))
+    return v2
+
+
 def main(argv: Sequence[str]) -> int:
     """Export a database.
 
@@ -136,9 +144,7 @@ def run_export(argv: Sequence[str], write: Callable[[CommittedReader, bytes], No
     try:
         with CommittedReader(path, map_bytes, FileIdentity(data, lock) if data else None) as view:
             view.check_is_store()
-            v2 = V2_FORMS[v2_form](view)
-            check_size(len(v2))
-            write(view, v2)
+            write(view, v2_tree(view, v2_form))
         sys.stdout.buffer.flush()
     except FileReplacedError:
         return DATABASE_REPLACED
@@ -151,4 +157,5 @@ def run_export(argv: Sequence[str], write: Callable[[CommittedReader, bytes], No
 if __name__ == "__main__":
     end_with_member()
     explain_crashes(sys.argv[2], end_as_damaged)
+    gc.freeze()  # so that neither the export nor the exit examines the modules
     sys.exit(main(sys.argv[1:]))
