@@ -9,6 +9,7 @@ import urllib.request
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from random import Random
 from typing import Any, Final, cast, final
 
@@ -95,6 +96,13 @@ def test_simultaneous_lease_calls_get_their_own_responses(mixed: Cluster, leader
     with ThreadPoolExecutor(len(ttls)) as threads:
         for lease, left in zip(ttls, threads.map(client.time_to_live, ttls), strict=True):
             assert (left.ID, left.grantedTTL, left.TTL == -1) == (lease, ttls[lease], not ttls[lease])
+        for lease in filter(ttls.get, ttls):
+            client.put(b"%d" % lease, b"", lease=lease)
+        leases = [*ttls, *ttls]
+        for lease, left in zip(
+            leases, threads.map(partial(client.time_to_live, keys=True), leases), strict=True
+        ):
+            assert (left.ID, left.keys) == (lease, [b"%d" % lease] if ttls[lease] else [])
     for lease in filter(ttls.get, ttls):
         client.revoke(lease)
 

@@ -10,6 +10,7 @@ for the time to live are collected in the same way. Source: etcd ``server/lease/
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, Generic, TypeVar, final
 
 from google.protobuf.message import DecodeError, Message
@@ -55,6 +56,7 @@ LEASE_NOT_FOUND_TTL: Final = -1
 
 Ttls = list[int | None]
 T = TypeVar("T")
+Answered = Callable[[list[T | None] | None], None]
 
 
 class NoBatchesError(Exception):
@@ -67,15 +69,19 @@ class LeaderLeases:
 
     def __init__(self, to_leader: LeaderClient) -> None:
         self._to_leader: Final = to_leader
-        self._renewals: Final = _Batches[int](to_leader, BATCH_PATH, read_renewals)
-        self._queries: Final = _Batches[LeaseTimeToLiveResponse](
-            to_leader, TTL_BATCH_PATH, read_times_to_live
-        )
+        self._renewals: Final = Batches[int](to_leader, BATCH_PATH, read_renewals)
+        self.queries: Final = Batches[LeaseTimeToLiveResponse](to_leader, TTL_BATCH_PATH, read_times_to_live)
 
     @property
     def has_leader(self) -> bool:
         """Whether another member is the leader."""
         return self._to_leader.leader() is not None
+
+    @property
+    def takes_query_batches(self) -> bool:
+        """Whether another member is the leader, and has not refused a batch of ``queries``."""
+        leader = self._to_leader.leader()
+        return leader is not None and leader.id != self.queries.leader_without_batches
 
     async def renew(self, lease_id: int) -> int | None:
         """Renew one lease by a request of its own. Returns its TTL, GONE, or None to retry."""
@@ -103,7 +109,7 @@ class LeaderLeases:
 
     async def time_to_live_in_batch(self, lease_id: int) -> LeaseTimeToLiveResponse | None:
         """Return what ``time_to_live`` does. Raises NoBatchesError if that method has to be used."""
-        found = await self._queries.ask([lease_id])
+        found = await self.queries.ask([lease_id])
         if found is None:
             raise NoBatchesError
         return found[0]
@@ -117,11 +123,11 @@ class LeaderLeases:
     def close(self) -> None:
         """Cancel the current batches, because the member stops."""
         self._renewals.close()
-        self._queries.close()
+        self.queries.close()
 
 
 @final
-class _Batches(Generic[T]):
+class Batches(Generic[T]):
     """The batches for one path. ``read`` returns the results in a response, given its status and body.
 
     Invariant: at most one batch is being sent. Leases that arrive meanwhile form the next batch.
@@ -133,9 +139,9 @@ class _Batches(Generic[T]):
         self._to_leader: Final = to_leader
         self._path: Final = path
         self._read: Final = read
-        self._queue: Final[OrderedDict[asyncio.Future[list[T | None] | None], Sequence[int]]] = OrderedDict()
+        self._queue: Final[OrderedDict[Answered[T], Sequence[int]]] = OrderedDict()
         self._sender: asyncio.Task[None] | None = None
-        self._leader_without_batches = 0
+        self.leader_without_batches = 0
         """The ID of the leader that only supports single requests; 0 for none."""
         self._not_sent = 0
         """The number of batches that it has not got since it refused one."""
@@ -143,13 +149,22 @@ class _Batches(Generic[T]):
     async def ask(self, lease_ids: Sequence[int]) -> list[T | None] | None:
         """Return each lease's result, which is None to retry. Returns None if the leader lacks the path."""
         answered: asyncio.Future[list[T | None] | None] = asyncio.get_running_loop().create_future()
+        callback = partial(settle, answered)
+        self.add(lease_ids, callback)
+        try:
+            return await answered
+        finally:
+            self.remove(callback)
+
+    def add(self, lease_ids: Sequence[int], answered: Answered[T]) -> None:
+        """Call ``answered`` later with the result of ``ask``. It must not raise."""
         self._queue[answered] = lease_ids
         if self._sender is None:
             self._sender = asyncio.get_running_loop().create_task(self._send())
-        try:
-            return await answered
-        finally:  # the leases of cancelled calls must not delay those of others
-            self._queue.pop(answered, None)
+
+    def remove(self, answered: Answered[T]) -> None:
+        """Undo ``add`` unless the leases have been sent, so that cancelled calls do not delay others."""
+        self._queue.pop(answered, None)
 
     def close(self) -> None:
         """Cancel the current batch."""
@@ -164,18 +179,19 @@ class _Batches(Generic[T]):
                 results = await self._post([lease_id for _, part in taken for lease_id in part])
                 start = 0
                 for answered, part in taken:
-                    settle(answered, None if results is None else results[start : start + len(part)])
+                    answered(None if results is None else results[start : start + len(part)])
                     start += len(part)
+                taken = []
         finally:
             self._sender = None
-            for answered, part in (*taken, *self._queue.items()):
-                if not answered.done():
-                    answered.set_result([None] * len(part))
+            taken += self._queue.items()
             self._queue.clear()
+            for answered, part in taken:
+                answered([None] * len(part))
 
-    def _take(self) -> list[tuple[asyncio.Future[list[T | None] | None], Sequence[int]]]:
+    def _take(self) -> list[tuple[Answered[T], Sequence[int]]]:
         """Remove and return the queued calls for the next batch: at least one, within the size limit."""
-        taken: list[tuple[asyncio.Future[list[T | None] | None], Sequence[int]]] = []
+        taken: list[tuple[Answered[T], Sequence[int]]] = []
         size = 0
         while self._queue:
             size += len(next(iter(self._queue.values())))
@@ -186,7 +202,7 @@ class _Batches(Generic[T]):
 
     async def _post(self, lease_ids: Sequence[int]) -> list[T | None] | None:
         leader = self._to_leader.leader()
-        if leader is not None and leader.id == self._leader_without_batches:
+        if leader is not None and leader.id == self.leader_without_batches:
             self._not_sent += 1
             if self._not_sent <= _BATCHES_NOT_SENT:
                 return None
@@ -198,9 +214,9 @@ class _Batches(Generic[T]):
         if answer is None:
             return [None] * len(lease_ids)
         if answer.status == 404:
-            self._leader_without_batches = leader.id if leader is not None else 0
-            return None if self._leader_without_batches else [None] * len(lease_ids)
-        self._leader_without_batches = 0
+            self.leader_without_batches = leader.id if leader is not None else 0
+            return None if self.leader_without_batches else [None] * len(lease_ids)
+        self.leader_without_batches = 0
         return self._read(answer.status, answer.body, lease_ids)
 
 

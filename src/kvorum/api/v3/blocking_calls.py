@@ -1,4 +1,4 @@
-"""Unary calls that may wait for a long time. Each has its own task; the memory budget limits them.
+"""Unary calls that may wait for a long time. Most have their own task; the memory budget limits them.
 
 A call that waits for a lock owns a key in the lock's queue. If the client cancels the call, the key should be
 deleted before the client's next request. So ``QueueEntry.leave`` runs at once on cancellation, not when the
@@ -76,6 +76,18 @@ class BlockingCalls:
         self.total -= 1
         self._pool.used -= limits.WAITING_CALL_BYTES
         self._long_names.used -= long_bytes(name_bytes)
+
+    def add(self, call: UnaryCall, end: _End) -> None:
+        """Count a call without a task, until ``remove``. ``end`` must fail it. Raises as ``start``."""
+        if self._stopped:
+            raise errors.ERR_STOPPED
+        self._enter(call, 0)
+        self._tasks[call] = end
+
+    def remove(self, call: UnaryCall) -> None:
+        """Undo ``add``."""
+        self._leave(call, 0)
+        del self._tasks[call]
 
     def start(
         self,

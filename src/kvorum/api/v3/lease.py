@@ -17,7 +17,7 @@ from kvorum.api.v3.stepped_response import SteppedResponse
 from kvorum.base.keyset import numbers_of
 from kvorum.base.pieces import Piece, PieceWriter
 from kvorum.base.steps import Steps
-from kvorum.cluster.remote_lease_renewal import LEASE_NOT_FOUND_TTL
+from kvorum.cluster.remote_lease_renewal import LEASE_NOT_FOUND_TTL, Batches
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import (
@@ -28,6 +28,7 @@ from kvorum.proto.rpc_pb2 import (
     LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 )
+from kvorum.runtime.scheduler import scheduler_of
 from kvorum.server.leases.keeper import Leases
 from kvorum.server.reads.reader import Reader
 from kvorum.state import request_numbers
@@ -86,8 +87,10 @@ class LeaseService:
         elif lessor.primary and not request.keys:
             answer = partial(self._answer_as_leader, call, request, self.reader.timers.time())
             self.reader.linearizable.wait(lambda error: call.run_deferred(partial(answer, error)), len(body))
+        elif not lessor.primary and (remote := self.leases.leader_leases) and remote.takes_query_batches:
+            _ForwardedQuery(self, remote.queries, call, request).start()
         else:
-            self._ask_leader(call, request)
+            self.ask_leader(call, request)
 
     def _answer_as_leader(
         self, call: UnaryCall, request: LeaseTimeToLiveRequest, asked_at: float, error: EtcdError | None
@@ -98,11 +101,19 @@ class LeaseService:
         elif isinstance(error, errors.ERR_TIMEOUT):
             call.fail(error.code, error.message)
         else:
-            self._ask_leader(call, request)
+            self.ask_leader(call, request)
 
-    def _ask_leader(self, call: UnaryCall, request: LeaseTimeToLiveRequest) -> None:
-        answer = partial(self._answer_for_leader, call, request, self.gate.users.revision)
-        self.blocking_calls.start(call, self._ttl_from_leader(call, request), result_of=answer)
+    def ask_leader(
+        self, call: UnaryCall, request: LeaseTimeToLiveRequest, asked_at: float | None = None
+    ) -> None:
+        """Answer TimeToLive in a task, which waits for a leader and retries."""
+        users_revision = self.gate.users.revision
+
+        def answer(told: asyncio.Task[bytes]) -> None:
+            described = LeaseTimeToLiveResponse.FromString(told.result())
+            self.answer_for_leader(call, request, users_revision, described)
+
+        self.blocking_calls.start(call, self._ttl_from_leader(call, request, asked_at), result_of=answer)
 
     def _is_changing(self, request: LeaseTimeToLiveRequest) -> bool:
         """Return whether a long write may have changed the answer only in part."""
@@ -135,44 +146,56 @@ class LeaseService:
         revision = self.reader.revision
         return revision, (yield from self.leases.describe_in_steps(lease_id, self.reader.spool.for_read()))
 
-    async def _ttl_from_leader(self, call: UnaryCall, request: LeaseTimeToLiveRequest) -> bytes:
+    async def _ttl_from_leader(
+        self, call: UnaryCall, request: LeaseTimeToLiveRequest, asked_at: float | None
+    ) -> bytes:
         """Return the leader's answer, without header and keys. Raises EtcdError."""
-        response = await self.leases.time_to_live(request.ID, request.keys, call.connection)
+        response = await self.leases.time_to_live(request.ID, request.keys, call.connection, asked_at)
         return response.SerializeToString()
 
-    def _answer_for_leader(
-        self, call: UnaryCall, request: LeaseTimeToLiveRequest, users_revision: int, told: asyncio.Task[bytes]
-    ) -> bytes | None:
-        """Return the answer with what the leader told. If the keys are wanted, send it in steps."""
-        described = told.result()
+    def answer_for_leader(
+        self,
+        call: UnaryCall,
+        request: LeaseTimeToLiveRequest,
+        users_revision: int,
+        told: LeaseTimeToLiveResponse,
+    ) -> None:
+        """Answer with what the leader told, and with this member's keys. Raises as ``_may_add_keys``."""
+        lease_id = request.ID
         if not request.keys:
-            return self.responder.header(self.reader.revision) + described
-        begin = partial(self._key_steps, call, request.ID, users_revision, described)
-        SteppedResponse(call, begin, self.responder.reply_in_pieces, self.reader.long_reads).start()
-        return None
+            self._reply_ttl(call, told)
+        elif call.is_congested or self.reader.is_finishing_write or self.leases.has_long_response(lease_id):
+            begin = partial(self._key_steps, call, users_revision, told)
+            SteppedResponse(call, begin, self.responder.reply_in_pieces, self.reader.long_reads).start()
+        elif self._may_add_keys(call, users_revision, told):
+            told.keys.extend(self.leases.lessor.keys(lease_id))
+            self._reply_ttl(call, told)
+        else:
+            self._reply_ttl(call, LeaseTimeToLiveResponse(ID=lease_id, TTL=LEASE_NOT_FOUND_TTL))
 
-    def _key_steps(
-        self, call: UnaryCall, lease_id: int, users_revision: int, described: bytes
-    ) -> Steps[tuple[int, list[Piece]]]:
-        """Add the keys of a lease to the leader's answer.
+    def _may_add_keys(self, call: UnaryCall, users_revision: int, told: LeaseTimeToLiveResponse) -> bool:
+        """Return False if the lease was missing at some moment of the call, so that the keys may not fit.
 
         Raises:
             EtcdError: the user may not read all of the keys, or permissions have changed.
         """
-        yield from self.reader.wait_for_lease_keys()
         if self.gate.users.enabled:
-            self.gate.check_lease_keys(call, [lease_id])
+            self.gate.check_lease_keys(call, [told.ID])
             if self.gate.users.revision != users_revision:
                 raise errors.ERR_AUTH_OLD_REVISION
+        return told.grantedTTL != 0 and told.ID in self.leases.lessor
+
+    def _key_steps(
+        self, call: UnaryCall, users_revision: int, told: LeaseTimeToLiveResponse
+    ) -> Steps[tuple[int, list[Piece]]]:
+        """Add the keys of a lease to the leader's answer. Raises as ``_may_add_keys``."""
+        yield from self.reader.wait_for_lease_keys()
         revision = self.reader.revision
-        if lease_id not in self.leases.lessor or not LeaseTimeToLiveResponse.FromString(described).grantedTTL:
-            # The lease did not exist at some moment of the call. The TTL and the keys may not fit together.
-            missing = LeaseTimeToLiveResponse(ID=lease_id, TTL=LEASE_NOT_FOUND_TTL)
+        if not self._may_add_keys(call, users_revision, told):
+            missing = LeaseTimeToLiveResponse(ID=told.ID, TTL=LEASE_NOT_FOUND_TTL)
             return revision, [missing.SerializeToString()]
-        return revision, [
-            described,
-            *(yield from self.leases.keys_in_steps(lease_id, self.reader.spool.for_read())),
-        ]
+        keys = yield from self.leases.keys_in_steps(told.ID, self.reader.spool.for_read())
+        return revision, [told.SerializeToString(), *keys]
 
     def list_leases(self, call: UnaryCall, body: bytes) -> None:
         """Answer with the IDs of all leases, in order of expiry."""
@@ -203,3 +226,63 @@ class LeaseService:
                 add().ID = lease_id
             writer.add(response.SerializeToString())
         return revision, writer.finish()
+
+
+@final
+class _ForwardedQuery:
+    """A follower's first attempt at ``Leases.time_to_live``, without the cost of a task."""
+
+    def __init__(
+        self,
+        service: LeaseService,
+        batches: Batches[LeaseTimeToLiveResponse],
+        call: UnaryCall,
+        request: LeaseTimeToLiveRequest,
+    ) -> None:
+        self._service: Final = service
+        self._batches: Final = batches
+        self._call: Final = call
+        self._request: Final = request
+        self._users_revision: Final = service.gate.users.revision
+        self._asked_at: Final = service.reader.timers.time()
+        self._told: LeaseTimeToLiveResponse | None = None
+        self._is_waiting = True
+
+    def start(self) -> None:
+        """Ask the leader. Raises as ``BlockingCalls.add``."""
+        self._service.blocking_calls.add(self._call, self._fail)
+        self._call.on_cancel = self._leave
+        self._batches.add((self._request.ID,), self._answered)
+
+    def _answered(self, results: list[LeaseTimeToLiveResponse | None] | None) -> None:
+        self._told = results[0] if results else None
+        if self._is_waiting and self._told is not None and self._request.keys:
+            self._service.reader.linearizable.wait(self._caught_up)
+        else:
+            self._caught_up(None)
+
+    def _caught_up(self, error: EtcdError | None) -> None:
+        if error is not None:
+            self._told = None
+        scheduler_of(self._service.reader.timers).requests.submit(self._call.connection, self._finish)
+
+    def _finish(self) -> None:
+        self._leave()
+        self._call.run_deferred(self._answer)
+
+    def _answer(self) -> None:
+        if self._told is None:
+            self._service.ask_leader(self._call, self._request, self._asked_at)
+        else:
+            self._service.answer_for_leader(self._call, self._request, self._users_revision, self._told)
+
+    def _fail(self, error: EtcdError) -> None:
+        self._leave()
+        self._call.fail(error.code, error.message)
+
+    def _leave(self) -> None:
+        if self._is_waiting:
+            self._is_waiting = False
+            self._call.on_cancel = None  # a cycle
+            self._batches.remove(self._answered)
+            self._service.blocking_calls.remove(self._call)

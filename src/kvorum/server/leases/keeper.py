@@ -523,16 +523,21 @@ class Leases:
                     raise StoreReplacedError
         return writer.finish()
 
-    async def time_to_live(self, lease_id: int, keys: bool, client: object = None) -> LeaseTimeToLiveResponse:
+    async def time_to_live(
+        self, lease_id: int, keys: bool, client: object = None, asked_at: float | None = None
+    ) -> LeaseTimeToLiveResponse:
         """Return ``describe``'s response from whichever member leads, once a majority has confirmed it.
 
         The response has no keys, because all members have them, and there may be very many. If they are
         wanted, this member's lessor has them up to date afterwards. ``client`` is the connection that asks.
+        ``asked_at`` is when an attempt of the caller began, which counts towards the timeout.
 
         Raises:
             EtcdError: ERR_NO_LEADER, ERR_TIMEOUT.
         """
-        deadline = self._timers.time() + self._timeout_seconds
+        deadline = (self._timers.time() if asked_at is None else asked_at) + self._timeout_seconds
+        if deadline <= self._timers.time():
+            raise errors.ERR_TIMEOUT if self._position.leader else errors.ERR_NO_LEADER
         while True:
             try:
                 await self._require_confirmed_leader()
