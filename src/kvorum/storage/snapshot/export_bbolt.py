@@ -15,7 +15,6 @@ The bbolt file is written to an inherited file descriptor. Standard output recei
 it is damaged; 1: any other error. The last two come with a line on standard error.
 """
 
-import gc
 import json
 import os
 import sys
@@ -24,6 +23,7 @@ from dataclasses import asdict, dataclass
 from typing import BinaryIO
 
 from kvorum.raft.codec import CodecError, decode_conf_state, encode_conf_state
+from kvorum.runtime import garbage
 from kvorum.runtime.helpers.child import DATABASE_DAMAGED, DATABASE_REPLACED, end_as_damaged, end_with_member
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
@@ -157,5 +157,6 @@ def run_export(argv: Sequence[str], write: Callable[[CommittedReader, bytes], No
 if __name__ == "__main__":
     end_with_member()
     explain_crashes(sys.argv[2], end_as_damaged)
-    gc.freeze()  # so that neither the export nor the exit examines the modules
+    garbage.own_process()
+    garbage.freeze(None)  # so that neither the export nor the exit examines the modules
     sys.exit(main(sys.argv[1:]))
