@@ -315,9 +315,10 @@ test-windows: dist/windows $(VENV)/.dev ## the tests for Windows (needs wine and
 
 ##@ Benchmarks
 
-# Without a C compiler, the benchmark leaves out the compiled build.
-bench: $(VENV)/.run $(VENV)/.dev ## compare etcd 3.7 and both builds of Kvorum (needs make peers); ARGS=--help shows the options
+# Without a C compiler, the benchmark leaves out the compiled build, and without micromamba the API server.
+bench: $(VENV)/.run $(VENV)/.dev ## compare Kvorum with etcd 3.7 (needs make peers); ARGS=--help shows the options
 	scripts/peers.sh bench
+	-$(MAKE) dist/kubernetes
 	$(MAKE) dist/unpacked || rm -rf dist/unpacked
 	$(BIN)/python -m bench $(ARGS)
 	$(if $(ARGS),,$(BIN)/python -m bench.python_clients)

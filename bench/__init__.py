@@ -1,12 +1,6 @@
 """Compare Kvorum with etcd 3.7, and with 3.4 for the v2 API: ``make bench``, or ``python -m bench --help``.
 
-etcd, the interpreted Kvorum and the compiled one run on this machine, one after the other, under the same
-load. They use the same file system and the same flags, and give all their durability guarantees.
-Each round has new members. The table shows the medians of the rounds, and the ratios to etcd.
-
-Read ratios, not absolute numbers: on two cores the load generator takes its share from the server that it
-loads. Other work on the machine costs etcd, which uses every core, more than Kvorum. So run the benchmark on
-a quiet machine. ``README.md`` describes each load, and ``rows.py`` lists the rows.
+``README.md`` describes the method, and ``rows.py`` lists the rows.
 
 The rows check their results:
 
@@ -20,9 +14,7 @@ The rows check their results:
 - Leases must not expire early, and must delete their keys.
 - A member that starts on the large store must have all keys.
 
-Each sample goes to ``bench/out/`` as JSON. At the full size, a row with etcd and both builds also replaces
-its line in ``RESULTS.md``, and updates the README, its chart and the sizing page. A failed request or check
-discards the rows that share its members, and makes the exit status 1.
-The benchmark does not fail when a number is low.
+All samples go to ``bench/out/`` as JSON. Only rows with the full size and at least five rounds are recorded.
+A failed request or check discards its row, and makes the exit status 1. A poor result does not.
 With ``--quick`` there are fewer keys, watchers and leases than the titles of the rows say.
 """

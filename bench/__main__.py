@@ -13,12 +13,13 @@ from typing import Final
 
 from rich.console import Console
 
-from bench import report, servers
-from bench.model import FULL, QUICK, Part
+from bench import report, results, servers
+from bench.lines import cell
+from bench.model import FULL, QUICK, ROUNDS, Part
 from bench.parts import footprint
-from bench.rows import PARTS, ROWS
+from bench.rows import HEADLINES, PARTS, ROWS, TOPICS
 from bench.run import Samples, missing, run
-from bench.servers import COMPILED, ETCD, FOLDERS, INTERPRETED, OUT, Server
+from bench.servers import COMPILED, ETCD, FOLDERS, OUT, Server
 
 _TABLE_COLUMNS: Final = 200
 
@@ -39,17 +40,24 @@ def _added(text: str) -> tuple[str, Path]:
 
 
 def _arguments() -> argparse.Namespace:
-    listed = (f"{part.name}: {' '.join(row.name for row in part.rows)}" for part in PARTS)
+    listed = (
+        f"{part.name}: {' '.join(row.name + '*' * (row.name in TOPICS) for row in part.rows)}"
+        for part in PARTS
+    )
     parser = argparse.ArgumentParser(
         prog="python -m bench",
-        description="Measure etcd 3.7 and both builds of Kvorum in turn.",
-        epilog="The parts and their rows:\n  " + "\n  ".join(listed),
+        description="Measure etcd 3.7 and Kvorum in turns.",
+        epilog="The parts and their rows, with * for those of a default run:\n  " + "\n  ".join(listed),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--quick", action="store_true", help="short loads, 20,000 keys, one round")
-    everything = [part.name for part in PARTS]
-    parser.add_argument("--only", type=_names, default=everything, help="parts or rows (all)")
-    parser.add_argument("--rounds", type=int, help="how often each row is measured (1 to 3, by its part)")
+    parser.add_argument("--only", type=_names, help="parts or rows (those with *)")
+    parser.add_argument("--all", action="store_true", help="every row, which takes more than an hour")
+    parser.add_argument("--again", type=_names, help="parts, of which only the rows with * are measured")
+    parser.add_argument(
+        "--missing", action="store_true", help="leave out the rows that have recorded results"
+    )
+    parser.add_argument("--rounds", type=int, help=f"turns of each server ({ROUNDS}; fewer are not recorded)")
     parser.add_argument("--keys", type=int, help="keys in the large store (1,000,000)")
     parser.add_argument("--servers", type=_names, help=f"some of {ETCD},{','.join(FOLDERS)} and added ones")
     parser.add_argument(
@@ -62,9 +70,8 @@ def _arguments() -> argparse.Namespace:
     )
     arguments = parser.parse_args()
     arguments.folders = FOLDERS | dict(arguments.add)
-    arguments.servers = arguments.servers or [ETCD, *arguments.folders]
-    unknown = {*arguments.only} - {*ROWS, *(part.name for part in PARTS)}
-    unknown |= {*arguments.servers} - {ETCD, *arguments.folders}
+    unknown = {*(arguments.only or ()), *(arguments.again or ())} - {*ROWS, *(part.name for part in PARTS)}
+    unknown |= {*(arguments.servers or ())} - {ETCD, *arguments.folders}
     if unknown:
         parser.error(f"no such row or server: {', '.join(sorted(unknown))}")
     return arguments
@@ -80,6 +87,25 @@ def _servers(names: Sequence[str], folders: dict[str, Path]) -> list[Server]:
         else:
             found.append(servers.kvorum(name, folders[name]))
     return found
+
+
+def _wanted(arguments: argparse.Namespace) -> list[str]:
+    """Return the names of the rows that the options select."""
+    named, done = arguments.only or arguments.again, results.saved() if arguments.missing else {}
+    return [
+        row.name
+        for part in PARTS
+        for row in part.rows
+        if not named or part.name in named or row.name in named
+        if (arguments.only or arguments.all or row.name in TOPICS) and row.name not in done
+    ]
+
+
+def _contenders(part: Part, available: Sequence[Server]) -> Sequence[Server]:
+    """Return the servers without the build that the part does not record, unless that is the only build."""
+    if all(server.name != part.build for server in available):
+        return available
+    return [server for server in available if server.name == part.build or server.name not in FOLDERS]
 
 
 def chosen(names: Sequence[str], measured: Sequence[Server]) -> list[Part]:
@@ -100,7 +126,8 @@ def chosen(names: Sequence[str], measured: Sequence[Server]) -> list[Part]:
         elif rows:
             parts.append(replace(part, rows=rows))
     for program, left_out in lacking.items():
-        _say(f"bench: without {program} (see `make peers`), these rows are left out: {' '.join(left_out)}")
+        target = "dist/kubernetes" if program == "kube-apiserver" else "peers"
+        _say(f"bench: without {program} (see `make {target}`), these rows are left out: {' '.join(left_out)}")
     return parts
 
 
@@ -109,38 +136,39 @@ def main() -> int:
     arguments = _arguments()
     sizes = QUICK if arguments.quick else FULL
     sizes = replace(sizes, keys=arguments.keys or sizes.keys)
-    rounds = arguments.rounds or (1 if arguments.quick else None)
-    measured = _servers(arguments.servers, arguments.folders)
-    parts = chosen(arguments.only, measured)
+    rounds = arguments.rounds or (1 if arguments.quick else ROUNDS)
+    measured = _servers(arguments.servers or [ETCD, *arguments.folders], arguments.folders)
+    parts = chosen(_wanted(arguments), measured)
+    # A run that is interrupted should have the headlines, and then every method.
+    parts.sort(key=lambda part: min((row.name not in HEADLINES, not row.methods) for row in part.rows))
     releases = (
         report.first_line(server.program.command[0], "--version")
         for server in measured
         if server.name == ETCD
     )
     go_settings = (f"{name}={os.environ[name]}" for name in ("GOGC", "GOMEMLIMIT") if name in os.environ)
-    conditions = f"rounds: {rounds or 'default'}", *releases, "tuned flags", *go_settings
-    about = report.about("bench", *conditions, build=f"{INTERPRETED} and {COMPILED}")
+    conditions = f"rounds: {rounds}", *releases, *go_settings
+    about = report.about("bench", *conditions, build=COMPILED)
     file, began = OUT / f"{datetime.now(UTC):%Y%m%d-%H%M%S}.json", time.monotonic()
     samples: Samples = {}
     failures: list[str] = []
+
+    def failed(text: str) -> None:
+        failures.append(text)
+        _say(f"bench: FAILED: {text}")
+
     for part in parts:
-        earlier = len(failures)
-        for row, server, sample in run([part], measured, rounds, sizes, OUT, failures.append):
+        contenders = measured if arguments.servers else _contenders(part, measured)
+        for row, server, sample in run([part], contenders, rounds, sizes, OUT, failed):
             took = time.monotonic() - began
-            _say(f"{took:4.0f} s  {server.name:12} {row.name:26} {report.cell(row, sample)}")
+            _say(f"{took:4.0f} s  {server.name:12} {row.name:26} {cell(row, sample)}")
             samples.setdefault(row.name, {}).setdefault(server.name, []).append(sample)
-            file.write_text(json.dumps(report.as_json(samples, about), indent=1))
-        # An added build is only compared, so its failure does not discard the results of the others.
-        if any(f" failed with {name}," in text for text in failures[earlier:] for name in report.RECORDED):
-            names = " ".join(row.name for row in part.rows)
-            _say(f"bench: the part {part.name} FAILED, so these rows are not shown or recorded: {names}")
-            for row in part.rows:
-                samples.pop(row.name, None)
-        elif sizes == FULL:  # the titles of the rows name these sizes
-            report.record([line for line in report.lines(samples) if line.row in part.rows], about)
+        file.write_text(json.dumps(report.as_json(samples, about), indent=1))
+        if sizes == FULL:  # the titles of the rows name these sizes
+            results.save([line for line in report.lines(samples, rounds) if line.row in part.rows], about)
     if samples:
         console = Console(width=None if sys.stdout.isatty() else _TABLE_COLUMNS)
-        console.print(*report.tables(report.lines(samples), [server.name for server in measured]))
+        console.print(*report.tables(report.lines(samples, rounds), [server.name for server in measured]))
         _say(f"{about['conditions']}\nAll samples are in bench/out/{file.name}")
     for failure in failures:
         _say(f"bench: {failure}")

@@ -1,4 +1,8 @@
-"""The cost of ``--archive-url``, with MinIO on the same machine: ``python -m bench.archive``."""
+"""The cost of ``--archive-url``, with MinIO on the same machine: ``python -m bench.archive``.
+
+Two members take turns to receive 20 loads of puts each, with 1,024 in flight. The time for each put is the
+member's CPU time. The restore includes its start and the download. The values in the snapshots have 2 kB.
+"""
 
 import argparse
 import os

@@ -2,6 +2,9 @@
 
 The member has the production guide's settings and the smallest budget. The exit status is 1 if, together with
 its child processes, it exceeds 128 MiB in any phase. The index of data beyond 10 MB is allowed in addition.
+
+Each result is the highest sum of ``RssAnon`` of the member and its child processes, sampled every 5 ms. A
+cgroup also counts the kernel's own memory, and cached pages, which it reclaims at the limit.
 """
 
 import argparse

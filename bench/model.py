@@ -2,16 +2,22 @@
 
 import math
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, TypeVar
 
 from tests.support.client import Client
 from tests.support.cluster import Cluster
 from tests.support.process import Member
 
-from bench.servers import Server
+from bench.servers import COMPILED, Server
 
+T = TypeVar("T")
+
+ROUNDS: Final = 5
+"""The fewest rounds of a recorded row. With two equal servers, one of them wins all five in one row of 16."""
+METRICS_FLAG: Final = "--listen-metrics-urls="
 RATE: Final = "rate"
 """A throughput: more is better."""
 COST: Final = "cost"
@@ -27,12 +33,13 @@ class Sizes:
     - A load for a rate takes about ``seconds``. A load for CPU time has ``many`` requests, or a fixed
       part of that. ``single`` requests are sent one after the other.
     - The load of a single method is repeated for ``method_seconds``.
+    - A turn of an ordinary day takes ``turn_seconds``, long enough to include an upload to the archive.
+    - The API server creates ``objects`` in a turn.
     - The large store has ``keys``, and gets ``queries`` for a page.
     - ``watchers`` receive ``paced_puts`` at a fixed rate, and ``watched_puts`` as fast as they are delivered.
     - ``idle`` is the number of watchers without events.
     - ``leases`` are renewed ``keepalives`` times in total, and ``expiring`` leases expire together.
     - ``nodes`` is the number of Kubernetes' Lease objects, each of which is updated once.
-    - ``failovers`` is how often the leader of three members is killed, and ``starts`` how often they start.
     - ``slow_puts`` are sent at 20 a second, and ``puts_before_crash`` as fast as possible. The latter is no
       multiple of the snapshot count, so that the kills meet different phases.
     - ``connections`` are opened at once.
@@ -40,7 +47,9 @@ class Sizes:
     """
 
     seconds: float = 1.0
-    method_seconds: float = 0.5
+    method_seconds: float = 0.25
+    turn_seconds: float = 5.0
+    objects: int = 2_000
     many: int = 60_000
     single: int = 1_000
     keys: int = 1_000_000
@@ -52,9 +61,7 @@ class Sizes:
     leases: int = 1_000
     keepalives: int = 100_000
     expiring: int = 2_000
-    nodes: int = 100_000
-    failovers: int = 3
-    starts: int = 5
+    nodes: int = 10_000
     slow_puts: int = 200
     puts_before_crash: int = 36_000
     connections: int = 3_000
@@ -65,6 +72,8 @@ FULL: Final = Sizes()
 QUICK: Final = Sizes(
     seconds=0.5,
     method_seconds=0.1,
+    turn_seconds=0.5,
+    objects=40,
     many=12_000,
     single=200,
     keys=20_000,
@@ -73,9 +82,7 @@ QUICK: Final = Sizes(
     idle=10_000,
     keepalives=20_000,
     expiring=500,
-    nodes=5_000,
-    failovers=2,
-    starts=1,
+    nodes=1_000,
     slow_puts=40,
     puts_before_crash=3_000,
     connections=200,
@@ -108,7 +115,8 @@ class Bench:
     """What a row needs to run: a running member, a client of it, and a directory for files.
 
     ``member`` belongs to ``cluster``, and has led it at the start. ``tls_flags`` are the flags that etcd's
-    tools need for it. ``kept`` holds samples that one row has measured for another, by name.
+    tools need for it. ``kept`` holds samples that one row has measured for another in this round, by name.
+    ``cleanup`` ends the ``helpers`` after the last round of the row.
     """
 
     server: Server
@@ -119,6 +127,15 @@ class Bench:
     scratch: Path
     tls_flags: Sequence[str] = ()
     kept: dict[str, Sample] = field(default_factory=dict)
+    round_number: int = 0
+    cleanup: ExitStack = field(default_factory=ExitStack)
+    helpers: list[Any] = field(default_factory=list)
+
+    def helper(self, start: Callable[[], AbstractContextManager[T]]) -> T:
+        """Return the program that stays up for all rounds of the row. The first call starts it."""
+        if not self.helpers:
+            self.helpers.append(self.cleanup.enter_context(start()))
+        return self.helpers[0]
 
     @property
     def address(self) -> tuple[str, int]:
@@ -141,7 +158,8 @@ class Row:
 
     ``target`` is the ratio to etcd that the compiled build should reach: the minimum for RATE, and otherwise
     the maximum. ``needs`` are the programs that the row runs, and ``methods`` the gRPC methods that it
-    stands for.
+    stands for. A row that ``is_passive`` sends nothing, so all servers take their turn at once. One that
+    ``needs_new_members`` cannot be repeated, so its part starts again for each round.
     """
 
     name: str
@@ -152,6 +170,8 @@ class Row:
     measure: Callable[[Bench], Sample]
     needs: Sequence[str] = ()
     methods: Sequence[str] = ()
+    is_passive: bool = False
+    needs_new_members: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,7 +182,8 @@ class Part:
     before the members start, and ``prepare`` before the first row. Rows that send HTTP to the client port
     need ``has_one_port``, and rows that start a member again need ``reads_log`` to learn when it serves.
     ``reads_log`` also keeps the default log level. With ``has_tls``, the keys are ECDSA unless
-    ``has_rsa_keys``. With ``isolates_rows``, each row gets new members.
+    ``has_rsa_keys``. With ``isolates_rows``, each row gets new members. In ``kvorum_flags``, which etcd does
+    not get, ``{archive}`` stands for an empty folder. ``build`` is the Kvorum whose results are recorded.
     """
 
     name: str
@@ -176,13 +197,15 @@ class Part:
     has_one_port: bool = False
     reads_log: bool = False
     is_v2: bool = False
-    rounds: int = 1
     has_rsa_keys: bool = False
     isolates_rows: bool = False
+    has_metrics_port: bool = False
+    kvorum_flags: Sequence[str] = ()
+    build: str = COMPILED
 
 
 def one_of(measure: Callable[[Bench], Mapping[str, Sample]], name: str) -> Callable[[Bench], Sample]:
-    """Return the ``measure`` of a row whose load gives the samples of several rows. The load runs once."""
+    """Return the ``measure`` of a row whose load gives the samples of several rows. It runs once a round."""
 
     def take(bench: Bench) -> Sample:
         if name not in bench.kept:

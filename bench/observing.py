@@ -2,6 +2,9 @@
 
 The folder has the compiled package ``kvorum`` of a commit without the counters, or with older ones. The
 differences are smaller than a machine's noise over seconds, so two members get their loads together.
+
+Throughput is calculated as the inverse of the CPU time, and is shown as the median and quartiles of the
+rounds.
 """
 
 import argparse

@@ -2,6 +2,12 @@
 
 Each library runs ``python_loads.py`` in a process of its own, against the same member. They take turns in
 short rounds, so that a change of the machine's speed affects all of them alike.
+
+The member runs with ``--unsafe-no-fsync``, so that the disk does not hide the differences between the
+clients. python-etcd3 0.12 runs with the current grpcio and the current, compiled protobuf, for which the
+benchmark regenerates its message classes. As released, the library needs protobuf 3.20, which is pure Python
+on Python 3.11 and newer. The last row starts a new process each time, with cached bytecode, and does not
+count the start of Python itself.
 """
 
 import argparse

@@ -1,4 +1,14 @@
-"""The cost of a scrub for clients, and the return of a wiped member: ``python -m bench.repair``."""
+"""The cost of a scrub for clients, and the return of a wiped member: ``python -m bench.repair``.
+
+h2load keeps 1,024 puts in flight to the leader of a store that begins with 20,000 values of 2 kB. The
+throughput during ``kvorumctl scrub`` of the leader, or during its first 30 s, is divided by the mean
+throughput in the 3 s before and after it. Each round starts new members.
+
+For the wiped member, the store has a million values. Once there are three voters, a follower is killed, its
+directory is deleted, and it restarts with ``--auto-join``. The time ends when it serves clients and the
+leader lists it as a voter with a new ID. From the kill on, a client of each other member puts and gets a key
+ten times a second, with a timeout of 5 s and without retries.
+"""
 
 import argparse
 import os

@@ -2,30 +2,45 @@
 
 Each section has one table, and appears when its first row is recorded. A row's first cell is its name, and
 its last cell names a row of the section "Runs". The methods are in ``bench/README.md``.
-After adding or deleting a row, ``python -m bench.results`` updates these files without measuring.
+The comparisons with etcd are generated from the samples in ``bench/results.json``.
+``python -m bench.results`` does that again without measuring.
 """
 
+import json
 import re
-import statistics
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 from bench import chart
-from bench.parts import kubernetes
-from bench.rows import ROWS
+from bench.lines import Line, Ratio
+from bench.model import ROUNDS, Sample
+from bench.rows import BUILDS, HEADLINES, PARTS, ROWS, TOPICS
+from bench.servers import COMPILED, ETCD
 
 ROOT: Final = Path(__file__).parent.parent
 RUNS: Final = "Runs"
 RESULTS: Final = "bench/RESULTS.md"
+SAVED: Final = "bench/results.json"
+OVERVIEW: Final = "Overview"
 CHART: Final = "docs/images/ratios.svg"
 SIZING: Final = "Cores, followers and proxies"
 """The section of the sizing page."""
 SIZING_PAGE: Final = "docs/reference/limits.md"
-NODE_LEASES: Final = "CPU time: a Lease update of 100,000 Kubernetes nodes"
+_SIZING_ROWS: Final = ("kubernetes-deadlines", "node-leases", "get-2kB", "txn-swap")
+_HEADINGS: Final = ("", "etcd", "Kvorum", "ratio", "ahead", "run")
+_UNMEASURED: Final = "not yet measured"
 _RENEWAL_SECONDS: Final = 10
 """How often a kubelet updates the Lease object of its node, by default."""
 _RUN_COLUMNS: Final = ("date", "commit", "command", "machine", "Python", "conditions")
+
+
+class Result(NamedTuple):
+    """A recorded comparison, and the conditions of its run."""
+
+    line: Line
+    ratio: Ratio
+    about: Mapping[str, str]
 
 
 def _find(text: str, section: str) -> re.Match[str] | None:
@@ -53,15 +68,21 @@ def _replace(text: str, section: str, headings: Sequence[str], rows: Iterable[Se
     return text.replace(f"## {RUNS}\n", f"## {section}\n\n{table}\n## {RUNS}\n")
 
 
+def _number(about: Mapping[str, str], runs: dict[str, list[str]]) -> str:
+    """Return the number of a run, and add the run if it is new."""
+    run = [f"`{about[name]}`" if name == "command" else about[name] for name in _RUN_COLUMNS]
+    free = str(max(map(int, runs), default=0) + 1)
+    number = next((number for number, row in runs.items() if row[1:] == run), free)
+    runs[number] = [number, *run]
+    return number
+
+
 def updated(
     text: str, section: str, headings: Sequence[str], rows: Iterable[Sequence[str]], about: Mapping[str, str]
 ) -> str:
     """Return the results with these rows in place of those with their names, and without unused runs."""
     runs = read(text, RUNS)
-    run = [f"`{about[name]}`" if name == "command" else about[name] for name in _RUN_COLUMNS]
-    free = str(max(map(int, runs), default=0) + 1)
-    number = next((number for number, row in runs.items() if row[1:] == run), free)
-    runs[number] = [number, *run]
+    number = _number(about, runs)
     table = read(text, section) | {row[0]: [*row, number] for row in rows}
     return _with_used_runs(_replace(text, section, (*headings, "run"), table.values()), runs)
 
@@ -71,28 +92,56 @@ def _with_used_runs(text: str, runs: Mapping[str, Sequence[str]]) -> str:
     return _replace(text, RUNS, ("run", *_RUN_COLUMNS), (row for row in runs.values() if row[0] in used))
 
 
-def bare(cell: str) -> str:
-    """Return a value without the latencies behind it."""
-    return cell.partition(" (")[0]
+def _stored(root: Path) -> dict[str, Any]:
+    return json.loads((root / SAVED).read_text("utf-8"))
 
 
-def _compared(results: str) -> dict[str, list[str]]:
-    """Return the rows that compare the servers: name, etcd, interpreted, ratio, compiled, ratio and run."""
-    sections = re.findall(r"^## (.*)", results, re.M)
-    return {
-        name: row
-        for section in sections
-        for name, row in read(results, section).items()
-        if len(row) == 7 and bare(row[5]).endswith("x")
+def saved(root: Path = ROOT) -> dict[str, Result]:
+    """Return the recorded comparisons by the names of their rows, without rows that no longer exist."""
+    found = {}
+    for name, entry in _stored(root).items():
+        if name in ROWS:
+            rounds = {server: [Sample(**one) for one in entry[server]] for server in (ETCD, BUILDS[name])}
+            line = Line(ROWS[name], rounds)
+            if ratio := line.ratio(BUILDS[name]):
+                found[name] = Result(line, ratio, entry["about"])
+    return found
+
+
+def save(lines: Iterable[Line], about: Mapping[str, str], root: Path = ROOT) -> None:
+    """Record the lines that have enough rounds of etcd and of their build, and write the pages."""
+    new = {
+        line.row.name: {ETCD: line.as_json(ETCD), build: line.as_json(build), "about": dict(about)}
+        for line in lines
+        if line.ratio(build := BUILDS[line.row.name]) and len(line.rounds[ETCD]) >= ROUNDS
     }
+    if new:
+        stored = _stored(root) | new
+        entries = ",\n".join(f'"{name}": {json.dumps(stored[name])}' for name in ROWS if name in stored)
+        (root / SAVED).write_text(f"{{\n{entries}\n}}\n", "utf-8")
+        write_pages(root)
 
 
-def _without_deleted_rows(results: str) -> str:
-    """Remove the comparisons that the benchmark no longer has, and then unused sections and runs."""
-    for title in _compared(results).keys() - {row.title for row in ROWS.values()}:
-        results = re.sub(rf"^\| {re.escape(title)} \|.*\n", "", results, flags=re.M)
-    results = re.sub(r"^## .*\n\n\|.*\n\|.*\n\n", "", results, flags=re.M)
-    return _with_used_runs(results, read(results, RUNS))
+def _with_comparisons(text: str, results: Mapping[str, Result]) -> str:
+    """Return the results with the comparisons before all other sections. Each row appears once."""
+    sections = {OVERVIEW: [*HEADLINES]}
+    for part in PARTS:
+        sections.setdefault(part.section, []).extend(
+            row.name for row in part.rows if row.name not in HEADLINES
+        )
+    runs, tables = read(text, RUNS), []
+
+    def cells(name: str) -> list[str]:
+        line, ratio, about = results[name]
+        values = line.shown(ETCD), line.shown(BUILDS[name])
+        return [line.row.title, *values, str(ratio), ratio.ahead, _number(about, runs)]
+
+    for section, names in sections.items():
+        if rows := [cells(name) for name in names if name in results]:
+            tables.append(f"## {section}\n\n{_table(_HEADINGS, rows)}\n")
+    introduction, *earlier = re.split(r"^(?=## )", text, flags=re.M)
+    others = (section for section in earlier if _table(_HEADINGS, ()) not in section)
+    return _with_used_runs("".join((introduction, *tables, *others)), runs)
 
 
 def _with_line(page: str, label: str, text: str) -> str:
@@ -100,68 +149,32 @@ def _with_line(page: str, label: str, text: str) -> str:
     return re.sub(rf"^{re.escape(label)} .*", lambda _: f"{label} {text}.", page, flags=re.M)
 
 
-def _recorded(page: str, section: str, results: str) -> dict[str, list[str] | None]:
-    """Return the recorded cells of each row that a page's table names, or None if it was not measured."""
-    known = _compared(results)
-    return {name: known.get(name) for name in read(page, section)}
-
-
-def _with_conditions(page: str, rows: Iterable[list[str] | None], results: str) -> str:
+def _with_conditions(page: str, results: Iterable[Result]) -> str:
     """Return a page that names the latest run of these rows, and says if others had different conditions."""
-    known, numbers = read(results, RUNS), sorted({row[-1] for row in rows if row}, key=int)
-    runs = [dict(zip(_RUN_COLUMNS, known[number][1:], strict=True)) for number in numbers]
-    used = [
+    used = {
         f"{run['date']}, on {run['machine'].partition(',')[0]} with {run['Python'].partition(',')[0]}"
-        for run in runs
-    ] or ["not yet"]
-    return _with_line(
-        page, "Measured:", used[-1] + (", and partly in earlier runs" if len({*used}) > 1 else "")
-    )
+        for _, _, run in results
+    }
+    others = ", and partly in earlier runs" if len(used) > 1 else ""
+    return _with_line(page, "Measured:", max(used, default="not yet") + others)
 
 
-def costs(results: str) -> list[chart.Costs]:
-    """Return the ratios of all comparisons, with throughputs inverted so that less is always better."""
-
-    def cost(row: Sequence[str], column: int) -> float:
-        ratio = float(bare(row[column]).removesuffix("x"))
-        return 1 / ratio if bare(row[1]).endswith("/s") else ratio
-
-    return [chart.Costs(cost(row, 5), cost(row, 3), title) for title, row in _compared(results).items()]
-
-
-def _standing(ratios: Sequence[float]) -> str:
-    unmeasured = (
-        f", of which {len(ROWS) - len(ratios)} are not yet measured" if len(ratios) < len(ROWS) else ""
-    )
-    return (
-        f"the median ratio is {statistics.median(ratios):.2f}x, "
-        f"and etcd is ahead in {sum(ratio > 1 for ratio in ratios)} of all {len(ROWS)} rows{unmeasured}"
-    )
+def _leads_of_etcd(results: Mapping[str, Result]) -> str:
+    """Name each topic in which etcd is ahead of the compiled build, with its highest ratio."""
+    worst: dict[str, float] = {}
+    for name, (_, ratio, _) in sorted(results.items(), key=lambda item: -item[1].ratio.median):
+        if ratio.ahead == ETCD and BUILDS[name] == COMPILED:
+            worst.setdefault(TOPICS.get(name, "other loads"), ratio.median)
+    *others, last = [f"{topic} ({ratio:.2f})" for topic, ratio in worst.items()] or ["no recorded row"]
+    return f"{', '.join(others)} and {last}" if others else last
 
 
-def _both_builds(row: Sequence[str] | None) -> str:
-    return f"compiled {row[5]}, interpreted {bare(row[3])}" if row else "not yet measured"
-
-
-def with_headlines(readme: str, results: str) -> str:
-    """Return the README with the current numbers. Its length does not depend on how many rows etcd wins."""
-    rows, ratios = _compared(results), costs(results)
-    for label, text in {
-        "- **Compiled**, after `make install`:": _standing([row.compiled for row in ratios]),
-        "- **Interpreted**, the default of `make run`:": _standing([row.interpreted for row in ratios]),
-        "- **CPU time of a Kubernetes request**, with kubeadm's settings:": _both_builds(
-            rows.get(kubernetes.KUBEADM.title)
-        ),
-        "  With a separate HTTP port, which makes etcd faster:": _both_builds(
-            rows.get(kubernetes.DEADLINES.title)
-        ),
-    }.items():
-        readme = _with_line(readme, label, text)
-    return _with_conditions(readme, rows.values(), results)
-
-
-def _microseconds(cell: str) -> float:
-    return float(cell.split()[0].replace(",", ""))
+def _with_headlines(readme: str, results: Mapping[str, Result]) -> str:
+    interpreted = results.get("interpreted-writes-20")
+    readme = _with_line(readme, "**etcd is ahead** in", _leads_of_etcd(results))
+    label = "For the interpreted build of `make run`, the ratio at 20 writes a second is"
+    readme = _with_line(readme, label, str(interpreted.ratio) if interpreted else _UNMEASURED)
+    return _with_conditions(readme, results.values())
 
 
 def _rounded(value: float) -> str:
@@ -169,27 +182,32 @@ def _rounded(value: float) -> str:
     return f"{float(f'{value:.2g}'):,.0f}"
 
 
-def _capacity(row: Sequence[str]) -> list[str]:
+def _capacity(result: Result) -> list[str]:
     """Return the times of etcd and of the compiled build, the rate that fills a core, and etcd's cores."""
-    etcd, ours = _microseconds(row[1]), _microseconds(row[4])
-    return [bare(row[1]), bare(row[4]), f"{_rounded(1e6 / ours)}/s", f"{etcd / ours:.1f}"]
+    line, rate = result.line, _rounded(1e6 / result.line.median(COMPILED).value)
+    return [
+        line.row.title,
+        line.shown(ETCD),
+        line.shown(COMPILED),
+        f"{rate}/s",
+        f"{1 / result.ratio.median:.1f}",
+    ]
 
 
-def _nodes(row: Sequence[str] | None) -> str:
+def _nodes(result: Result | None) -> str:
     """Return how many nodes fill one core with the updates of their Lease objects."""
-    if row is None:
-        return "not yet measured"
-    compiled, interpreted, etcd = (
-        _rounded(_RENEWAL_SECONDS * 1e6 / _microseconds(row[at])) for at in (4, 2, 1)
+    if result is None:
+        return _UNMEASURED
+    ours, etcd = (
+        _rounded(_RENEWAL_SECONDS * 1e6 / result.line.median(one).value) for one in (COMPILED, ETCD)
     )
-    return f"about {compiled} for the compiled build, {interpreted} interpreted, and {etcd} for etcd"
+    return f"about {ours} for the compiled build, and {etcd} for etcd"
 
 
-def with_sizing(page: str, results: str) -> str:
-    """Return the sizing page with the numbers that follow from the CPU times of the rows it names."""
-    rows = _recorded(page, SIZING, results)
-    cells = [[name, *(_capacity(row) if row else "----")] for name, row in rows.items()]
-    page = _with_line(page, "**Nodes that fill one core:**", _nodes(_compared(results).get(NODE_LEASES)))
+def _with_sizing(page: str, results: Mapping[str, Result]) -> str:
+    """Return the sizing page with the numbers that follow from the CPU times."""
+    shown = [results[name] for name in _SIZING_ROWS if name in results]
+    page = _with_line(page, "**Nodes that fill one core:**", _nodes(results.get("node-leases")))
     headings = (
         "",
         "etcd 3.7",
@@ -197,7 +215,7 @@ def with_sizing(page: str, results: str) -> str:
         "Kvorum's maximum throughput",
         "cores that etcd needs for it",
     )
-    return _replace(_with_conditions(page, rows.values(), results), SIZING, headings, cells)
+    return _replace(_with_conditions(page, shown), SIZING, headings, map(_capacity, shown))
 
 
 def record(
@@ -208,16 +226,22 @@ def record(
     root: Path = ROOT,
 ) -> None:
     """Write rows into their section, which may be new. Get ``about`` from ``report.about`` before the run."""
-    _write(updated((root / RESULTS).read_text("utf-8"), section, headings, rows, about), root)
+    file = root / RESULTS
+    file.write_text(updated(file.read_text("utf-8"), section, headings, rows, about), "utf-8")
 
 
-def _write(results: str, root: Path) -> None:
-    text = _without_deleted_rows(results)
-    (root / RESULTS).write_text(text, "utf-8")
-    (root / CHART).write_text(chart.svg(costs(text)), "utf-8")
-    for page, rewrite in ((root / "README.md", with_headlines), (root / SIZING_PAGE, with_sizing)):
-        page.write_text(rewrite(page.read_text("utf-8"), text), "utf-8")
+def write_pages(root: Path = ROOT) -> None:
+    """Write everything that follows from the recorded comparisons."""
+    results = saved(root)
+    drawn = [(results[name].line, results[name].ratio) for name in HEADLINES if name in results]
+    (root / CHART).write_text(chart.svg(drawn), "utf-8")
+    for name, rewrite in {
+        RESULTS: _with_comparisons,
+        "README.md": _with_headlines,
+        SIZING_PAGE: _with_sizing,
+    }.items():
+        (root / name).write_text(rewrite((root / name).read_text("utf-8"), results), "utf-8")
 
 
 if __name__ == "__main__":
-    _write((ROOT / RESULTS).read_text("utf-8"), ROOT)
+    write_pages()

@@ -1,6 +1,7 @@
 """The parts of the benchmark, and their rows."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Final
 
 from tests.support.cluster import LOOSE
@@ -8,9 +9,11 @@ from tests.support.cluster import LOOSE
 from bench.load import messages
 from bench.model import BOUND, COST, RATE, Bench, Part, Row, Sample, one_of
 from bench.parts import (
+    api_server,
     checked,
     cluster,
     defragmentation,
+    everyday,
     footprint,
     go_load,
     kubernetes,
@@ -45,9 +48,13 @@ def _cpu(name: str, title: str, target: float | None, measure: Measure, needs=_B
     return Row(name, f"CPU time: {title}", COST, "µs", target, measure, needs)
 
 
+def _unrepeatable(rows: Sequence[Row]) -> list[Row]:
+    return [replace(row, needs_new_members=True) for row in rows]
+
+
 _SMALL: Final = (
-    _rate("put-1024", "puts, 1,024 in flight", 3.0, checked.put_many, _H2LOAD),
-    _rate("get-1024", "linearizable gets, 1,024 in flight", 4.0, checked.get_many, _H2LOAD),
+    _rate("put-1024", "puts to one member, 1,024 in flight", 3.0, checked.put_many, _H2LOAD),
+    _rate("get-1024", "gets from one member, 1,024 in flight", 4.0, checked.get_many, _H2LOAD),
     Row("put-1", "Latency: a put, 1 in flight", COST, "ms", None, checked.put_one, _H2LOAD),
     Row("get-1", "Latency: a linearizable get, 1 in flight", COST, "ms", None, checked.get_one, _H2LOAD),
     _cpu("stm", "a small reading transaction", 0.4, go_load.stm_cost),
@@ -87,7 +94,7 @@ _TLS: Final = (
 _NODES: Final = (
     _cpu(
         "node-leases",
-        "a Lease update of 100,000 Kubernetes nodes",
+        "a Lease update of 10,000 Kubernetes nodes",
         0.25,
         one_of(go_load.node_leases, "node-leases"),
         _OWN_LOAD,
@@ -179,6 +186,9 @@ _FOOTPRINT: Final = "Disk writes and idle memory"
 _RECOVERY: Final = "Start and reconnection"
 _METHODS: Final = "Every method"
 PARTS: Final = (
+    everyday.ALL_JOBS,
+    *everyday.VARIANTS,
+    api_server.PART,
     Part("small", "One member", _SMALL, prepare=_write_key),
     Part("tls", kubernetes.SECTION, _TLS, has_tls=True),
     *kubernetes.PARTS,
@@ -203,7 +213,7 @@ PARTS: Final = (
     Part("methods", _METHODS, methods.GRPC, isolates_rows=True),
     Part("other", _METHODS, methods.HTTP, has_one_port=True, isolates_rows=True),
     Part("membership", _METHODS, membership.ROWS, _THREE, LOOSE, reads_log=True, isolates_rows=True),
-    Part("follower", "Through a follower", methods.FOLLOWER, _THREE, isolates_rows=True),
+    Part("follower", _METHODS, methods.FOLLOWER, _THREE, isolates_rows=True),
     Part("v2", "The v2 API", v2.MANY, flags=v2.FLAGS, prepare=v2.write_key, is_v2=True),
     Part("cluster", "Three members", _CLUSTER, _THREE, prepare=_write_key),
     Part("slow-disks", "Three members", _SLOW_DISKS, (5, 5, 5), prepare=_write_key),
@@ -214,7 +224,7 @@ PARTS: Final = (
     Part(
         "recovery",
         _RECOVERY,
-        [recovery.START, recovery.RECONNECT],
+        [recovery.START, recovery.CONNECT, recovery.RECONNECT],
         _THREE,
         has_tls=True,
         has_rsa_keys=True,
@@ -224,16 +234,58 @@ PARTS: Final = (
     Part(
         "large",
         "A million values",
-        large.LARGE,
+        _unrepeatable(large.LARGE),
         flags=large.FLAGS,
         prepare=large.load,
         reads_log=True,
     ),
     Part("v2-single", "The v2 API", v2.SINGLE, flags=v2.FLAGS, prepare=v2.write_key, is_v2=True),
     Part("failover", "Three members", _FAILOVER, _THREE, reads_log=True),
-    Part("standing", "Watches and leases", STANDING),
+    Part("standing", "Watches and leases", _unrepeatable(STANDING)),
     Part("defragmentation", "Large requests", defragmentation.ROWS, prepare=defragmentation.load),
     Part("waits", "Large requests", waits.WAITS, prepare=waits.load, has_one_port=True),
     Part("v2-waits", "The v2 API", waits.V2_WAITS, flags=waits.V2_FLAGS, is_v2=True),
 )
 ROWS: Final = {row.name: row for part in PARTS for row in part.rows}
+BUILDS: Final = {row.name: part.build for part in PARTS for row in part.rows}
+
+HEADLINES: Final = (
+    *("idle", "writes-20", "writes-200", "gets-200", "api-objects", "writes-20-latency"),
+    *("put-1024", "get-1024", "kill-leader", "start", "idle-resident", "api-memory"),
+)
+"""The rows that decide a user's choice. They open the results, and the README's chart shows them."""
+
+_ROWS_BY_TOPIC: Final = {
+    "idle CPU time": "idle default-idle",
+    "CPU time of occasional writes": "writes-20 writes-200 default-writes-20 five-writes-20",
+    "write latency": "writes-20-latency writes-200-latency",
+    "Kubernetes requests": "api-objects kubernetes-deadlines node-leases",
+    "resident memory": "idle-resident api-memory",
+    "idle heap": "idle-heap",
+    "peak throughput": "put-1024 get-1024",
+    "failover": "kill-leader",
+    "start time": "start",
+    "TLS handshakes": "connect",
+    "health probes": "probes-15",
+    "gets": "gets-200 get-2kB",
+    "concurrent writes": "put-delete txn-swap",
+    "RangeStream": "list-stream",
+    "counts at old revisions": "time-old-count",
+    "watches": "events-20 watch-cancel",
+    "leases": "renewals-50 lease-grant lease-renew lease-list lease-revoke follower-lease-ttl",
+    "locks and elections": "lock election-campaign election-leader election-proclaim",
+    "compaction": "compact",
+    "defragmentation": "defragment",
+    "backups": "snapshot",
+    "hashes": "hash-database hash-kv",
+    "status requests": "member-list status alarm-list downgrade auth-status",
+    "membership changes": "member-add member-update member-promote",
+    "leadership transfers": "move-leader",
+    "logins": "login-first auth-switch",
+    "user management": "user-add user-password user-grant user-get user-list",
+    "role management": "role-add role-grant role-get role-list",
+    "v2 puts": "v2-put-64",
+    "the interpreted build": "interpreted-writes-20",
+}
+TOPICS: Final = {name: topic for topic, names in _ROWS_BY_TOPIC.items() for name in names.split()}
+"""The rows of a default run, each with the words that the README uses if etcd is ahead in it."""

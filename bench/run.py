@@ -4,43 +4,34 @@ import compileall
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from dataclasses import replace
-from functools import cache
+from dataclasses import dataclass, replace
+from functools import cache, partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 import grpc
-import psutil
 from tests.support.certificates import Authority
 from tests.support.client import Client
 from tests.support.cluster import forming
+from tests.support.ports import free_port
+from tests.support.process import Program
 
 from bench.load.h2load import RUN_SECONDS, LoadError
-from bench.model import Bench, Part, Row, Sample, Sizes
+from bench.model import METRICS_FLAG, Bench, Part, Row, Sample, Sizes
 from bench.servers import Server, with_slow_syncs
 
 Samples: TypeAlias = dict[str, dict[str, list[Sample]]]
 """The samples by row name, then by server: one for each round."""
 
-_FAILURES: Final = (
-    LoadError,
-    AssertionError,
-    OSError,
-    grpc.RpcError,
-    subprocess.SubprocessError,
-    psutil.Error,
-)
-"""A member that does not start, or a wait that does not end, raises AssertionError."""
 
-
-def turns(servers: Sequence[Server], rounds: int) -> Iterator[Server]:
-    """Yield the servers of each round. Every second round has the opposite order."""
-    for number in range(rounds):
-        yield from reversed(servers) if number % 2 else servers
+def turns(servers: Sequence[Server], round_number: int) -> Sequence[Server]:
+    """Return the servers in the order of a round. Every second round has the opposite order."""
+    return servers[::-1] if round_number % 2 else servers
 
 
 def missing(part: Part, row: Row, servers: Sequence[Server]) -> list[str]:
@@ -70,6 +61,15 @@ def _cache_bytecode(package: Path) -> None:
     compileall.compile_dir(package, quiet=2)  # as an installation does
 
 
+def _with_own_flags(program: Program, part: Part, server: Server, folder: Path) -> Program:
+    """Return a program with the flags that differ between the servers or their members."""
+    flags = [f"{METRICS_FLAG}http://127.0.0.1:{free_port()}"] if part.has_metrics_port else []
+    if server.package is not None and part.kvorum_flags:
+        (folder / "archive").mkdir(exist_ok=True)
+        flags += [flag.format(archive=folder / "archive") for flag in part.kvorum_flags]
+    return replace(program, command=(*program.command, *flags))
+
+
 @contextmanager
 def started(part: Part, server: Server, sizes: Sizes, folder: Path) -> Iterator[Bench]:
     """Start the members of a part in a folder, and kill them after the block."""
@@ -90,7 +90,7 @@ def started(part: Part, server: Server, sizes: Sizes, folder: Path) -> Iterator[
         program = replace(program, ready=())
     if part.write_files is not None:
         part.write_files(folder)
-    programs = [with_slow_syncs(program, sync_ms) for sync_ms in part.sync_ms]
+    programs = [with_slow_syncs(_with_own_flags(program, part, server, folder), ms) for ms in part.sync_ms]
     if server.package is not None:
         _cache_bytecode(server.package)
     os.sync()  # so that the writes of the previous server do not delay this one
@@ -106,47 +106,83 @@ def started(part: Part, server: Server, sizes: Sizes, folder: Path) -> Iterator[
 def run(
     parts: Sequence[Part],
     servers: Sequence[Server],
-    rounds: int | None,
+    rounds: int,
     sizes: Sizes,
     work: Path,
     failed: Callable[[str], None],
 ) -> Iterator[tuple[Row, Server, Sample]]:
     """Yield each sample when it is measured. The data of the members is below ``work`` while they run.
 
-    ``rounds`` replaces those of the parts. After a failure, ``failed`` gets its text, and the run
-    continues with the next server. A row also fails if one of the members is no longer running.
+    After a failure, ``failed`` gets its text. That server leaves the row, and the following rows get new
+    members. A row also fails if one of the members is no longer running.
     """
     work.mkdir(parents=True, exist_ok=True)
     for part in parts:
-        # A start takes as long as an isolated row, so the servers of such a round start at the same time.
-        order, together = [*turns(servers, rounds or part.rounds)], len(servers) if part.isolates_rows else 1
-        for first in range(0, len(order), together):
-            yield from _run_in_turn(part, order[first : first + together], sizes, work, failed)
+        together = 1 if any(row.needs_new_members for row in part.rows) else rounds
+        for first in range(0, rounds, together):
+            rows = [*part.rows]
+            while rows:
+                with ExitStack() as stack:
+                    contest = _Contest(part, range(first, first + together), failed, {})
+                    contest.start(servers, sizes, work, stack)
+                    serving = len(contest.benches)
+                    while rows and len(contest.benches) == serving:
+                        yield from contest.measure(rows.pop(0))
 
 
-def _run_in_turn(
-    part: Part, servers: Sequence[Server], sizes: Sizes, work: Path, failed: Callable[[str], None]
-) -> Iterator[tuple[Row, Server, Sample]]:
-    """Start the members of these servers. When all serve, measure and end one server after the other."""
+@dataclass(frozen=True, slots=True)
+class _Contest:
+    """The members of all servers for a part. ``benches`` has those that have not failed, for each round."""
 
-    def start(server: Server, cleanup: ExitStack) -> Bench:
-        folder = cleanup.enter_context(TemporaryDirectory(dir=work))
-        return cleanup.enter_context(started(part, server, sizes, Path(folder)))
+    part: Part
+    rounds: range
+    failed: Callable[[str], None]
+    benches: dict[Server, dict[int, Bench]]
 
-    with ExitStack() as stack:
-        cleanups = {server.name: stack.enter_context(ExitStack()) for server in servers}
+    @contextmanager
+    def _reporting(self, server: Server, step: str) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:  # no failure may cost the rest of a long run
+            if benches := self.benches.pop(server, None):
+                print(benches[self.rounds[0]].cluster.tails(5), file=sys.stderr)
+            self.failed(f"the part {self.part.name} failed with {server.name}, in {step}: {error}")
+
+    def start(self, servers: Sequence[Server], sizes: Sizes, work: Path, stack: ExitStack) -> None:
+        """Start all servers at once. Then prepare one after the other, because some parts measure that."""
+
+        def start(server: Server) -> Bench:
+            folder = stack.enter_context(TemporaryDirectory(dir=work))
+            return stack.enter_context(started(replace(self.part, prepare=None), server, sizes, Path(folder)))
+
         with ThreadPoolExecutor(len(servers)) as pool:
-            starts = {server.name: pool.submit(start, server, cleanups[server.name]) for server in servers}
-        for server in servers:
-            step = "its start"
-            try:
-                with cleanups[server.name]:
-                    bench = starts[server.name].result()
-                    for row in part.rows:
-                        step = f"the row {row.name}"
-                        sample = row.measure(bench)
-                        if not all(member.running for member in bench.cluster.members):
-                            raise LoadError("a member has exited")
+            starts = {server: pool.submit(start, server) for server in servers}
+        for server in turns(servers, self.rounds[0]):
+            with self._reporting(server, "its start"):
+                bench = starts[server].result()
+                if self.part.prepare is not None:
+                    self.part.prepare(bench)
+                self.benches[server] = {
+                    number: replace(bench, kept={**bench.kept}, round_number=number) for number in self.rounds
+                }
+
+    def measure(self, row: Row) -> Iterator[tuple[Row, Server, Sample]]:
+        """Yield the samples of a row in all rounds."""
+        helpers: dict[Server, list[object]] = {server: [] for server in self.benches}
+
+        def take_turn(number: int, server: Server) -> Sample | None:
+            with self._reporting(server, f"the row {row.name}"):
+                bench = replace(self.benches[server][number], cleanup=cleanup, helpers=helpers[server])
+                sample = row.measure(bench)
+                if not all(member.running for member in bench.cluster.members):
+                    raise LoadError("a member has exited")
+                return sample
+            return None
+
+        with ExitStack() as cleanup, ThreadPoolExecutor() as pool:
+            for number in self.rounds:
+                order = turns([*self.benches], number - self.rounds[0])
+                samples = (pool.map if row.is_passive else map)(partial(take_turn, number), order)
+                for server, sample in zip(order, samples, strict=True):
+                    if sample is not None:
                         yield row, server, sample
-            except _FAILURES as error:
-                failed(f"the part {part.name} failed with {server.name}, in {step}: {error}")

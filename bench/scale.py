@@ -1,4 +1,14 @@
-"""Time and heap of a start, a scrub and two repairs, at two sizes of the store: ``python -m bench.scale``."""
+"""Time and heap of a start, a scrub and two repairs, at two sizes of the store: ``python -m bench.scale``.
+
+The database is written directly, with values of 1,950 bytes, so ten times the data also means ten times the
+keys and ten times the index. Before each step, the file is dropped from the page cache as far as the member
+has not mapped it. The heap is the highest sum of the anonymous memory of the member, the tool and their
+helper processes, sampled every 50 ms.
+
+The blank member joins a single voter with ``--auto-join``, and the voter's heap does not count. Unlike the
+two copies of the smaller store, those of the larger one do not fit into the machine's memory. ``--only
+repair`` also times ``kvorumutl repair`` of a flipped bit in a value that the log still has.
+"""
 
 import argparse
 import mmap

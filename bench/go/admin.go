@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"io"
+	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -37,7 +38,7 @@ var adminLoads = map[string]methodLoad{
 		must(c.maintenance().Defragment(ctx, &pb.DefragmentRequest{}))
 		expectValues(must(c.client.Get(ctx, c.key)).Kvs, 1, 1000)
 	}),
-	"login-first": {callers: 1, prepare: (*caller).becomeRoot, isOnce: true,
+	"login-first": {callers: 1, prepare: (*caller).resetPassword, isOnce: true,
 		operation: func(c *caller, _ context.Context) { c.login("app") }},
 	"login": asRoot(func(c *caller, _ context.Context) { c.login("root") }),
 	"auth-switch": asRoot(func(c *caller, _ context.Context) {
@@ -105,6 +106,14 @@ func (c *caller) becomeRoot() {
 	must(c.client.RoleGrantPermission(ctx, "app", "app/", "app0", readWrite))
 	must(c.client.AuthEnable(ctx))
 	ctx = c.login("root")
+}
+
+var enabling sync.Once
+
+// resetPassword gives the user a new hash, which no member has verified yet.
+func (c *caller) resetPassword() {
+	enabling.Do(c.becomeRoot)
+	must(c.client.UserChangePassword(ctx, "app", "app"))
 }
 
 // login returns a context with a new token. A user's password is its name.

@@ -5,11 +5,13 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"flag"
 	"fmt"
 	"log"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -25,7 +27,8 @@ import (
 const deadline = 34 * time.Second
 
 var (
-	endpoint = flag.String("endpoint", "", "the member's client URL")
+	endpoint = flag.String("endpoint", "", "the members' client URLs, separated by commas")
+	turns    = flag.Bool("turns", false, "measure again for each line of the input, on the same connections")
 	cacert   = flag.String("cacert", "", "the CA of the member's certificate")
 	cert     = flag.String("cert", "", "the client's certificate")
 	key      = flag.String("key", "", "the client's key")
@@ -41,7 +44,15 @@ var (
 // duration of each operation.
 type load func() func() []time.Duration
 
+// prepareAgain replaces the data that a measurement has used up. Most loads do not need it.
+var prepareAgain func()
+
 var loads = map[string]load{
+	"paced-writes":         paced(pacedWrites),
+	"paced-gets":           paced(pacedGets),
+	"paced-events":         paced(pacedEvents),
+	"paced-renewals":       paced(pacedRenewals),
+	"paced-probes":         paced(pacedProbes),
 	"kubernetes":           kubernetes(0, false),
 	"kubernetes-deadlines": kubernetes(deadline, false),
 	"kubernetes-kubeadm":   kubernetes(deadline, true),
@@ -60,15 +71,20 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// connect returns clients with a connection each, after the handshake and the login.
+func endpoints() []string {
+	return strings.Split(*endpoint, ",")
+}
+
+// connect returns clients with a connection each, to the members in turn, after the handshake and the login.
 func connect(number int, options ...grpc.DialOption) []*clientv3.Client {
-	config := clientv3.Config{Endpoints: []string{*endpoint}, DialOptions: options}
+	config := clientv3.Config{DialOptions: options}
 	config.Username, config.Password, _ = strings.Cut(*user, ":")
 	if *cacert != "" {
 		config.TLS = must(transport.TLSInfo{TrustedCAFile: *cacert, CertFile: *cert, KeyFile: *key}.ClientConfig())
 	}
 	clients := make([]*clientv3.Client, number)
 	for at := range clients {
+		config.Endpoints = []string{endpoints()[at%len(endpoints())]}
 		clients[at] = must(clientv3.New(config))
 		timed(deadline, func(ctx context.Context) { must(clients[at].Get(ctx, "small/none")) })
 	}
@@ -124,7 +140,19 @@ func main() {
 	}
 	measure := prepare()
 	log.Print("the measurement begins") // a profiler can start here
-	before, started := settledCPUTime(), time.Now()
+	report(measure, settledCPUTime())
+	for input := bufio.NewScanner(os.Stdin); *turns && input.Scan(); {
+		if prepareAgain != nil {
+			prepareAgain()
+			settledCPUTime()
+		}
+		report(measure, cpuTime())
+	}
+}
+
+// report measures, and prints the result. before is the members' CPU time so far.
+func report(measure func() []time.Duration, before time.Duration) {
+	started := time.Now()
 	took := measure()
 	seconds, used, n := time.Since(started).Seconds(), settledCPUTime()-before, len(took)
 	for _, method := range strings.Fields(*methods) {

@@ -28,7 +28,7 @@ type methodLoad struct {
 	bytes     int           // the size of their values
 	prepare   func(*caller) // runs for each caller before the measurement
 	operation operation
-	isOnce    bool // the operation uses up what was prepared, so it has no warm-up and is not repeated
+	isOnce    bool // the operation uses up what was prepared, so it has no warm-up and runs once in a turn
 }
 
 // called has the names of the gRPC methods that the clients have used.
@@ -58,15 +58,19 @@ func init() {
 func (m methodLoad) load() func() []time.Duration {
 	debug.SetGCPercent(400) // leaves more of the machine to the members
 	clients, all := connect(min(m.callers, smallConnections), recordingCalls...), make([]*caller, m.callers)
-	revision := fill(clients[0], m.keys, m.bytes)
-	each(len(all), func(number int) {
-		c := &caller{client: clients[number%len(clients)], key: storedKey(number), number: number, revision: revision}
-		all[number] = c
-		if m.prepare != nil {
-			m.prepare(c)
-		}
-	})
+	prepare := func() {
+		revision := fill(clients[0], m.keys, m.bytes)
+		each(len(all), func(number int) {
+			c := &caller{client: clients[number%len(clients)], key: storedKey(number), number: number, revision: revision}
+			all[number] = c
+			if m.prepare != nil {
+				m.prepare(c)
+			}
+		})
+	}
+	prepare()
 	if m.isOnce {
+		prepareAgain = prepare
 		return repeating(all, 1, m.operation)
 	}
 	repeating(all, 1, m.operation)() // warms the members up

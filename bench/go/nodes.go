@@ -22,7 +22,7 @@ const (
 
 var (
 	nodes = flag.Int("nodes", 100_000, "the number of Lease objects of the load nodes")
-	rate  = flag.Int("rate", 10_000, "the updates a second of the load nodes")
+	rate  = flag.Int("rate", 10_000, "the requests a second of the load nodes and of the paced loads")
 )
 
 func leaseKey(node int) string {

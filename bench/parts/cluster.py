@@ -5,11 +5,10 @@ milliseconds through both survivors. Waiting for one put would not work, because
 the dead leader is lost.
 """
 
-import statistics
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Final
 
 from tests.support.client import Client
@@ -18,7 +17,7 @@ from tests.support.ports import free_port
 from tests.support.process import clean_environment
 
 from bench.load import messages
-from bench.load.h2load import Load, percentiles
+from bench.load.h2load import Load
 from bench.model import COST, Bench, Row, Sample, one_of
 from bench.parts import checked, go_load
 from bench.servers import CpuTime
@@ -35,25 +34,18 @@ def put_through_last(bench: Bench) -> Sample:
 
 
 def failover(bench: Bench) -> Sample:
-    """Kill one leader after another. Returns the median time until a put is acknowledged again, in ms."""
-    cluster = bench.cluster
-    took = []
-    for _ in range(bench.sizes.failovers):
-        leader = cluster.wait_leader()
-        cluster.wait_level()
-        survivors = [Client(member.endpoint) for member in cluster.followers()]
-        try:
-            for client in survivors:
-                client.get(b"failover")  # connect, and warm up
-            killed = time.monotonic()
-            leader.kill()
-            took.append((first_acknowledged(survivors, b"failover", messages.VALUE) - killed) * 1000)
-        finally:
-            for client in survivors:
-                client.close()
-        leader.start()
-    p50, p99 = percentiles(took)
-    return Sample(statistics.median(took), p50, p99, max(took))
+    """Kill the leader, and start it again. Returns the time until a put was acknowledged, in ms."""
+    leader = bench.cluster.wait_leader()
+    bench.cluster.wait_level()
+    with ExitStack() as stack:
+        survivors = [stack.enter_context(Client(member.endpoint)) for member in bench.cluster.followers()]
+        for client in survivors:
+            client.get(b"failover")  # connect, and warm up
+        killed = time.monotonic()
+        leader.kill()
+        seconds = first_acknowledged(survivors, b"failover", messages.VALUE) - killed
+    leader.start()
+    return Sample(1000 * seconds)
 
 
 @contextmanager

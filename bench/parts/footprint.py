@@ -1,4 +1,9 @@
-"""Rows with what a member takes from its machine besides CPU time: disk writes, and memory while idle."""
+"""Rows with what a member takes from its machine besides CPU time: disk writes, and memory while idle.
+
+The bytes are those that the block device receives. They include the file system's journal and the writes of
+all other programs. The count in ``/proc/PID/io`` is no substitute, because it charges a whole folio of the
+page cache for one changed block.
+"""
 
 import os
 import signal
@@ -30,10 +35,24 @@ def _total(members: Sequence[Member], file: str, field: str) -> int:
     return sum(int(text.partition(f"\n{field}:")[2].split()[0]) for text in texts)
 
 
+def _memory(field: str, bench: Bench) -> Sample:
+    members = bench.cluster.members
+    return Sample(_total(members, "smaps_rollup", field) / 1024 / len(members))
+
+
+def resident(bench: Bench) -> Sample:
+    """Measure the resident MiB of the average member, including its program and its mapped database."""
+    return _memory("Rss", bench)
+
+
+def heap(bench: Bench) -> Sample:
+    """Measure the MiB of the average member that no file backs."""
+    return _memory("Pss_Anon", bench)
+
+
 def _idle_memory(bench: Bench) -> Sample:
     time.sleep(2 * bench.sizes.seconds)
-    members = bench.cluster.members
-    return Sample(_total(members, "smaps_rollup", "Pss_Anon") / 1024 / len(members))
+    return heap(bench)
 
 
 def device_statistics(folder: Path) -> Path:
@@ -92,7 +111,7 @@ def _kubernetes_bytes(bench: Bench) -> Sample:
 
 
 QUIET: Final = (
-    Row("idle-memory", "Memory: heap of an idle member", COST, "MiB", None, _idle_memory),
+    Row("idle-memory", "Memory: heap of an idle member, with default flags", COST, "MiB", None, _idle_memory),
     Row(
         "paced-bytes",
         "Disk writes: a put of 2 kB, at 20 puts/s",

@@ -6,9 +6,11 @@ time for a request. ``scripts/peers.sh bench`` builds both.
 
 import json
 import re
+import select
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
 
@@ -30,6 +32,8 @@ _TXN_PUT: Final = "txn-put --key-space-size 100000 --txn-ops 1 --val-size 2000"
 _RATE: Final = re.compile(r"Requests/sec:\s+([\d.]+)")
 _PERCENTILE: Final = re.compile(r"\b(50|99)% in ([\d.]+) secs")
 _POLL_SECONDS: Final = 0.05
+_TURN_SECONDS: Final = 120
+"""Only ends a turn that hangs."""
 
 
 def output_of(*command: str) -> str:
@@ -128,15 +132,47 @@ def get_beside_writers(bench: Bench) -> Sample:
             writers.kill()
 
 
-def own_load(
-    member: Member, load: str, count: int, *flags: str, counted: Sequence[Member] = ()
-) -> dict[str, float]:
-    """Send a load of ``bench/go`` to a member, and return the numbers that it prints.
-
-    The CPU time is that of the ``counted`` members, by default of this one.
-    """
-    target = f"--endpoint={member.url}", f"--pid={','.join(str(each.pid) for each in counted or [member])}"
+def own_load(member: Member, load: str, count: int, *flags: str) -> dict[str, float]:
+    """Send a load of ``bench/go`` to a member, and return the numbers that it prints."""
+    target = f"--endpoint={member.url}", f"--pid={member.pid}"
     return json.loads(output_of(OWN_LOAD, *target, f"--count={count}", *flags, load))
+
+
+def turn(bench: Bench, members: Sequence[Member], load: str, *flags: str) -> dict[str, float]:
+    """Send a load of ``bench/go`` to these members for one turn. The CPU time is that of the whole cluster.
+
+    The program keeps its data and its connections for the next round.
+    """
+    log, is_first = bench.scratch / "load.log", not bench.helpers
+
+    @contextmanager
+    def start() -> Iterator[subprocess.Popen[bytes]]:
+        command = (
+            *(OWN_LOAD, "--turns", f"--count={10 * bench.sizes.many}", *bench.tls_flags, *flags),
+            f"--endpoint={','.join(member.url for member in members)}",
+            f"--pid={','.join(str(member.pid) for member in bench.cluster.members)}",
+            load,
+        )
+        pipe, env = subprocess.PIPE, clean_environment()
+        with (
+            log.open("w") as file,
+            subprocess.Popen(command, bufsize=0, stdin=pipe, stdout=pipe, stderr=file, env=env) as process,
+        ):
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    process = bench.helper(start)
+    assert process.stdin is not None
+    assert process.stdout is not None
+    if not is_first:
+        process.stdin.write(b"\n")
+    if not (
+        select.select([process.stdout], [], [], _TURN_SECONDS)[0] and (line := process.stdout.readline())
+    ):
+        raise LoadError(f"the load {load} has not finished its turn: {log.read_text()[-500:].strip()}")
+    return json.loads(line)
 
 
 def _own_load(bench: Bench, load: str, count: int, *flags: str) -> dict[str, float]:

@@ -1,4 +1,9 @@
-"""The parts behind the README's Kubernetes numbers: one load on a new member, at the default log level."""
+"""Parts in which ``go/kubernetes.go`` saturates one member, at the default log level.
+
+With kubeadm's settings, the member has RSA keys and one port for gRPC and HTTP, and each API server opens a
+connection for each resource. The other part gives HTTP its own port, as etcd recommends. etcd needs less CPU
+time that way, so the sizing page uses that part.
+"""
 
 from functools import partial
 from typing import Final
@@ -26,7 +31,7 @@ KUBEADM, DEADLINES = (
         ("kubernetes-deadlines", "CPU time: a Kubernetes request, with deadlines"),
     )
 )
-_part: Final = partial(Part, has_tls=True, reads_log=True, rounds=3)
+_part: Final = partial(Part, has_tls=True, reads_log=True)
 PARTS: Final = (
     _part("kubeadm", SECTION, [KUBEADM], flags=_KUBEADM_FLAGS, has_one_port=True, has_rsa_keys=True),
     _part("deadlines", SECTION, [DEADLINES]),

@@ -1,6 +1,8 @@
-"""Rows with the CPU time of the methods that change a cluster's members or its leader."""
+"""Rows with the CPU time of the methods that change a cluster's members or its leader.
 
-import statistics
+The members run without ``--strict-reconfig-check``, which refuses changes during a cluster's first 5 s.
+"""
+
 from collections.abc import Callable
 from functools import partial
 from itertools import cycle, pairwise
@@ -14,8 +16,6 @@ from bench.parts.methods import TARGET
 from bench.servers import CpuTime
 
 _CHANGES: Final = 30
-_PROMOTIONS: Final = 2
-"""Each promotion needs the start of another member."""
 
 
 def _cost(bench: Bench, change: Callable[[], object], times: int = _CHANGES) -> Sample:
@@ -52,13 +52,15 @@ def _update(bench: Bench) -> Sample:
 
 
 def _promote(bench: Bench) -> Sample:
-    cluster, costs = bench.cluster, []
-    for _ in range(_PROMOTIONS):
-        learner = cluster.id_of(cluster.join(bench.server.program, learner=True))
-        cluster.wait_level()
-        costs.append(_cost(bench, partial(cluster.promote, learner, through=bench.member), 1).value)
+    cluster = bench.cluster
+    learner = cluster.join(bench.server.program, learner=True)
+    promote = partial(cluster.promote, cluster.id_of(learner), through=bench.member)
+    cluster.wait_level()
+    sample = _cost(bench, promote, 1)
     _check_voters(bench)
-    return Sample(statistics.mean(costs))
+    cluster.remove(learner)
+    learner.kill()
+    return sample
 
 
 def _move_leader(bench: Bench) -> Sample:

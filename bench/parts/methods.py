@@ -1,4 +1,12 @@
-"""Rows with the CPU time of each method of the API. ``bench/go`` has a load with the name of each row."""
+"""Rows with the CPU time of each method of the API. ``bench/go`` has a load with the name of each row.
+
+Each row gets new members without TLS, so that it inherits no keys, leases or background work. Small requests
+have 16 or 100 clients on ten connections, large ones have four, and an operator's commands have one. Each
+call has a deadline. An operation that uses up its data, such as a compaction, runs once in a turn.
+
+The default bcrypt cost is nearly all of the time of a first login or a password change in both servers.
+Kvorum remembers that it has verified a password, so a repeated login has a row of its own.
+"""
 
 from dataclasses import dataclass
 from functools import partial
@@ -106,9 +114,9 @@ _COMMON: Final = (
 
 def _send(load: Load, bench: Bench) -> dict[str, float]:
     """Send a load to a follower, or to the only member. The CPU time is that of all members."""
-    member = (bench.cluster.followers() or [bench.member])[0]
+    member = next((other for other in bench.cluster.members if other is not bench.member), bench.member)
     flags = "--settle", f"--duration={bench.sizes.method_seconds}s", f"--methods={load.methods}"
-    took = go_load.own_load(member, load.name, 10 * bench.sizes.many, *flags, counted=bench.cluster.members)
+    took = go_load.turn(bench, [member], load.name, *flags)
     can_ask = load.methods != "Authenticate"  # Status then needs a token
     if can_ask and bench.cluster.members != [member] and bench.cluster.wait_leader() is member:
         raise LoadError("the follower has become the leader")

@@ -3,9 +3,10 @@
 import os
 import re
 import shutil
-import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor, wait
+from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import grpc
@@ -38,15 +39,12 @@ def _seconds_to_serve(cluster: Cluster) -> float:
 
 
 def _start(bench: Bench) -> Sample:
-    """Measure the median of several starts, because the first election has a random timeout."""
-    took = []
-    for _ in range(bench.sizes.starts):
-        bench.cluster.kill_all()
-        for member in bench.cluster.members:
-            shutil.rmtree(member.data_dir)
-        os.sync()
-        took.append(_seconds_to_serve(bench.cluster))
-    return Sample(statistics.median(took))
+    """Measure a start with empty directories. It includes the first election, whose timeout is random."""
+    bench.cluster.kill_all()
+    for member in bench.cluster.members:
+        shutil.rmtree(member.data_dir)
+    os.sync()
+    return Sample(_seconds_to_serve(bench.cluster))
 
 
 def _crash_restart(bench: Bench) -> Sample:
@@ -66,9 +64,13 @@ def _term(cluster: Cluster) -> int:
     return cluster.client(cluster.wait_leader()).status().raftTerm
 
 
-def _reconnect(bench: Bench) -> Sample:
-    """Connect many clients to the leader, beside puts to a follower. Only etcd may fail some requests."""
-    cluster, clients = bench.cluster, bench.sizes.connections
+def _reconnect(bench: Bench, divisor: int = 1) -> Sample:
+    """Connect many clients to the leader, beside puts to a follower. Only etcd may fail some requests.
+
+    Both sides have a 2,048-bit RSA key, the default of kubeadm. The time includes the clients' side of the
+    handshakes. Elections are counted by the Raft term.
+    """
+    cluster, clients = bench.cluster, bench.sizes.connections // divisor
     command = go_load.command_for(bench, [cluster.wait_leader()], clients, clients, "range none")
     writer, term, failed = cluster.client(cluster.followers()[0]), _term(cluster), 0
 
@@ -109,4 +111,10 @@ RECONNECT: Final = Row(
     1.0,
     _reconnect,
     (go_load.BENCHMARK,),
+)
+CONNECT: Final = replace(
+    RECONNECT,
+    name="connect",
+    title="Duration: 200 clients connect at once over mutual TLS",
+    measure=partial(_reconnect, divisor=15),
 )

@@ -184,8 +184,8 @@ def _ranges(count: int) -> pb.TxnRequest:
 
 
 def _at_old_revision(bench: Bench) -> None:
-    """Count all keys at a revision that many changes have followed."""
-    _range(count_only=True, revision=_keys(bench) // messages.KEYS_IN_TXN // 2)(bench)
+    """Count all keys at a revision that many changes have followed. Each round has another one."""
+    _range(count_only=True, revision=_keys(bench) // messages.KEYS_IN_TXN // 2 + bench.round_number)(bench)
 
 
 def _load_v2(bench: Bench) -> None:
@@ -308,6 +308,7 @@ def _rows(requests: Sequence[Big]) -> tuple[Row, ...]:
                 None,
                 partial(_wait, big),
                 ("h2load",),
+                needs_new_members=big.writes,
             ),
             Row(
                 f"time-{big.name}",
@@ -317,6 +318,7 @@ def _rows(requests: Sequence[Big]) -> tuple[Row, ...]:
                 1.0,
                 partial(_time, big),
                 ("h2load",),
+                needs_new_members=big.writes,
             ),
         )
     )
@@ -324,4 +326,4 @@ def _rows(requests: Sequence[Big]) -> tuple[Row, ...]:
 
 V2_WAITS: Final = _rows(_V2)
 WAITS: Final = _rows((*READS, *WRITES))
-"""Rows on their own store of small keys, which is loaded in every round. The last rows delete all keys."""
+"""Rows on their own store of small keys. The last rows delete all keys."""

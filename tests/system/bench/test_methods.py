@@ -10,7 +10,7 @@ from bench.__main__ import chosen
 from bench.load.h2load import LoadError
 from bench.model import QUICK, Part
 from bench.parts import go_load
-from bench.rows import ROWS
+from bench.rows import ROWS, TOPICS
 from bench.run import started
 from bench.servers import CpuTime
 
@@ -19,11 +19,11 @@ from tests.support import peers
 from tests.system.bench.test_run import KVORUM, measured
 
 
-def test_every_method_has_a_row() -> None:
+def test_every_method_has_a_row_in_the_default_run() -> None:
     files = (module.DESCRIPTOR for module in (rpc_pb2, v3election_pb2, v3lock_pb2))
     services = (service for file in files for service in file.services_by_name.values())
     methods = [method.name for service in services for method in service.methods]
-    assert sorted({method for row in ROWS.values() for method in row.methods}) == sorted(methods)
+    assert sorted({method for name in TOPICS for method in ROWS[name].methods}) == sorted(methods)
 
 
 def test_each_method_gets_new_members() -> None:
@@ -42,10 +42,10 @@ def test_the_cpu_time_includes_running_and_ended_helpers() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("part", ["methods", "other", "membership", "follower", "kubeadm"])
+@pytest.mark.parametrize("part", ["methods", "other", "membership", "follower", "kubeadm", "everyday"])
 def test_every_load_runs(tmp_path: Path, part: str) -> None:
     peers.program(go_load.OWN_LOAD)
-    samples = measured([part], KVORUM, replace(QUICK, many=10), tmp_path)
+    samples = measured([part], KVORUM, replace(QUICK, many=10), tmp_path, rounds=2)
     assert min(sample.value for sample in samples.values()) > 0
 
 

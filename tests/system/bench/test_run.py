@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+from contextlib import nullcontext
 from dataclasses import astuple, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -12,10 +13,10 @@ import pytest
 from bench import servers
 from bench.__main__ import chosen
 from bench.load.h2load import LoadError
-from bench.model import QUICK, Part, Sample
-from bench.parts import footprint, go_load, permissions
+from bench.model import QUICK, Part, Sample, one_of
+from bench.parts import api_server, footprint, go_load, permissions
 from bench.rows import ROWS
-from bench.run import run, started, turns
+from bench.run import run, started
 
 from tests.support import peers
 from tests.support.process import Program
@@ -26,15 +27,40 @@ ROOT: Final = Path(__file__).parents[3]
 KVORUM: Final = servers.kvorum("interpreted", ROOT / "src")
 
 
-def measured(names, server, sizes, work) -> dict[str, Sample]:
-    """Return the samples of one round of the rows or parts with these names."""
+def measured(names, server, sizes, work, rounds=1) -> dict[str, Sample]:
+    """Return the samples of the last round of the rows or parts with these names."""
     peers.program(server.program.command[0])
-    found = run(chosen(names, [server]), [server], 1, sizes, work, pytest.fail)
+    found = run(chosen(names, [server]), [server], rounds, sizes, work, pytest.fail)
     return {row.name: sample for row, _, sample in found}
 
 
-def test_turns_alternate() -> None:
-    assert list(turns(["a", "b"], 3)) == ["a", "b", "b", "a", "a", "b"]
+def test_the_servers_stay_up_and_take_turns(tmp_path: Path) -> None:
+    taken = []
+
+    def load(bench):
+        taken.append((bench.server.name, bench.member.pid, bench.helper(lambda: nullcontext(object()))))
+        return dict.fromkeys("xy", Sample(len(taken)))
+
+    rows = [replace(ROWS["put-1"], name=name, measure=one_of(load, name)) for name in "xy"]
+    both = [replace(KVORUM, name=name) for name in "ab"]
+    found = run([Part("", "", rows)], both, 3, QUICK, tmp_path, pytest.fail)
+    assert [sample.value for _, _, sample in found] == [1, 2, 3, 4, 5, 6] * 2
+    assert "".join(name for name, _, _ in taken) == "abbaab"
+    assert len(set(taken)) == 2, "each server keeps its member and its helper"
+
+
+@pytest.mark.slow
+def test_a_row_that_uses_up_its_members_gets_new_ones(tmp_path: Path) -> None:
+    row = replace(ROWS["time-delete"], measure=lambda bench: Sample(bench.member.pid))
+    found = run([Part("", "", [row])], [KVORUM], 2, QUICK, tmp_path, pytest.fail)
+    assert len({sample.value for _, _, sample in found}) == 2
+
+
+@pytest.mark.slow
+@pytest.mark.kubernetes
+def test_an_api_server_creates_objects(tmp_path: Path) -> None:
+    peers.program(api_server.PROGRAM)
+    assert measured(["api-server"], KVORUM, QUICK, tmp_path, rounds=2)["api-objects"].value > 0
 
 
 @pytest.mark.slow
@@ -98,10 +124,12 @@ def test_the_run_continues_after_a_server_has_failed(tmp_path: Path) -> None:
     assert failure.startswith("the part large failed with broken")
 
 
-def test_a_row_fails_if_a_member_has_exited(tmp_path: Path) -> None:
+def test_a_row_fails_if_a_member_has_exited_and_the_next_row_runs(tmp_path: Path) -> None:
     row = replace(ROWS["put-1"], measure=lambda bench: bench.member.kill() or Sample(1.0))
     failures = []
-    assert not list(run([Part("one", "", [row])], [KVORUM], 1, QUICK, tmp_path, failures.append))
+    following = replace(ROWS["get-1"], measure=lambda bench: Sample(bench.revision()))
+    found = run([Part("one", "", [row, following])], [KVORUM], 2, QUICK, tmp_path, failures.append)
+    assert [row for row, _, _ in found] == [following] * 2
     assert failures == ["the part one failed with interpreted, in the row put-1: a member has exited"]
 
 
@@ -175,7 +203,7 @@ def test_rows_are_chosen_by_their_name_or_their_part() -> None:
 def test_three_members_are_loaded_and_lose_their_leader(tmp_path: Path) -> None:
     peers.program("h2load")
     wanted = ["leader-put", "follower-get", "proxy-cached", "kill-leader"]
-    samples = measured(wanted, servers.etcd(), replace(QUICK, many=2000, failovers=1), tmp_path)
+    samples = measured(wanted, servers.etcd(), replace(QUICK, many=2000), tmp_path)
     assert [name for name, sample in samples.items() if sample.value > 0] == wanted
     assert 50 < samples["kill-leader"].value < 60_000
 
