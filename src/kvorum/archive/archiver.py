@@ -35,6 +35,7 @@ from kvorum.archive.planner import (
     TimelineListing,
     UploadChanges,
     UploadSnapshot,
+    enough_bytes,
 )
 from kvorum.archive.precautions import Precautions
 from kvorum.archive.reports import FailureReports
@@ -45,6 +46,7 @@ from kvorum.base import limits
 from kvorum.errors import EtcdError
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import Entry
+from kvorum.runtime.timers import until_next_period
 from kvorum.server import requests
 from kvorum.server.node import Node
 from kvorum.server.observe.clock_periods import read_note, write_note
@@ -56,7 +58,9 @@ from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Metrics
 
 _TICK: Final = 0.05
-"""The time between two decisions, as a share of ``--archive-max-lag``."""
+"""The time between two checks whether a decision is due, as a share of ``--archive-max-lag``."""
+_LONGEST_REST_SECONDS: Final = 10.0
+"""The longest time between two decisions, which also end the reports of old losses."""
 _LATE_SECONDS: Final = 2.5
 """A member confirms each second that it has all committed entries. Without that, it may apply old ones."""
 
@@ -124,7 +128,9 @@ class Archiver:
             self.planner.unprotected_since = node.timers.time() - self._age_at_start_seconds
         self._tasks: Final[dict[asyncio.Task[None], None]] = {}
         self._is_running = self._is_noting_lag = False
-        self._failures_total = self._bytes_total = 0
+        self._failures_total = self._bytes_total = self._enough_bytes = 0
+        self._rests_until = 0.0
+        self._decided_on: tuple[object, ...] = ()
         self._backlog.last = raft.first_index - 1
         self._keep(node.position.applied_index)
         node.position.when_applied.append(self._keep)
@@ -134,17 +140,18 @@ class Archiver:
         entries = self._raft.committed_after(self._backlog.last, applied_index)
         if not entries:
             return
-        now = self._read_clock()
+        now, confirmed = self._read_clock(), self._confirmed()
+        current = confirmed or self._created
+        is_late = now.monotonic - current.monotonic > _LATE_SECONDS
         earliest_ms, latest_ms, name_ms = 0, now.latest_ms, now.steady_ms
         if applied_index <= self._last_old_entry and (written_ms := self._options.log_written_ms):
             latest_ms, name_ms = written_ms + self.own_times.periods.behind_ms, min(written_ms, name_ms)
         elif self._is_running:
-            current = self._current()
-            is_late = now.monotonic - current.monotonic > _LATE_SECONDS
             earliest_ms = min(now.earliest_of(current), now.earliest_ms) if is_late else now.earliest_ms
         entries = without_refused_learners(entries, self._node.cluster)
         batch = AppliedBatch(entries, earliest_ms, latest_ms, self._node.store.revision)
-        self._backlog.add(batch, self._node.timers.time(), name_ms, self._age_seconds(entries, now))
+        age_seconds = self._age_seconds(entries, now) if is_late or confirmed is None else 0.0
+        self._backlog.add(batch, self._node.timers.time(), name_ms, age_seconds)
 
     def _age_seconds(self, entries: list[Entry], now: ClockReading) -> float:
         """Return how long the archive may have lacked some entries before this member applied them."""
@@ -237,14 +244,24 @@ class Archiver:
 
     def _tick(self) -> None:
         if self._is_running:
-            self._node.timers.call_later(_TICK * self._options.schedule.max_lag_seconds, self._tick)
-            self._decide()
-            now_ms, lag_seconds = self._read_clock().steady_ms, self._applied_lag_seconds()
+            node, seconds = self._node, _TICK * self._options.schedule.max_lag_seconds
+            node.timers.call_later(until_next_period(node.timers, seconds), self._tick)
+            now_ms = self._read_clock().steady_ms
+            is_due = node.timers.time() >= self._rests_until or node.memory.archive.used >= self._enough_bytes
+            if is_due or self._inputs() != self._decided_on:
+                self._decide()
+            lag_seconds = self._applied_lag_seconds()
             if not self._is_noting_lag and (write := self._lag_note.update(now_ms, lag_seconds)):
                 self._is_noting_lag = True
                 self._spawn(self._note_lag(write))
             if not self.own_times.periods.is_saved and not self._saving_clock.locked():
                 self._spawn(self._save_clock())
+
+    def _inputs(self) -> tuple[object, ...]:
+        """Return what ends the planner's rest when it changes."""
+        node = self._node
+        cluster = node.position.leader, node.store.conf_state
+        return self._backlog.waiting_since, self.own_times.unrecorded, node.v2.replaced_at, cluster
 
     def _situation(self) -> Situation:
         node, backlog, pool = self._node, self._backlog, self._node.memory.archive
@@ -272,6 +289,8 @@ class Archiver:
         while actions := self.planner.decide(at):
             for action in actions:
                 self._spawn(self._attempt(action))
+        self._rests_until = min(self.planner.rests_until(at), at.now + _LONGEST_REST_SECONDS)
+        self._decided_on, self._enough_bytes = self._inputs(), enough_bytes(at)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)

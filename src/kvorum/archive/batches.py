@@ -13,6 +13,8 @@ from kvorum.archive.names import ClockStep, Mark, mark_of
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 
 _BATCH_HEAD: Final = struct.Struct("<QIQQQ")
+_LONE_HEAD: Final = struct.Struct(f"{_BATCH_HEAD.format}BI")
+"""All that precedes the data in a batch of one entry, which is the usual size."""
 
 
 class AppliedBatch(NamedTuple):
@@ -27,6 +29,9 @@ class AppliedBatch(NamedTuple):
     def encode(self) -> bytes:
         """Return the batch as it is stored. Terms are left out, because a restored cluster has its own."""
         entries = self.entries
+        if len(entries) == 1:
+            one, times = entries[0], (self.earliest_ms, self.time_ms)
+            return _LONE_HEAD.pack(one.index, 1, *times, self.revision, one.type, len(one.data)) + one.data
         data = [entry.data for entry in entries]
         head = _BATCH_HEAD.pack(entries[0].index, len(entries), self.earliest_ms, self.time_ms, self.revision)
         types = bytes([entry.type for entry in entries])

@@ -20,7 +20,7 @@ Waits use the monotonic clock. The wall clock can only hasten a full snapshot, o
 """
 
 from dataclasses import dataclass
-from enum import Enum
+from enum import Enum, StrEnum
 from math import inf
 from typing import Final, NamedTuple, TypeAlias, final
 
@@ -66,7 +66,7 @@ class State(Enum):
     DETACHED = "detached"
 
 
-class Work(Enum):
+class Work(StrEnum):
     """A kind of work. ``LISTING`` and ``CHANGES`` make a round, and the others run beside the rounds."""
 
     LISTING = "listing"
@@ -193,6 +193,18 @@ class _Step(Enum):
     START_JOBS = 3
 
 
+def enough_bytes(at: Situation) -> int:
+    """Return the size from which the member uploads its changes without a wait."""
+    return at.limit_bytes // 2 if at.rank else min(limits.ARCHIVE_FILE_BYTES, at.limit_bytes // 4)
+
+
+def _wait_of(at: Situation) -> float:
+    """Return the age at which the member uploads changes."""
+    if at.kept_bytes >= enough_bytes(at):
+        return 0
+    return _FOLLOWER_WAIT + at.rank * _RANK_WAIT if at.rank else _LEADER_WAIT
+
+
 @final
 class Planner:
     """Call ``decide`` often, run its actions, and report the end of each with ``ended``."""
@@ -232,7 +244,7 @@ class Planner:
 
     def decide(self, at: Situation) -> list[Action]:
         """Return the actions to start now."""
-        if any(self._jobs[job].began is not None for job in (Work.LISTING, Work.CHANGES)):
+        if self._jobs[Work.LISTING].began is not None or self._jobs[Work.CHANGES].began is not None:
             return []
         actions: list[Action] = []
         if self._step is _Step.UPLOAD:
@@ -251,6 +263,23 @@ class Planner:
             self._jobs[JOB_OF[type(action)]].began = at.now
         return actions
 
+    def rests_until(self, at: Situation) -> float:
+        """Return a time before which no action is due and no job fails, unless the situation changes."""
+        if not self.is_attached or self._step is not _Step.LIST or self.unprotected_since is not None:
+            return at.now
+        for job in self._jobs.values():
+            if job.began is not None or job.failures or at.now <= job.not_before:
+                return at.now
+        lag = self._schedule.max_lag_seconds
+        return min(
+            inf if at.waiting_since is None else at.waiting_since + _wait_of(at) * lag,
+            inf if self._unconfirmed_since is None else self._unconfirmed_since + lag,
+            inf if self._hash_due_at <= at.now else self._hash_due_at,
+            self._snapshot_due_at,
+            self._retention.next_expiry(at.now),
+            self._listed_at + _IDLE_SECONDS,
+        )
+
     def _needs_round(self, at: Situation) -> bool:
         if at.now < self._jobs[Work.LISTING].not_before:
             return False
@@ -266,9 +295,7 @@ class Planner:
         return since is not None and at.now - since >= lags * self._schedule.max_lag_seconds
 
     def _has_due_changes(self, at: Situation) -> bool:
-        enough = at.limit_bytes // 2 if at.rank else min(limits.ARCHIVE_FILE_BYTES, at.limit_bytes // 4)
-        wait = _FOLLOWER_WAIT + at.rank * _RANK_WAIT if at.rank else _LEADER_WAIT
-        return self._has_waited(at, at.waiting_since, 0 if at.kept_bytes >= enough else wait)
+        return self._has_waited(at, at.waiting_since, _wait_of(at))
 
     def _due_upload(self, at: Situation) -> list[Action]:
         self._detach_if_dropped(at)

@@ -18,10 +18,12 @@ class FailureReports:
     def __init__(self, problems: Problems) -> None:
         self._problems: Final = problems
         self._ends: Final[dict[str, float]] = {}
+        self._is_clear = False
 
     def show(self, failures: Mapping[Work, str], now: float) -> None:
         """Report these failures, and clear all others."""
-        for job in Work:
+        was_clear, self._is_clear = self._is_clear, not failures
+        for job in Work if failures or not was_clear else ():
             kind = f"archive-{job.value}"
             work = (Work.CHANGES if job is Work.LISTING else job).value
             if job in failures:

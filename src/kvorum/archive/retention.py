@@ -52,6 +52,10 @@ class Retention:
         has_older = self._expiries[-1][0].position.mark.entry < kept.position.mark.entry
         return kept if has_older or kept != self._oldest_kept else None
 
+    def next_expiry(self, now: float) -> float:
+        """Return when the next snapshot expires."""
+        return min((expiry for _, expiry in self._expiries if expiry > now), default=inf)
+
     def removed_before(self, kept: FullSnapshot) -> None:
         """Record that a removal has ended."""
         self._oldest_kept = kept

@@ -158,7 +158,7 @@ class FolderStore:
         """Return the files below a folder, by their names within it, if these sort after ``start``."""
 
         def below(prefix: str) -> Iterator[str]:
-            for entry in _entries(self.root / folder / prefix):
+            for entry in _entries(f"{self.root}/{folder}/{prefix}"):
                 name = prefix + entry.name
                 if not entry.is_dir():
                     if name > start:
@@ -193,7 +193,7 @@ class FolderStore:
             raise kind(f"cannot use {self.root}: {reason}") from error
 
 
-def _entries(folder: Path) -> list[os.DirEntry[str]]:
+def _entries(folder: str | Path) -> list[os.DirEntry[str]]:
     try:
         return list(os.scandir(folder))
     except FileNotFoundError:

@@ -23,6 +23,7 @@ from kvorum.member.tokens import Tokens
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.runtime.tasks import checkpoint
+from kvorum.runtime.timers import next_period
 from kvorum.server.node import Node
 from kvorum.telemetry.log_outputs import FdOutput, FileOutput, RotatingFileOutput
 from kvorum.telemetry.logging import Logger, hex_id
@@ -84,19 +85,22 @@ class JobChecks:
             task.cancel()
 
     async def _run(self) -> None:
+        sound: dict[str, list[str]] | None = None
         for period in count(1):
-            await asyncio.sleep(_PERIOD_SECONDS)
+            await next_period(_PERIOD_SECONDS)
             if period % _RETRY_PERIODS == 0:
                 self._retry_outputs()
-            for kind, causes in self._causes().items():
-                if causes:
-                    self._node.problems.update(kind, "; ".join(dict.fromkeys(filter(None, causes))))
+            if (found := self._causes()) != sound:
+                for kind, causes in found.items():
+                    if causes:
+                        self._node.problems.update(kind, "; ".join(dict.fromkeys(filter(None, causes))))
+                sound = None if any(map(any, found.values())) else found
             self._warn_of_open_v2()
 
     async def _watch_disks(self, folders: Sequence[Path]) -> None:
         """Measure in a thread and in a task of its own, so that a disk that hangs delays nothing else."""
         while True:
-            await asyncio.sleep(_DISK_SECONDS)
+            await next_period(_DISK_SECONDS)
             with suppress(OSError, RuntimeError):  # the last result stays if no thread can start, too
                 self._full_disks = await in_own_thread(
                     partial(_lacks_of_space, folders), "kvorum-disks", daemon=True
@@ -105,7 +109,7 @@ class JobChecks:
     async def _shrink_spool(self) -> None:
         spool = self._node.reader.spool
         while True:
-            await asyncio.sleep(_SPOOL_SECONDS if spool.file_bytes else _PERIOD_SECONDS)
+            await next_period(_SPOOL_SECONDS if spool.file_bytes else _PERIOD_SECONDS)
             try:
                 while spool.return_space():
                     await checkpoint(scheduler_of(self._node.timers).long, spool)

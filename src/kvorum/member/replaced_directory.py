@@ -14,6 +14,7 @@ from kvorum.member.self_repair.waiting import Waiting
 from kvorum.member.start.opening import Opening
 from kvorum.net.sockets import ListenError
 from kvorum.runtime.system.own_thread import in_own_thread
+from kvorum.runtime.timers import next_period
 from kvorum.storage.own_directory import Location, OwnDirectory, Replacement
 from kvorum.telemetry.problem_kinds import IF_OTHER_FILES_ARE_WANTED, KINDS
 from kvorum.telemetry.problems import Problems
@@ -54,7 +55,7 @@ class DirectoryWatch:
 
     async def _run(self, directory: OwnDirectory, problems: Problems) -> None:
         while True:
-            await asyncio.sleep(_CHECK_SECONDS)
+            await next_period(_CHECK_SECONDS)
             with suppress(RuntimeError):  # the last result stays if no thread can start
                 _report(problems, await in_own_thread(directory.replacement, "kvorum-directory", daemon=True))
 

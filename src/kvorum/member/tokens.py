@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final, final
 
 from kvorum.net.tls.pem import blocks_of, text_of
 from kvorum.runtime.system.regular_files import read_file
+from kvorum.runtime.timers import next_period
 from kvorum.state.auth.tokens import SIMPLE, NoTokens, TokenOptionsError, TokenProvider, parse_token_options
 from kvorum.telemetry.logging import Logger
 
@@ -108,7 +109,7 @@ class Tokens:
         # Reading a key of 4096 bits takes half a second, and a file may be on a slow disk.
         thread = ThreadPoolExecutor(1, "kvorum-jwt")
         while True:
-            await asyncio.sleep(JWT_KEY_CHECK_SECONDS)
+            await next_period(JWT_KEY_CHECK_SECONDS)
             try:
                 keys = await asyncio.get_running_loop().run_in_executor(thread, self._changed_keys)
             except (OSError, TokenOptionsError, RuntimeError) as error:  # RuntimeError: no thread can start

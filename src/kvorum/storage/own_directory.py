@@ -59,10 +59,11 @@ class _OpenFolder:
         self._real_path: Final = os.path.realpath(path)
         self._handle: Final = os.open(path, os.O_RDONLY)
         handles.callback(os.close, self._handle)
+        self._text: Final = str(path)
 
     def replacement(self) -> Replacement | None:
         try:
-            if self._is_at(self.path):
+            if self._is_at(self._text):
                 return None
             if self._has_files():
                 return self._locate()
@@ -72,7 +73,7 @@ class _OpenFolder:
             return None
         return Replacement(self.path, Location.DELETED) if has_other_data else None
 
-    def _is_at(self, path: str | Path) -> bool:
+    def _is_at(self, path: str) -> bool:
         try:
             return os.path.samestat(os.fstat(self._handle), os.stat(path))
         except (FileNotFoundError, NotADirectoryError):
@@ -113,18 +114,18 @@ class OwnDirectory:
         self.close: Final = weakref.finalize(self, handles.close)
         self._folders: Final = [_OpenFolder(path, handles) for path in folders]
         # ``layout.member_folder`` returns the name of an old format as soon as the other files have it.
-        self._paths: Final = [f"{path}{suffix}" for path in folders for suffix in ("", CONVERTED_SUFFIX)]
+        self._paths: Final = tuple(f"{path}{end}/" for path in folders for end in ("", CONVERTED_SUFFIX))
         _guarded[self] = None
 
     def contains(self, path: str | Path) -> bool:
         """Return whether a path is that of one of the folders, or below it."""
-        return any(map(Path(path).is_relative_to, self._paths))
+        return f"{Path(path) if isinstance(path, str) else path}/".startswith(self._paths)
 
     def replacement(self) -> Replacement | None:
         """Return the first folder that is replaced now, if any."""
         if self._is_overwritten():  # this is remembered, because it no longer shows once the files are closed
             self._overwritten = Replacement(self._folders[-1].path, Location.DELETED)
-        return next(filter(None, (folder.replacement() for folder in self._folders)), self._overwritten)
+        return next(filter(None, map(_OpenFolder.replacement, self._folders)), self._overwritten)
 
     def release(self) -> None:
         """Stop guarding the paths. ``replacement`` still works."""

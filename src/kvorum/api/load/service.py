@@ -23,6 +23,7 @@ from kvorum.net.metering import Meter
 from kvorum.net.tls.identity import CERTIFICATE_NAME
 from kvorum.proto import load_pb2 as pb
 from kvorum.runtime.tasks import checkpoint, lanes
+from kvorum.runtime.timers import until_next_period
 from kvorum.state.watch.hub import WatchHub
 from kvorum.state.watch.stream import WatchStream
 from kvorum.telemetry.logging import Logger
@@ -57,7 +58,7 @@ class LoadService:
         self._meter: Final = meter
         self._begun: Final = deque([self._loop.time()], LOAD_SECONDS + 1)
         """When each of the tables began."""
-        self._timer = self._loop.call_later(1, self._next_second)
+        self._timer = self._loop.call_later(until_next_period(self._loop, 1), self._next_second)
         self._following: asyncio.Task[None] | None = None
 
     def register(self, methods: Methods, hides_v2: Callable[[], bool]) -> None:
@@ -92,7 +93,7 @@ class LoadService:
         self._meter.next_second()
         self._load.next_second()
         self._begun.append(self._loop.time())
-        self._timer = self._loop.call_later(1, self._next_second)
+        self._timer = self._loop.call_later(until_next_period(self._loop, 1), self._next_second)
 
     async def _top(self, hides_v2: Callable[[], bool], call: StreamCall) -> None:
         await call.read()  # the request has no fields

@@ -15,6 +15,7 @@ from kvorum.base import limits
 from kvorum.base.duration import Duration
 from kvorum.cluster.peer.peer_context import Link
 from kvorum.net.http1.client_connection import RequestError
+from kvorum.runtime.timers import next_period
 
 PEER_PROBE_REPORT_SECONDS: Final = 30.0
 """How often the round-trip time of a healthy peer is recorded (etcd: ``statusMonitoringInterval``)."""
@@ -56,7 +57,7 @@ class Prober:
             await self._probe()
             if loop.time() >= report_at:
                 report_at = loop.time() + self._report()
-            await asyncio.sleep(limits.PEER_PROBE_SECONDS)
+            await next_period(limits.PEER_PROBE_SECONDS)
 
     async def _probe(self) -> None:
         link = self._link

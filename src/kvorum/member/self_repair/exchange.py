@@ -7,7 +7,6 @@ because any process can call, but only one can respond at a member's address.
 import asyncio
 from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from typing import Final, NamedTuple, final
 
 from kvorum.cluster.conf_changes import MemberInfo
@@ -127,12 +126,14 @@ class StatusExchange:
                 sender = PeerStatus.decode(request.body)
             except ValueError as error:
                 return error_response(400, str(error))
-            own = replace(own, has_removed_asker=self._is_removed(sender.member_id))
+            own = own.changed(has_removed_asker=self._is_removed(sender.member_id))
             if sender.joins_as != own.joins_as:
                 if sender.state != BLANK and _may_list(sender, own):
                     self._note_caller(sender.peer_urls)
                 self._note(sender)
-                if all(replace(peer, address="") != sender for peer in self.last.statuses):
+                if self._healthy_as and all(
+                    peer.changed(address="") != sender for peer in self.last.statuses
+                ):
                     self._healthy_as = None
         return HttpResponse(200, own.encode(), (APPLICATION_JSON,))
 
@@ -157,13 +158,19 @@ class StatusExchange:
                 del self.waiting[next(iter(self.waiting))]
         self._heard(peer)
 
+    def skip_survey(self, own: PeerStatus) -> bool:
+        """Return whether the last responses serve for one more survey, and if so, count it."""
+        if self._skipped + 1 >= _IDLE_SURVEYS or own != self._healthy_as:
+            return False
+        self._skipped += 1
+        return True
+
     async def survey(self, known: Sequence[Urls]) -> Responses:
         """Ask the known addresses and the callers. Without a leader, also ask the members that they list."""
         own, called_from = self.own(), list(self._callers)
-        self._skipped = (self._skipped + 1) % _IDLE_SURVEYS if own == self._healthy_as else 0
-        if self._skipped:
+        if self.skip_survey(own):
             return self.last
-        self._healthy_as, others = own, called_from.copy()
+        self._healthy_as, self._skipped, others = own, 0, called_from.copy()
         if not own.leader:
             known = [*known, *_addresses_in(self.last.statuses)]
             others += _addresses_in(caller for caller in self.last.callers if caller_counts(own, caller))
@@ -239,7 +246,7 @@ class StatusExchange:
             except (OSError, ValueError) as error:
                 reason = str(error) or "no response in time"
                 continue
-            peer = replace(peer, address=url, is_removed=self._is_removed(peer.member_id))
+            peer = peer.changed(address=url, is_removed=self._is_removed(peer.member_id))
             if peer.joins_as != own.joins_as:
                 self._note(peer)
             elif url not in (*own.peer_urls, *self.aliases):

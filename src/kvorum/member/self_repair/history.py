@@ -59,7 +59,7 @@ class LogHistory(NamedTuple):
 
     def until(self, index: int) -> "LogHistory":
         """Return the history without the entries after an index."""
-        marks = tuple(mark for mark in self.marks if mark.first <= index)
+        marks = self.marks[: bisect_right(self.marks, (index + 1,))]
         return LogHistory(marks, min(index, self.end), self.is_restored)
 
     def after_snapshot(self, index: int, term: int, revision: int = 0) -> "LogHistory":
@@ -74,6 +74,8 @@ class LogHistory(NamedTuple):
 
     def extended(self, entries: Iterable[Entry]) -> "LogHistory":
         """Return the history with the entries that follow its end."""
+        if not entries:
+            return self
         marks, end = list(self.marks), self.end
         _, term, digest = mark_at(self.marks, end)
         for entry in entries:

@@ -77,8 +77,7 @@ def _before(saved: LogHistory, index: int, term: int) -> LogHistory:
 def with_log(status: PeerStatus, log: LogHistory, promise: Promise) -> PeerStatus:
     """Return a status with the history of a whole log, and with Raft's state on disk."""
     last_term = mark_at(log.marks, log.end).term
-    return replace(
-        status,
+    return status.changed(
         term=max(promise.term, last_term),
         vote=promise.vote,
         promise=promise,

@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
 from typing import Final, final
 
 from kvorum.cluster import request_ids
@@ -16,6 +15,7 @@ from kvorum.member.self_repair.states import Directory
 from kvorum.member.self_repair.status import RUNNING, PeerStatus, Promise, is_permanent_learner
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.server.driver import Driver
+from kvorum.storage.wal import segments
 
 BesideLoop = Callable[[Callable[[], None]], Awaitable[None]]
 """Runs a call that may wait for the disk."""
@@ -49,7 +49,10 @@ class HistoryTracker:
     def committed(self) -> LogHistory:
         """Return the history up to the commit index."""
         log = self._raft.core.log
-        history = self._history._replace(end=self._end).after_snapshot(log.offset, log.offset_term)
+        if self._history.end == self._end == log.committed:
+            return self._history
+        history = LogHistory(self._history.marks, self._end, self._history.is_restored)
+        history = history.after_snapshot(log.offset, log.offset_term)
         self._history = history = history.extended(self._raft.committed_after(history.end))
         self._end = history.end
         return history
@@ -83,6 +86,9 @@ class Monitor:
         self._seen: Final = seen
         self._saved = records.history(), records.peers()
         self._saved_at = -math.inf
+        self.is_saved = False
+        """Whether the last ``check_directory`` has worked, and has left nothing to save."""
+        self._wal_folder: Final = str(config.wal_path)
         self._tracker: HistoryTracker | None = None
 
     @property
@@ -109,8 +115,7 @@ class Monitor:
                 )
         promise = Promise(synced.term, synced.vote, 0, min(raft.commit, raft.durable_index))
         is_connected = self.services.connections.active_since
-        return replace(
-            with_log(at_start, history.extended(raft.entries_after(history.end)), promise),
+        return with_log(at_start, history.extended(raft.entries_after(history.end)), promise).changed(
             member_id=cluster.local_id,
             cluster_id=cluster.id,
             term=current.term,
@@ -128,7 +133,8 @@ class Monitor:
         )
 
     def _note(self, member_id: int, promise: Promise) -> None:
-        self._seen[member_id] = self._seen.get(member_id, promise).merged(promise)
+        if promise != self._seen.get(member_id):
+            self._seen[member_id] = self._seen.get(member_id, promise).merged(promise)
 
     def heard(self, own: PeerStatus, peer: PeerStatus) -> None:
         """Decide whether a process may reach Raft. If it is a member, remember its promise."""
@@ -152,6 +158,18 @@ class Monitor:
             if peer.is_current and (peer.leader, peer.term) == (own.leader, own.term):
                 self._history.learn(peer)
 
+    def _finds_log(self) -> bool:
+        try:
+            return segments.exists(self._wal_folder, self._records.disk)
+        except OSError:  # the full check reports it
+            return False
+
+    async def finds_log(self, beside_loop: BesideLoop) -> bool:
+        """Return whether the log's folder still has a log. If not, ``check_directory`` tells why."""
+        found: list[bool] = []
+        await beside_loop(lambda: found.append(self._finds_log()))
+        return found[0]
+
     async def check_directory(self, beside_loop: BesideLoop) -> Directory:
         """Return whether the data directory is still the member's own, and if so, save the records there."""
         node, records, cluster = self.node, self._records, self.node.cluster
@@ -164,12 +182,14 @@ class Monitor:
         is_due = now >= self._saved_at + _SAVE_CHECKS * node.options.election_seconds
         is_due |= (durable.marks, peers[0]) != (old_history.history.marks, old_peers[0])
         is_due |= self._lags_snapshot()
-        has_log, is_replaced = True, False
+        has_log, is_replaced, self.is_saved = True, False, False
 
         def check() -> None:
             nonlocal has_log, is_replaced
             # Asked twice, so that a directory which leaves or returns meanwhile does not count as deleted.
             is_replaced = records.is_replaced()
+            if not (is_replaced or is_due) and self._finds_log():
+                return
             has_log = is_replaced or records.has_log
             is_replaced = is_replaced or records.is_replaced()
             if has_log and is_due and not is_replaced:
@@ -185,6 +205,7 @@ class Monitor:
             node.problems.report("peers-file", error)
         else:
             node.problems.clear("peers-file")
+            self.is_saved = self._saved == (history, peers)
         if is_replaced:
             return Directory.CHANGED
         if not has_log and cluster.others() and not node.damage.cause:

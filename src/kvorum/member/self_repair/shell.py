@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Final, final
 
 from kvorum.base import limits
@@ -47,6 +48,7 @@ from kvorum.member.start.joining import JoinError, initial_members
 from kvorum.net.http1.server import HttpServer
 from kvorum.runtime import failpoint
 from kvorum.runtime.tasks import Tasks
+from kvorum.runtime.timers import next_period
 from kvorum.server.driver import Driver
 from kvorum.storage.damage import DamageError
 from kvorum.storage.own_directory import is_caused_by_replacement
@@ -152,6 +154,8 @@ class SelfRepair:
         self._archive_obstacle: str | None = None
         self._waiting_since: float | None = None
         self._told_removed_at: float | None = None
+        self._settled: Observation | None = None
+        """What the last check has observed, if the member runs and had nothing to do."""
         self._monitor: Monitor | None = None
         self._task: asyncio.Task[None] | None = None
 
@@ -226,15 +230,32 @@ class SelfRepair:
     async def _run(self) -> None:
         while True:
             try:
-                await self._check()
+                if not await self._is_unchanged():
+                    await self._check()
             except Exception as error:  # otherwise the loop would end for good, unnoticed
+                self._settled = None
                 self._log.error("self-repair: unexpected error", error=error)
                 if self.state is RepairState.ENDED:
                     self._host.fail(error)
                 self._report([Wait(Explanation(repr(error)), states.REPAIR)])
             if self.state is RepairState.ENDED:
                 return
-            await self._pause(1 if self._running.node.position.leader else _WAITING_PAUSE)
+            if self._running.node.position.leader:
+                await next_period(self._election_seconds)
+            else:
+                await self._pause(_WAITING_PAUSE)
+
+    async def _is_unchanged(self) -> bool:
+        """Return whether a check would observe the same as the last one, which has found nothing to do."""
+        seen, monitor = self._settled, self._running
+        if seen is None or not monitor.is_saved or seen.peers != self.exchange.last.statuses:
+            return False
+        if seen.own.returning and self._config.auto_remove_after.seconds:  # each check asks removed members
+            return False
+        own = self.status()
+        if own != seen.own or self._has_lost_entries() or not self.exchange.skip_survey(own):
+            return False
+        return await monitor.finds_log(self._host.beside_loop)
 
     async def wait_for_promotion(self) -> None:
         """Wait a moment until a new member votes, because a learner refuses most requests of clients."""
@@ -287,8 +308,7 @@ class SelfRepair:
         status = read.status if monitor is None else monitor.describe(read.status)
         # A founder only repeats what another one waits for, and a running member tells doctor itself.
         told = [one.why for one in self.waits if self._is_told_to_peers(one)]
-        return replace(
-            status,
+        return status.changed(
             state=states.announced(self.state, read.condition.files, has_raft=monitor is not None),
             joins_as=self._joins_as,
             peer_urls=(*status.peer_urls, *(self.exchange.aliases if status.member_id else ())),
@@ -316,13 +336,19 @@ class SelfRepair:
         if self._task is not None and self.state in WITH_RAFT:
             self._running.heard(self.status(), peer)
 
+    @cached_property
+    def _listed(self) -> dict[str, Urls]:
+        """The members in ``--initial-cluster``."""
+        listed = self._config.initial_members() if self._config.initial_cluster else {}
+        return {name: tuple(map(str, urls)) for name, urls in listed.items()}
+
     async def _observe(self) -> Observation:
         config, responses = self._config, Responses([], {})
         if self.state is RepairState.UNREAD and self._read.force is Force.OFF:
             self._begin_reading()
         before, force = self.status(), self._read.force
-        listed = config.initial_members() if config.initial_cluster else {}
-        former = [tuple(map(str, urls)) for name, urls in listed.items() if name != config.name]
+        listed = self._listed
+        former = [urls for name, urls in listed.items() if name != config.name]
         former += self._read.addresses
         # At its own address, it may find the original whose copy it is, or itself under another host name.
         members = [entry.peer_urls for entry in before.members]
@@ -335,8 +361,7 @@ class SelfRepair:
         elif self.state is not RepairState.UNREAD or force is Force.ASKED:
             responses = await self.exchange.survey(members + former)
         directory = await self._directory()
-        own = replace(
-            self.status(),
+        own = self.status().changed(
             promise=before.promise,
             committed_term=before.committed_term,
             members=before.members,
@@ -424,6 +449,8 @@ class SelfRepair:
         if self.state is RepairState.ENDED:  # it has failed meanwhile
             return
         before, (self.state, actions) = self.state, planner.decide(self.state, seen)
+        is_settled = before is self.state is RepairState.RUNNING and seen.directory is Directory.SAME
+        self._settled = seen if is_settled and not actions else None
         if self.state is RepairState.REPLACING and before is not RepairState.REPLACING:
             self._log.warn("the member will join its cluster anew, under a new ID", reason=self._fault)
         elif self.state is RepairState.UNREAD and before is not RepairState.UNREAD:

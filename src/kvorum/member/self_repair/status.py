@@ -1,9 +1,10 @@
 """The messages by which members find each other's state and ask to join. They are JSON on the peer port."""
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from enum import StrEnum
+from itertools import chain
 from typing import Any, Final, NamedTuple, TypeVar, final
 
 from kvorum.base.golang import MAX_UINT64, json_text
@@ -73,7 +74,7 @@ class FileState(StrEnum):
 
 
 @final
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(frozen=True, kw_only=True)
 class PeerStatus:
     """What a member says about itself. The names of the fields are those of the JSON."""
 
@@ -214,6 +215,13 @@ class PeerStatus:
         """Whether its Raft runs, or nothing in its own files keeps it from starting."""
         return self.is_running or self.files is FileState.INTACT
 
+    def changed(self, **values: object) -> "PeerStatus":
+        """Return what ``dataclasses.replace`` does, which takes ten times as long for so many fields."""
+        copy = object.__new__(PeerStatus)
+        copy.__dict__.update(self.__dict__, **values)
+        assert len(copy.__dict__) == len(self.__dict__), "only fields change"
+        return copy
+
     def is_at(self, entry: MemberInfo | None) -> bool:
         """Return whether the process has an address of an entry in a member list."""
         return entry is not None and not {self.address, *self.peer_urls}.isdisjoint(entry.peer_urls)
@@ -338,7 +346,7 @@ def fingerprint(token: str) -> str:
 
 def encode_marks(marks: Marks) -> list[int]:
     """Return marks as one flat list, because readers limit the number of brackets."""
-    return [number for mark in marks for number in mark]
+    return list(chain.from_iterable(marks))
 
 
 def decode_marks(values: Any) -> Marks:
@@ -369,15 +377,29 @@ def _string(value: object) -> str:
     return value.encode("utf-8", "replace").decode()
 
 
+def _remembering(read: Callable[[Any], object]) -> Callable[[Any], object]:
+    """Return a reader of lists that keeps its last result, for the long fields that seldom change."""
+    last: tuple[object, object] = [], ()
+
+    def remembered(values: Any) -> object:
+        nonlocal last
+        known = last  # members in other threads share it
+        if values != known[0]:
+            last = known = values, read(values)
+        return known[1]
+
+    return remembered
+
+
 _READERS: Final[Mapping[object, Any]] = {
     str: _string,
     int: _number,
     bool: bool,
     FileState: FileState,
-    Marks: decode_marks,
+    Marks: _remembering(decode_marks),
     tuple[str, ...]: lambda values: tuple(map(_string, values)),
     tuple[int, ...]: lambda values: tuple(map(_number, values)),
-    tuple[MemberInfo, ...]: lambda values: tuple(map(MemberInfo.from_fields, values)),
+    tuple[MemberInfo, ...]: _remembering(lambda values: tuple(map(MemberInfo.from_fields, values))),
     Promise: lambda values: Promise(*map(_number, values)),
     Mapping[int, Promise]: decode_seen,
     Mapping[int, tuple[int, ...]]: lambda rows: {
@@ -388,18 +410,22 @@ _READERS: Final[Mapping[object, Any]] = {
 
 
 _NOT_SENT: Final = ("address", "is_removed")
+_SENT: Final[dict[type, dict[str, Any]]] = {
+    kind: {one.name: _READERS[one.type] for one in fields(kind) if one.name not in _NOT_SENT}
+    for kind in (PeerStatus, JoinRequest)
+}
+"""For each message, the readers of its fields."""
 _Message = TypeVar("_Message", PeerStatus, JoinRequest)
 
 
 def _encode(message: PeerStatus | JoinRequest, **replaced: object) -> bytes:
-    sent = {one.name: getattr(message, one.name) for one in fields(message) if one.name not in _NOT_SENT}
+    sent = {name: getattr(message, name) for name in _SENT[type(message)]}
     return json_text(sent | replaced).encode()
 
 
 def _decode(kind: type[_Message], body: bytes) -> _Message:
     found = read_response(body)
     try:
-        sent = [one for one in fields(kind) if one.name in found and one.name not in _NOT_SENT]
-        return kind(**{one.name: _READERS[one.type](found[one.name]) for one in sent})
+        return kind(**{name: read(found[name]) for name, read in _SENT[kind].items() if name in found})
     except TypeError as error:
         raise ValueError(f"not a {kind.__name__}: {error!r}") from None

@@ -55,6 +55,10 @@ class FileSource(Generic[T]):
         now = asyncio.get_running_loop().time()
         return bool(self._files) and now - self._looked_at >= TLS_FILES_CHECK_SECONDS
 
+    def is_stale(self) -> bool:
+        """Return whether a check could change ``latest`` or ``failure``. It blocks."""
+        return bool(self.failure) or _stamps(self._files) != self._seen
+
     async def fresh(self) -> T:
         """Return the newest value. It is at most a second old if the file system answers in time."""
         if self.is_due:
@@ -69,8 +73,9 @@ class FileSource(Generic[T]):
     async def _check(self) -> None:
         loop = asyncio.get_running_loop()
         try:
-            changed = await in_own_thread(self._changed, "kvorum-tls")
-            if changed is not None:
+            # Loading needs a thread that the program waits for, because OpenSSL frees its state at the exit.
+            is_stale = await in_own_thread(self.is_stale, "kvorum-tls", daemon=True)
+            if is_stale and (changed := await in_own_thread(self._changed, "kvorum-tls")):
                 self._seen, self.latest = changed
             self.failure = ""
         except Exception as error:

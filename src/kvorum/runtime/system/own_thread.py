@@ -5,31 +5,72 @@ may run for days. The threads of a pool may also all be busy.
 """
 
 import asyncio
+import os
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future
-from typing import TypeVar
+from functools import partial
+from queue import Empty, SimpleQueue
+from typing import Any, Final, TypeAlias, TypeVar
 
 T = TypeVar("T")
+_Inbox: TypeAlias = SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Any]]]
+
+_IDLE_SECONDS: Final = 7.0
+"""How long a daemon thread waits for more work. A member's checks recur sooner, and so start no thread."""
+
+_idle: Final[dict[_Inbox, threading.Thread]] = {}
+"""The threads that wait for work. Only the caller that removes an entry, which is atomic, may use it."""
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_idle.clear)
 
 
 def in_own_thread(function: Callable[[], T], name: str, *, daemon: bool = False) -> asyncio.Future[T]:
-    """Run a function in a new thread with this name. The program waits for it, unless it is a daemon.
+    """Run a function at once, in a thread with this name. The program waits for it, unless it is a daemon.
 
     The function runs to its end, even if the returned future is cancelled.
 
     Raises:
         RuntimeError: The system cannot start another thread.
     """
-    outcome: Future[T] = Future()
-    outcome.set_running_or_notify_cancel()
-    awaited = asyncio.wrap_future(outcome, loop=asyncio.get_running_loop())
+    outcome: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+    try:
+        inbox, thread = (_idle if daemon else {}).popitem()
+    except KeyError:
+        inbox = SimpleQueue()
+        thread = threading.Thread(target=_serve, args=(inbox, daemon), name=name, daemon=daemon)
+        inbox.put((function, outcome))
+        thread.start()
+    else:
+        thread.name = name
+        inbox.put((function, outcome))
+    return outcome
 
-    def run() -> None:
+
+def _serve(inbox: _Inbox, is_reused: bool) -> None:
+    if not is_reused:
+        _run(*inbox.get(), then=bool)
+        return
+    become_idle = partial(_idle.__setitem__, inbox, threading.current_thread())
+    while True:
         try:
-            outcome.set_result(function())
-        except BaseException as error:
-            outcome.set_exception(error)
+            _run(*inbox.get(timeout=_IDLE_SECONDS), then=become_idle)
+        except Empty:
+            if _idle.pop(inbox, None) is not None:  # otherwise a caller is about to give it work
+                return
 
-    threading.Thread(target=run, name=name, daemon=daemon).start()
-    return awaited
+
+def _run(function: Callable[[], T], outcome: asyncio.Future[T], then: Callable[[], object]) -> None:
+    try:
+        report = partial(outcome.set_result, function())
+    except BaseException as error:
+        report = partial(outcome.set_exception, error)
+    then()  # before the report, so that the caller's next function finds this thread
+    try:
+        outcome.get_loop().call_soon_threadsafe(_unless_cancelled, outcome, report)
+    except RuntimeError:
+        return  # the loop is closed
+
+
+def _unless_cancelled(outcome: asyncio.Future[Any], report: Callable[[], None]) -> None:
+    if not outcome.done():
+        report()

@@ -44,9 +44,10 @@ class RemoveUnreachable(MaintenanceTask):
 
     def hears(self, member_id: int) -> bool:
         """Return whether this leader has a connection to a member, or a recent response from it."""
+        if member_id == self._id or self._connections.active_since(member_id) is not None:
+            return True
         progress = self._raft.status().progress.get(member_id)
-        is_connected = member_id == self._id or self._connections.active_since(member_id) is not None
-        return is_connected or (progress is not None and progress.recent_active)
+        return progress is not None and progress.recent_active
 
     def checks_without(self, member_id: int) -> int:
         """Return for how many election timeouts in a row this leader has not heard from a member."""
@@ -68,6 +69,8 @@ class RemoveUnreachable(MaintenanceTask):
             return
 
     def _due(self) -> list[MemberInfo]:
+        if not self._checks:
+            return []
         return [one for one in self._node.cluster.others() if self.checks_without(one.id) > self._due_checks]
 
     def _may_go(self, member: MemberInfo) -> bool:

@@ -35,8 +35,9 @@ class Defragment(MaintenanceTask):
 
     async def _check(self) -> None:
         node = self._node
-        place = sum(member_id < self._id for member_id in node.cluster.members)
-        if not self._is_steady(self._is_worthwhile() and self._has_room(), 1 + place):
+        is_due = self._is_worthwhile() and self._has_room()
+        place = sum(member_id < self._id for member_id in node.cluster.members) if is_due else 0
+        if not self._is_steady(is_due, 1 + place):
             return
         if any(note.is_defragmenting for note in await self._peers.of_all(node.cluster.others())):
             self._steady_checks = 0  # else all waiting members would begin when that one ends

@@ -5,7 +5,7 @@ from typing import ClassVar, Final
 
 from kvorum.base import limits
 from kvorum.errors import EtcdError
-from kvorum.runtime.timers import pause
+from kvorum.runtime.timers import next_period
 from kvorum.server.auto_maintenance.notes import PeerNotes
 from kvorum.server.node import Node
 from kvorum.state.apply.alarms import NONE
@@ -33,7 +33,7 @@ class MaintenanceTask(ABC):
     async def run(self) -> None:
         """Check once in each election timeout, until the task is cancelled."""
         while True:
-            await pause(self._node.timers, self._node.options.election_seconds)
+            await next_period(self._node.options.election_seconds, self._node.timers)
             try:
                 await self._check()
             except EtcdError as error:

@@ -7,7 +7,6 @@ no coordination: they choose nearly the same revision, and one that lags chooses
 import asyncio
 import math
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import Final, final
 
@@ -18,7 +17,7 @@ from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.tasks import Tasks, checkpoint
-from kvorum.runtime.timers import pause
+from kvorum.runtime.timers import pause, until_next_period
 from kvorum.server.near_quota.history import HistorySizes
 from kvorum.server.near_quota.prefixes import largest_prefix
 from kvorum.server.near_quota.waiting import WaitingWrites
@@ -32,6 +31,8 @@ from kvorum.telemetry.logging import Logger
 _BUSY_SECONDS: Final = 0.1
 _IDLE_SECONDS: Final = 1.0
 """The time between two checks, with and without recent writes."""
+_REACH_BYTES: Final = 256 * 1024 * 1024
+"""More than a member writes in a second. Further than this from measuring, writes need no frequent checks."""
 _MEASURE_SHARE: Final = 0.5
 """The use of the quota at which measuring begins, so that it is complete when a compaction is due."""
 _SURPLUS_SHARE: Final = 0.15
@@ -76,7 +77,7 @@ class QuotaCompactor:
         self._survey: asyncio.Task[None] | None = None
         self._next_survey = -math.inf
         self._surveyed_share = 0.0
-        self._had_alarm = False
+        self._had_alarm = self._is_in_reach = False
         node.background_jobs.precedence.can_writes_wait = lambda: node.quota.delay is not None
 
     def start(self) -> None:
@@ -93,7 +94,7 @@ class QuotaCompactor:
         self._waiting.refuse_all(errors.ERR_STOPPED())
 
     async def _run(self) -> None:
-        node, revision = self._node, 0
+        node, revision, loop = self._node, 0, asyncio.get_running_loop()
         while True:
             try:
                 await self._check()
@@ -103,12 +104,13 @@ class QuotaCompactor:
                 if not isinstance(error, errors.EtcdError):  # unlike an election, damage does not pass
                     node.quota.delay = None
                 await pause(node.timers, _IDLE_SECONDS)
-            seconds = _IDLE_SECONDS if revision == node.store.revision else _BUSY_SECONDS
+            is_busy = revision != node.store.revision and self._is_in_reach
             revision = node.store.revision
             self._is_due.clear()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(seconds):
-                    await self._is_due.wait()
+            seconds = until_next_period(loop, _BUSY_SECONDS if is_busy else _IDLE_SECONDS)
+            timer = loop.call_later(seconds, self._is_due.set)
+            await self._is_due.wait()
+            timer.cancel()
 
     async def _wait_for_turn(self) -> None:
         """Return when the loop has time, and no transaction is half applied."""
@@ -122,6 +124,7 @@ class QuotaCompactor:
         await self._wait_for_turn()
         used, needed = store.backend.quota_used_bytes, self._waiting.needed_bytes
         has_alarm = self._note_alarm(used)
+        self._is_in_reach = used + _REACH_BYTES >= quota * _MEASURE_SHARE
         store.check_can_compact()
         if store.compacting:  # the size is about to fall
             if needed or has_alarm:

@@ -77,6 +77,7 @@ class ClockPeriods:
         """Whether the clock had been set in the boot of the previous run. None means that nothing tells."""
         self._is_corrected = self.was_corrected if self._periods else None
         self._next_status = 0.0
+        self._followed: tuple[int, int, int] | None = None
         if not self._periods and note.get("uncorrected"):
             self._carry_over([Period(*row) for row in note["uncorrected"]], note["offset"][0][0], written_ms)
         self.is_continued: Final = bool(self._periods)
@@ -136,6 +137,10 @@ class ClockPeriods:
 
         Returns the periods whose doubt has grown, each with that growth.
         """
+        offsets = now.offset, now.lowest, now.highest
+        if offsets == self._followed and (self._is_corrected or now.monotonic < self._next_status):
+            return []
+        self._followed = offsets
         self._follow_status(now)
         if now.offset != self._offset:
             self._offset, self.is_saved = now.offset, False

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final, final
 
 from kvorum.proto.inspect_pb2 import Sample, SamplesResponse
-from kvorum.runtime.timers import Timers
+from kvorum.runtime.timers import Timers, until_next_period
 
 SAMPLE_MS: Final = 5000
 """Time between two samples. A chart of an hour has about one pixel for each."""
@@ -62,7 +62,7 @@ class RecentPast:
     def _tick(self) -> None:
         if self._stopped:
             return
-        self._timers.call_later(1.0, self._tick)
+        self._timers.call_later(until_next_period(self._timers, 1.0), self._tick)
         now_ms = self._uptime_ms()
         if not self._samples or now_ms - self._samples[-1][0] > SAMPLE_MS - 500:  # a timer may be early
             sample = self._sample()

@@ -14,6 +14,7 @@ from typing import Final, final
 
 from kvorum.errors import EtcdError
 from kvorum.runtime.system.own_thread import in_own_thread
+from kvorum.runtime.timers import until_next_period
 from kvorum.server.node import Node
 from kvorum.server.observe.clock_periods import ClockNote, ClockPeriods, read_note, write_note
 from kvorum.server.observe.revision_times import RevisionTimes, TimeRow, TimesFile
@@ -125,7 +126,7 @@ class RevisionClock:
     def _tick(self) -> None:
         if not self._is_running:
             return
-        self._node.timers.call_later(_PERIOD_SECONDS, self._tick)
+        self._node.timers.call_later(until_next_period(self._node.timers, _PERIOD_SECONDS), self._tick)
         if self._node.position.leader and not self._is_reading:
             self._is_reading = True
             self._node.reader.linearizable.wait(RoutineRead(partial(self._confirmed, self.wall.read())))

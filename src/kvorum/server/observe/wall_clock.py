@@ -98,7 +98,9 @@ class WallClock:
             now, wall_ms = self._read_both()
             self._step(now, wall_ms - int(1000 * now))
         if now >= self._doubt_ends:
-            self._trusted = self._lowest = self._highest = self._offset
+            self._trusted = self._lowest = self._highest = offset = self._offset
+            if wall_ms > 0:
+                return ClockReading(now, wall_ms, wall_ms, wall_ms, offset, offset, offset)
         offset, lowest, highest = self._offset, self._lowest, self._highest
         earliest_ms, latest_ms = max(1, wall_ms + lowest - offset), max(1, wall_ms + highest - offset)
         steady_ms = max(1, wall_ms + min(0, self._trusted - offset))

@@ -23,7 +23,7 @@ from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoSetRequest
 from kvorum.runtime.callbacks import settle
-from kvorum.runtime.timers import Timers
+from kvorum.runtime.timers import Timers, until_next_period
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Propose
 from kvorum.state import request_numbers
@@ -260,7 +260,8 @@ class VersionMonitor:
         while True:
             if not self._due:
                 self._wake = asyncio.get_running_loop().create_future()
-                self._timers.call_later(VERSION_MONITOR_SECONDS, partial(_wake, self._wake))
+                seconds = until_next_period(self._timers, VERSION_MONITOR_SECONDS)
+                self._timers.call_later(seconds, partial(_wake, self._wake))
                 await self._wake
             self._due = False
             await self._decide()

@@ -8,13 +8,17 @@ import asyncio
 import os
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, final
+from contextlib import suppress
+from typing import Any, Final, final
 
 from kvorum.net.tls.contexts import loaded_expiries
 from kvorum.net.tls.dial import ClientTls
 from kvorum.net.tls.expiry.connected_clients import ConnectedClient
 from kvorum.net.tls.expiry.dates import CertificateExpiry
 from kvorum.net.tls.handshake_queue import ServerTls
+from kvorum.runtime.system.changing_files import TLS_FILES_WAIT_SECONDS, FileSource
+from kvorum.runtime.system.own_thread import in_own_thread
+from kvorum.runtime.timers import next_period
 from kvorum.telemetry.metrics import Labels, Metrics
 from kvorum.telemetry.problems import Problems
 
@@ -42,6 +46,11 @@ class ExpiryMonitor:
     ) -> None:
         self._ports: Final = [(use, tls) for use, listeners in ports.items() for tls in listeners if tls]
         self._outgoing: Final = {use: tls.source() for use, tls in outgoing.items() if tls.is_loaded}
+        self._sources: Final[list[FileSource[Any]]] = [
+            *(tls.context for _, tls in self._ports),
+            *(tls.revoked for _, tls in self._ports),
+            *self._outgoing.values(),
+        ]
         self._problems: Final = problems
         self._task: asyncio.Task[None] | None = None
 
@@ -63,11 +72,7 @@ class ExpiryMonitor:
 
     async def reload(self) -> None:
         """Load the files that have changed."""
-        await asyncio.gather(
-            *(tls.context.fresh() for _, tls in self._ports),
-            *(tls.revoked.fresh() for _, tls in self._ports),
-            *(source.fresh() for source in self._outgoing.values()),
-        )
+        await asyncio.gather(*(source.fresh() for source in self._sources))
 
     def certificates(self, now: float) -> list[CertificateExpiry]:
         """Return the certificates in use. Outgoing connections add only those that no port has."""
@@ -91,10 +96,20 @@ class ExpiryMonitor:
         problems.update("client-certificate-expiry", self._client_cause(now))
 
     async def _run(self) -> None:
+        stale: asyncio.Future[bool] | None = None
         while True:
-            await asyncio.sleep(_PERIOD_SECONDS)
-            await self.reload()
+            await next_period(_PERIOD_SECONDS)
+            with suppress(RuntimeError):  # no thread can start, which ``reload`` reports
+                if stale is None or stale.done():
+                    stale = None
+                    stale = in_own_thread(self._has_stale_source, "kvorum-tls", daemon=True)
+                await asyncio.wait((stale,), timeout=TLS_FILES_WAIT_SECONDS)
+            if stale is None or not stale.done() or stale.result():
+                await self.reload()
             self.check(time.time())
+
+    def _has_stale_source(self) -> bool:
+        return any(map(FileSource.is_stale, self._sources))
 
     def _revocation_lists(self) -> list[CertificateExpiry]:
         found = ((use, tls.revoked.latest.expiry) for use, tls in self._ports)
