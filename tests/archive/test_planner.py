@@ -50,12 +50,16 @@ class Member:
     def run(self, seconds, step=0.5):
         """Return the actions other than listings, each with its time."""
         done, end = [], self.at.now + seconds
+        rests_until = 0
         while (now := self.at.now + step) <= end:
             self.at = self.at._replace(now=now, wall_ms=int(1000 * (START + now + self.error)))
+            assert now >= rests_until or not self.failures
             while actions := self.planner.decide(self.at):
+                assert now >= rests_until, "the archiver would have slept through this"
                 done += [(now, action) for action in actions if not isinstance(action, ListTimeline)]
                 for action in actions:
                     self.answer(action)
+            rests_until = self.planner.rests_until(self.at)
         return done
 
     def answer(self, action):

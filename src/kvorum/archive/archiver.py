@@ -59,6 +59,8 @@ from kvorum.telemetry.metrics import Metrics
 
 _TICK: Final = 0.05
 """The time between two checks whether a decision is due, as a share of ``--archive-max-lag``."""
+_SLEEP: Final = 0.2
+"""That time while the planner rests. It is shorter than any member waits with new changes."""
 _LONGEST_REST_SECONDS: Final = 10.0
 """The longest time between two decisions, which also end the reports of old losses."""
 _LATE_SECONDS: Final = 2.5
@@ -127,13 +129,15 @@ class Archiver:
         if self._was_behind:
             self.planner.unprotected_since = node.timers.time() - self._age_at_start_seconds
         self._tasks: Final[dict[asyncio.Task[None], None]] = {}
-        self._is_running = self._is_noting_lag = False
+        self._is_running = self._is_asleep = self._is_noting_lag = False
         self._failures_total = self._bytes_total = self._enough_bytes = 0
-        self._rests_until = 0.0
+        self._rests_until = self._decided_at = 0.0
+        self._checked = self._created
         self._decided_on: tuple[object, ...] = ()
         self._backlog.last = raft.first_index - 1
         self._keep(node.position.applied_index)
         node.position.when_applied.append(self._keep)
+        node.position.when_ticked.append(self._on_raft_tick)
 
     def _keep(self, applied_index: int) -> None:
         """Add the entries that the member has just applied. Those from before its start are not new."""
@@ -244,24 +248,40 @@ class Archiver:
 
     def _tick(self) -> None:
         if self._is_running:
-            node, seconds = self._node, _TICK * self._options.schedule.max_lag_seconds
-            node.timers.call_later(until_next_period(node.timers, seconds), self._tick)
-            now_ms = self._read_clock().steady_ms
-            is_due = node.timers.time() >= self._rests_until or node.memory.archive.used >= self._enough_bytes
-            if is_due or self._inputs() != self._decided_on:
-                self._decide()
-            lag_seconds = self._applied_lag_seconds()
-            if not self._is_noting_lag and (write := self._lag_note.update(now_ms, lag_seconds)):
-                self._is_noting_lag = True
-                self._spawn(self._note_lag(write))
-            if not self.own_times.periods.is_saved and not self._saving_clock.locked():
-                self._spawn(self._save_clock())
+            timers, lag = self._node.timers, self._options.schedule.max_lag_seconds
+            try:
+                self._check()
+            finally:
+                has_time = self._rests_until >= timers.time() + _SLEEP * lag
+                self._is_asleep = has_time and self._node.options.heartbeat_seconds <= _TICK * lag
+                share = _SLEEP if self._is_asleep else _TICK
+                timers.call_later(until_next_period(timers, share * lag), self._tick)
+
+    def _on_raft_tick(self, now: float) -> None:
+        """Notice what cannot wait for the end of a sleep. The member is awake for Raft anyway."""
+        if self._is_asleep and self._is_running:
+            is_due = now >= self._rests_until or self._node.memory.archive.used >= self._enough_bytes
+            has_other_leader = self._node.position.leader != self._decided_on[0]
+            if is_due or has_other_leader or self._clock.may_have_stepped(self._checked):
+                self._check()
+
+    def _check(self) -> None:
+        node, self._checked = self._node, self._read_clock()
+        now = node.timers.time()
+        is_due = now >= self._rests_until or node.memory.archive.used >= self._enough_bytes
+        if is_due or now >= self._decided_at + _LONGEST_REST_SECONDS or self._inputs() != self._decided_on:
+            self._decide()
+        now_ms, lag_seconds = self._checked.steady_ms, self._applied_lag_seconds()
+        if not self._is_noting_lag and (write := self._lag_note.update(now_ms, lag_seconds)):
+            self._is_noting_lag = True
+            self._spawn(self._note_lag(write))
+        if not self.own_times.periods.is_saved and not self._saving_clock.locked():
+            self._spawn(self._save_clock())
 
     def _inputs(self) -> tuple[object, ...]:
         """Return what ends the planner's rest when it changes."""
-        node = self._node
-        cluster = node.position.leader, node.store.conf_state
-        return self._backlog.waiting_since, self.own_times.unrecorded, node.v2.replaced_at, cluster
+        node, waiting_since, step = self._node, self._backlog.waiting_since, self.own_times.unrecorded
+        return node.position.leader, node.store.conf_state, node.v2.replaced_at, waiting_since, step
 
     def _situation(self) -> Situation:
         node, backlog, pool = self._node, self._backlog, self._node.memory.archive
@@ -289,7 +309,7 @@ class Archiver:
         while actions := self.planner.decide(at):
             for action in actions:
                 self._spawn(self._attempt(action))
-        self._rests_until = min(self.planner.rests_until(at), at.now + _LONGEST_REST_SECONDS)
+        self._rests_until, self._decided_at = self.planner.rests_until(at), at.now
         self._decided_on, self._enough_bytes = self._inputs(), enough_bytes(at)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:

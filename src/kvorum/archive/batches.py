@@ -13,7 +13,7 @@ from kvorum.archive.names import ClockStep, Mark, mark_of
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 
 _BATCH_HEAD: Final = struct.Struct("<QIQQQ")
-_LONE_HEAD: Final = struct.Struct(f"{_BATCH_HEAD.format}BI")
+LONE_HEAD: Final = struct.Struct(f"{_BATCH_HEAD.format}BI")
 """All that precedes the data in a batch of one entry, which is the usual size."""
 
 
@@ -31,7 +31,7 @@ class AppliedBatch(NamedTuple):
         entries = self.entries
         if len(entries) == 1:
             one, times = entries[0], (self.earliest_ms, self.time_ms)
-            return _LONE_HEAD.pack(one.index, 1, *times, self.revision, one.type, len(one.data)) + one.data
+            return LONE_HEAD.pack(one.index, 1, *times, self.revision, one.type, len(one.data)) + one.data
         data = [entry.data for entry in entries]
         head = _BATCH_HEAD.pack(entries[0].index, len(entries), self.earliest_ms, self.time_ms, self.revision)
         types = bytes([entry.type for entry in entries])

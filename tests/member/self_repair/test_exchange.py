@@ -4,6 +4,8 @@ import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
 
+import pytest
+
 from kvorum.member.self_repair.exchange import StatusExchange
 from tests.member.self_repair.test_planner import runs, url
 
@@ -12,13 +14,13 @@ class Network:
     """Two members, whose requests reach each other at once."""
 
     def __init__(self):
-        self.requests = 0
+        self.requests, self.heard = 0, []
         self.statuses = {url("a"): runs("a", "a", joins_as=1), url("b"): runs("b", "a", joins_as=2)}
         self.exchanges = {address: self._exchange(address) for address in self.statuses}
 
     def _exchange(self, address):
         return StatusExchange(
-            self, 1, own=lambda: self.statuses[address], is_removed=lambda _: False, heard=id
+            self, 1, own=lambda: self.statuses[address], is_removed=lambda _: False, heard=self.heard.append
         )
 
     async def post(self, address, _path, body, **_options):
@@ -41,3 +43,31 @@ def test_idle_members_ask_seldom_but_learn_of_a_change_at_once():
     network.requests_in(1)
     assert network.exchanges[url("a")].last.statuses[0].is_damaged
     assert network.requests_in(5) == 10
+
+
+def share(network, name):
+    return asyncio.run(network.exchanges[url(name)].share_promises(network.statuses[url(name)]))
+
+
+def test_one_request_tells_both_members_the_promises_while_their_logs_grow():
+    network = Network()
+    network.requests_in(2)
+    for index in range(1000, 1005):
+        network.requests = 0
+        network.heard.clear()
+        for address, status in network.statuses.items():
+            promise = status.promise._replace(committed=index)
+            network.statuses[address] = replace(status, last_index=index, promise=promise)
+        assert [share(network, name) for name in "ab"] == [True, True]
+        assert network.requests == 1
+        assert {one.address: one.committed for one in network.heard} == {url("a"): index, url("b"): index}
+
+
+@pytest.mark.parametrize("change", [{"is_damaged": True}, {"run": 77}, {"last_index": 0}, {"marks": ()}])
+def test_any_other_change_needs_a_survey_by_both(change):
+    network = Network()
+    network.requests_in(2)
+    network.statuses[url("b")] = replace(network.statuses[url("b")], **change)
+    assert not share(network, "b")
+    asyncio.run(network.exchanges[url("b")].survey([(url("a"),)]))
+    assert not share(network, "a")

@@ -2,6 +2,9 @@
 
 A request carries the sender's status and the response the receiver's. Decisions rest only on responses,
 because any process can call, but only one can respond at a member's address.
+
+While all members are healthy and only their logs grow, there is nothing to decide, but each member still
+learns what the others have promised. One request between two members serves both for that.
 """
 
 import asyncio
@@ -21,6 +24,7 @@ from kvorum.member.self_repair.status import (
     Admitted,
     JoinRequest,
     PeerStatus,
+    Promise,
 )
 from kvorum.member.start.joining import JoinError, fetch_cluster
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
@@ -30,7 +34,7 @@ Urls = tuple[str, ...]
 
 _MAX_CALLERS: Final = 32
 _IDLE_SURVEYS: Final = 10
-"""An idle, healthy cluster makes one in so many surveys. A member whose status changes calls at once."""
+"""A healthy cluster makes one in so many surveys. A member whose status changes calls at once."""
 IDLE_CONNECTION_TIMEOUTS: Final = 1.5 * _IDLE_SURVEYS
 """Election timeouts for which an unused connection is kept, so that a survey needs no TLS handshake."""
 _MAX_TEXT: Final = 500
@@ -113,6 +117,10 @@ class StatusExchange:
         self._healthy_as: PeerStatus | None = None
         """This member's status at the last survey, if all was healthy and no peer has changed since."""
         self._skipped = 0
+        self._told: dict[str, Promise] = {}
+        """By address, this member's last promise that a peer has received."""
+        self._will_call: Final[set[str]] = set()
+        """The addresses of the peers that have made the request for both since the last check."""
         self.aliases: Final[list[str]] = []
         """The URLs at which this process has reached itself, although its flags spell them differently."""
         self.waiting: Final[dict[int, WaitingPeer]] = {}
@@ -126,16 +134,24 @@ class StatusExchange:
                 sender = PeerStatus.decode(request.body)
             except ValueError as error:
                 return error_response(400, str(error))
-            own = own.changed(has_removed_asker=self._is_removed(sender.member_id))
+            if self._is_removed(sender.member_id):
+                own = own.changed(has_removed_asker=True)
             if sender.joins_as != own.joins_as:
-                if sender.state != BLANK and _may_list(sender, own):
-                    self._note_caller(sender.peer_urls)
-                self._note(sender)
-                if self._healthy_as and all(
-                    peer.changed(address="") != sender for peer in self.last.statuses
-                ):
-                    self._healthy_as = None
+                self._called_by(sender, own)
         return HttpResponse(200, own.encode(), (APPLICATION_JSON,))
+
+    def _called_by(self, sender: PeerStatus, own: PeerStatus) -> None:
+        if sender.state != BLANK and _may_list(sender, own):
+            self._note_caller(sender.peer_urls)
+        known = next(filter(sender.continues, self.last.statuses), None) if self._healthy_as else None
+        if known is None:
+            self._healthy_as = None
+            self._note(sender)
+            return
+        self._note(sender.changed(address=known.address))  # this very process has responded there
+        self._told[known.address] = own.promise
+        if sender.member_id < own.member_id:  # otherwise each could wait for the other's request
+            self._will_call.add(known.address)
 
     def refuse_raft(self, request: HttpRequest) -> HttpResponse:
         """Answer any other request while Raft does not run. Its sender shows that a cluster exists."""
@@ -158,19 +174,33 @@ class StatusExchange:
                 del self.waiting[next(iter(self.waiting))]
         self._heard(peer)
 
-    def skip_survey(self, own: PeerStatus) -> bool:
-        """Return whether the last responses serve for one more survey, and if so, count it."""
-        if self._skipped + 1 >= _IDLE_SURVEYS or own != self._healthy_as:
+    async def share_promises(self, own: PeerStatus) -> bool:
+        """Replace a survey while only the logs grow. Returns False if a survey is needed."""
+        healthy, due = self._healthy_as, []
+        if healthy is None or self._skipped + 1 >= _IDLE_SURVEYS or not own.continues(healthy):
             return False
+        for peer in self.last.statuses:
+            if peer.marks[-1:] != own.marks[-1:]:  # longer logs could then show a conflict
+                return False
+            if self._told.get(peer.address) != own.promise and peer.address not in self._will_call:
+                due.append(peer)
         self._skipped += 1
-        return True
+        self._will_call.clear()
+        results = await asyncio.gather(*(self.ask([peer.address]) for peer in due)) if due else []
+        for peer, result in zip(due, results, strict=True):
+            self._told[peer.address] = own.promise
+            if isinstance(result, str) or not result.continues(peer):
+                self._healthy_as = None
+        return self._healthy_as is not None
 
     async def survey(self, known: Sequence[Urls]) -> Responses:
         """Ask the known addresses and the callers. Without a leader, also ask the members that they list."""
         own, called_from = self.own(), list(self._callers)
-        if self.skip_survey(own):
+        self._skipped = (self._skipped + 1) % _IDLE_SURVEYS if own == self._healthy_as else 0
+        if self._skipped:
             return self.last
-        self._healthy_as, self._skipped, others = own, 0, called_from.copy()
+        self._healthy_as, others = own, called_from.copy()
+        self._will_call.clear()
         if not own.leader:
             known = [*known, *_addresses_in(self.last.statuses)]
             others += _addresses_in(caller for caller in self.last.callers if caller_counts(own, caller))
@@ -183,6 +213,7 @@ class StatusExchange:
         for urls in (own.peer_urls, own.entry.peer_urls if own.entry else ()):  # it need not reach itself
             silent.pop(tuple(sorted(urls)), None)
         self.last = Responses(peers, silent, callers)
+        self._told = {peer.address: own.promise for peer in peers}
         if not _is_healthy(own, self.last):
             self._healthy_as = None
         return self.last

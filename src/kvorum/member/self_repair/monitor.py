@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final, final
 
 from kvorum.cluster import request_ids
@@ -86,8 +87,7 @@ class Monitor:
         self._seen: Final = seen
         self._saved = records.history(), records.peers()
         self._saved_at = -math.inf
-        self.is_saved = False
-        """Whether the last ``check_directory`` has worked, and has left nothing to save."""
+        self._has_failed = False
         self._wal_folder: Final = str(config.wal_path)
         self._tracker: HistoryTracker | None = None
 
@@ -127,8 +127,8 @@ class Monitor:
             is_removed=cluster.is_removed(cluster.local_id),
             stays_learner=not self.wants_vote,
             leader=node.position.leader,
-            members=tuple(one for one in cluster.listed() if one.id not in at_start.returning),
-            connected=tuple(one.id for one in cluster.others() if is_connected(one.id) is not None),
+            members=tuple([one for one in cluster.listed() if one.id not in at_start.returning]),
+            connected=tuple([one.id for one in cluster.others() if is_connected(one.id) is not None]),
             returning={**at_start.returning, **cluster.returning},
         )
 
@@ -158,17 +158,23 @@ class Monitor:
             if peer.is_current and (peer.leader, peer.term) == (own.leader, own.term):
                 self._history.learn(peer)
 
-    def _finds_log(self) -> bool:
-        try:
-            return segments.exists(self._wal_folder, self._records.disk)
-        except OSError:  # the full check reports it
-            return False
+    def _is_save_due(self) -> bool:
+        seconds = _SAVE_CHECKS * self.node.options.election_seconds
+        return self.node.timers.time() >= self._saved_at + seconds or self._lags_snapshot()
 
-    async def finds_log(self, beside_loop: BesideLoop) -> bool:
-        """Return whether the log's folder still has a log. If not, ``check_directory`` tells why."""
-        found: list[bool] = []
-        await beside_loop(lambda: found.append(self._finds_log()))
-        return found[0]
+    async def check_log(self, beside_loop: BesideLoop) -> None:
+        """Do what ``check_directory`` does, if only positions have changed and no decision follows."""
+        has_log = False
+
+        def check() -> None:
+            nonlocal has_log
+            with suppress(OSError):  # the full check reports it
+                has_log = segments.exists(self._wal_folder, self._records.disk)
+
+        if not (self._has_failed or self._is_save_due()):
+            await beside_loop(check)
+        if not has_log:
+            await self.check_directory(beside_loop)
 
     async def check_directory(self, beside_loop: BesideLoop) -> Directory:
         """Return whether the data directory is still the member's own, and if so, save the records there."""
@@ -179,17 +185,14 @@ class Monitor:
         durable = history.history
         peers = [member.peer_urls for member in cluster.others()], dict(self._seen)
         now, (old_history, old_peers) = node.timers.time(), self._saved
-        is_due = now >= self._saved_at + _SAVE_CHECKS * node.options.election_seconds
+        is_due = self._is_save_due()
         is_due |= (durable.marks, peers[0]) != (old_history.history.marks, old_peers[0])
-        is_due |= self._lags_snapshot()
-        has_log, is_replaced, self.is_saved = True, False, False
+        has_log, is_replaced = True, False
 
         def check() -> None:
             nonlocal has_log, is_replaced
             # Asked twice, so that a directory which leaves or returns meanwhile does not count as deleted.
             is_replaced = records.is_replaced()
-            if not (is_replaced or is_due) and self._finds_log():
-                return
             has_log = is_replaced or records.has_log
             is_replaced = is_replaced or records.is_replaced()
             if has_log and is_due and not is_replaced:
@@ -203,9 +206,10 @@ class Monitor:
             await beside_loop(check)
         except OSError as error:
             node.problems.report("peers-file", error)
+            self._has_failed = True
         else:
             node.problems.clear("peers-file")
-            self.is_saved = self._saved == (history, peers)
+            self._has_failed = False
         if is_replaced:
             return Directory.CHANGED
         if not has_log and cluster.others() and not node.damage.cause:

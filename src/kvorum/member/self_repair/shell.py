@@ -230,7 +230,7 @@ class SelfRepair:
     async def _run(self) -> None:
         while True:
             try:
-                if not await self._is_unchanged():
+                if not await self._stays_settled():
                     await self._check()
             except Exception as error:  # otherwise the loop would end for good, unnoticed
                 self._settled = None
@@ -245,17 +245,18 @@ class SelfRepair:
             else:
                 await self._pause(_WAITING_PAUSE)
 
-    async def _is_unchanged(self) -> bool:
-        """Return whether a check would observe the same as the last one, which has found nothing to do."""
+    async def _stays_settled(self) -> bool:
+        """Return whether only the logs have grown since the last decision, which was to do nothing."""
         seen, monitor = self._settled, self._running
-        if seen is None or not monitor.is_saved or seen.peers != self.exchange.last.statuses:
+        if seen is None or seen.peers != self.exchange.last.statuses:
             return False
         if seen.own.returning and self._config.auto_remove_after.seconds:  # each check asks removed members
             return False
         own = self.status()
-        if own != seen.own or self._has_lost_entries() or not self.exchange.skip_survey(own):
+        if not own.continues(seen.own) or not await self.exchange.share_promises(own):
             return False
-        return await monitor.finds_log(self._host.beside_loop)
+        await monitor.check_log(self._host.beside_loop)
+        return not (monitor.node.damage.cause or self._has_lost_entries())
 
     async def wait_for_promotion(self) -> None:
         """Wait a moment until a new member votes, because a learner refuses most requests of clients."""

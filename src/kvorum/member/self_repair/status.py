@@ -222,6 +222,13 @@ class PeerStatus:
         assert len(copy.__dict__) == len(self.__dict__), "only fields change"
         return copy
 
+    def continues(self, earlier: "PeerStatus") -> bool:
+        """Return whether it is the same process in the same state, except that the logs may have grown."""
+        if self.last_index < earlier.last_index or self.promise < earlier.promise:
+            return False
+        moved = {"last_index": self.last_index, "promise": self.promise, "seen": self.seen}
+        return self.__dict__ == {**earlier.__dict__, **moved, "address": self.address}
+
     def is_at(self, entry: MemberInfo | None) -> bool:
         """Return whether the process has an address of an entry in a member list."""
         return entry is not None and not {self.address, *self.peer_urls}.isdisjoint(entry.peer_urls)

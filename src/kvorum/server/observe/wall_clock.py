@@ -106,6 +106,11 @@ class WallClock:
         steady_ms = max(1, wall_ms + min(0, self._trusted - offset))
         return ClockReading(now, earliest_ms, latest_ms, steady_ms, offset, lowest, highest)
 
+    def may_have_stepped(self, since: ClockReading) -> bool:
+        """Return whether a reading could now have other offsets than an earlier one. This costs less."""
+        offset = 1000 * (self._wall() - self._monotonic())
+        return since.lowest != since.highest or abs(offset - since.offset) > limits.CLOCK_TOLERANCE_MS
+
     def _read_both(self) -> tuple[float, int]:
         """Return the closest of several pairs, because a pause between the two calls looks like a step."""
         samples = [(self._monotonic(), self._wall(), self._monotonic()) for _ in range(3)]
