@@ -84,6 +84,29 @@ def test_a_backlog_gives_whole_requests_and_stays_within_its_pool():
     assert backlog.take(3, 1 << 20) is None, "an upload that was planned before the drop would have a hole"
 
 
+@pytest.mark.parametrize("count", [2, 33, 70])
+def test_a_backlog_has_each_lone_entry_at_once(count):
+    batches = [AppliedBatch([Entry(0, n, 0, b"request %d" % n)], n, n + 1, n) for n in range(1, count + 1)]
+    newest = Position(count + 1, count, state(count).mark)
+
+    def filled(pool):
+        backlog = Backlog(pool)
+        for batch in batches:
+            backlog.add(batch, batch.revision, batch.time_ms)
+        return backlog
+
+    pieces, end = filled(Pool()).take(0, 1 << 20)
+    assert (list(batches_in(b"".join(pieces))), end) == (batches, newest)
+    assert filled(Pool()).newest == newest
+    assert filled(Pool()).has(newest.mark)
+    assert filled(Pool()).before_newest() == count - 1
+    with filled(Pool()).recording() as states:
+        assert states == [(count, newest)]
+    filled(released := Pool()).release(count)
+    Backlog(only_last := Pool()).add(batches[-1], 0, 0)
+    assert released.used == only_last.used
+
+
 def test_the_log_of_a_restarted_member_is_uploaded_from_the_end_of_the_archive():
     pool = Pool()
     backlog = Backlog(pool)

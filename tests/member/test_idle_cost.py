@@ -79,10 +79,9 @@ def test_the_jobs_of_an_idle_member_do_little(tmp_path):
     with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(selector)) as runner:
         runner.get_loop().time = lambda: selector.now
         counts = runner.run(count_idle_work(tmp_path, selector))
-    print(counts["wake-ups"] / 20, counts["calls in threads"] / 20, counts[threading.Thread.start.__code__])
     assert counts.pop("wake-ups") <= 13 * SECONDS, "ten of them are Raft's ticks"
     assert counts.pop("calls in threads") <= 3 * SECONDS
+    assert counts[asyncio.BaseEventLoop.call_at.__code__] <= 25 * SECONDS
     assert counts[threading.Thread.start.__code__] <= 8, "at most one for each job"
     calls = Counter({code: n for code, n in counts.items() if any(f in code.co_filename for f in FOLDERS)})
-    print(calls.total() / 20, [(c.co_qualname, n) for c, n in calls.most_common(12)])
     assert calls.total() <= 250 * SECONDS, calls.most_common(20)

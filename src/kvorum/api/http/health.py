@@ -104,14 +104,13 @@ class HealthHandlers:
         query = request.query()
         serializable = query.get("serializable", [""])[0] == "true"
         reason = await self.find_fault(set(query.get("exclude", ())), serializable=serializable)
-        healthy = "false" if reason else "true"
-        text = json.dumps({"health": healthy, "reason": reason}, separators=(",", ":"), ensure_ascii=False)
-        if reason:
-            self.failures += 1
-            self._logger.warn("/health error", output=text, status_code=503)
-            return error_response(503, text)
-        self.successes += 1
-        return HttpResponse(200, text.encode(), (TEXT_PLAIN,))
+        if not reason:
+            self.successes += 1
+            return HttpResponse(200, b'{"health":"true","reason":""}', (TEXT_PLAIN,))
+        text = json.dumps({"health": "false", "reason": reason}, separators=(",", ":"), ensure_ascii=False)
+        self.failures += 1
+        self._logger.warn("/health error", output=text, status_code=503)
+        return error_response(503, text)
 
     async def find_fault(self, excluded: set[str], *, serializable: bool) -> str:
         """Return what is wrong, in etcd's words, or an empty text."""
