@@ -131,7 +131,9 @@ class Archiver:
         self._tasks: Final[dict[asyncio.Task[None], None]] = {}
         self._is_running = self._is_asleep = self._is_noting_lag = False
         self._failures_total = self._bytes_total = self._enough_bytes = 0
-        self._rests_until = self._decided_at = 0.0
+        self._rests_until = self._decided_at = self._next_watch = 0.0
+        self._watch_seconds: Final = _TICK * options.schedule.max_lag_seconds - node.options.heartbeat_seconds
+        """Raft's first tick after this pause is still within ``_TICK``."""
         self._checked = self._created
         self._decided_on: tuple[object, ...] = ()
         self._backlog.last = raft.first_index - 1
@@ -253,13 +255,14 @@ class Archiver:
                 self._check()
             finally:
                 has_time = self._rests_until >= timers.time() + _SLEEP * lag
-                self._is_asleep = has_time and self._node.options.heartbeat_seconds <= _TICK * lag
+                self._is_asleep = has_time and self._watch_seconds >= 0
                 share = _SLEEP if self._is_asleep else _TICK
                 timers.call_later(until_next_period(timers, share * lag), self._tick)
 
     def _on_raft_tick(self, now: float) -> None:
         """Notice what cannot wait for the end of a sleep. The member is awake for Raft anyway."""
-        if self._is_asleep and self._is_running:
+        if now >= self._next_watch and self._is_asleep and self._is_running:
+            self._next_watch = now + self._watch_seconds
             is_due = now >= self._rests_until or self._node.memory.archive.used >= self._enough_bytes
             has_other_leader = self._node.position.leader != self._decided_on[0]
             if is_due or has_other_leader or self._clock.may_have_stepped(self._checked):

@@ -77,7 +77,8 @@ class QuotaCompactor:
         self._survey: asyncio.Task[None] | None = None
         self._next_survey = -math.inf
         self._surveyed_share = 0.0
-        self._had_alarm = self._is_in_reach = False
+        self._had_alarm = False
+        self._is_in_reach = True
         node.background_jobs.precedence.can_writes_wait = lambda: node.quota.delay is not None
 
     def start(self) -> None:
@@ -121,7 +122,8 @@ class QuotaCompactor:
 
     async def _check(self) -> None:
         node, store, quota = self._node, self._node.store, self._quota_bytes
-        await self._wait_for_turn()
+        if self._is_in_reach or store.must_wait():
+            await self._wait_for_turn()
         used, needed = store.backend.quota_used_bytes, self._waiting.needed_bytes
         has_alarm = self._note_alarm(used)
         self._is_in_reach = used + _REACH_BYTES >= quota * _MEASURE_SHARE
