@@ -284,7 +284,7 @@ class Archiver:
     def _inputs(self) -> tuple[object, ...]:
         """Return what ends the planner's rest when it changes."""
         node, waiting_since, step = self._node, self._backlog.waiting_since, self.own_times.unrecorded
-        return node.position.leader, node.store.conf_state, node.v2.replaced_at, waiting_since, step
+        return node.position.leader, tuple(node.cluster.members), node.v2.replaced_at, waiting_since, step
 
     def _situation(self) -> Situation:
         node, backlog, pool = self._node, self._backlog, self._node.memory.archive

@@ -8,6 +8,8 @@ from weakref import WeakKeyDictionary
 
 _EARLY_SECONDS: Final = 0.002
 """The loop rounds times to milliseconds, so a timer may fire this much before its time."""
+_EXACT_SECONDS: Final = 1e-6
+"""A smaller difference comes from the rounding of floats."""
 _SHIFT_SHARE: Final = 0.1
 """A period is shortened by at most this share, because some jobs measure time by counting their checks."""
 
@@ -35,7 +37,7 @@ def until_next_period(timers: Timers, seconds: float) -> float:
     now = timers.time()
     elapsed = now - _origins.setdefault(timers, now)
     late = (elapsed + _EARLY_SECONDS) % (seconds if seconds % 1 else 1.0) - _EARLY_SECONDS
-    return seconds - min(late, _SHIFT_SHARE * seconds)
+    return seconds - min(late, _SHIFT_SHARE * seconds) if abs(late) > _EXACT_SECONDS else seconds
 
 
 def next_period(seconds: float, timers: Timers | None = None) -> asyncio.Future[None]:
