@@ -35,6 +35,7 @@ class PeerCallbacks:
         self.applies_v2: Callable[[int], bool | None] = lambda _member_id: True
         """Returns whether a member has the v2 store, or None if it has not connected yet."""
         self._is_restoring: Final = is_restoring
+        self._gate: Final = gate
         self._ignored: Final = gate.ignored
 
     def receive(self, message: Message, is_alone: bool = False) -> None:
