@@ -30,10 +30,10 @@ from kvorum.sim.faults.memory import Memory, is_injected
 from kvorum.sim.operator.plain_start import find_cluster
 from kvorum.sim.parts import (
     DISK_ERRORS,
-    BackgroundThread,
     ObservedNode,
     ObservedSender,
     SimulatedFiles,
+    SimulatedThread,
     silent_log,
 )
 from kvorum.sim.peers import MemberPeers, MessagePeers, StreamPeers
@@ -83,7 +83,7 @@ class Running:
     peers: MemberPeers
     databases: list[Store]
     """All databases that the member has opened."""
-    background: BackgroundThread
+    background: SimulatedThread
     services: SimulatedApi
     failed: asyncio.Future[BaseException] = field(default_factory=asyncio.Future)
     """Gets the error after which the member cannot continue."""
@@ -324,7 +324,7 @@ class SimulatedMember:
         writer = SimulatedWriter(
             wal, self.machine, process, lambda written: cluster.raft_checker.durable(self, written)
         )
-        background = BackgroundThread(self.machine, process, self.fail)
+        background = SimulatedThread(self.machine, process, self.fail)
         ids = ObservedIds(cluster.dice.getrandbits(63), cluster.oracle.assign_id)
         host = Host(
             timers=process,

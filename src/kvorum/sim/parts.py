@@ -152,7 +152,7 @@ class ObservedSender:
 
 
 @final
-class BackgroundThread:
+class SimulatedThread:
     """The member's background thread, which runs one job after another (``BackgroundThread``)."""
 
     def __init__(
