@@ -56,6 +56,7 @@ class MemberInterceptors:
             requests=requests,
             timeline=node.ready.timeline,
             proposals=node.proposer.proposals,
+            reads=node.reader.linearizable,
             position=node.position,
             timers=node.timers,
             log=log,

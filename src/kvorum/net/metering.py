@@ -50,11 +50,6 @@ class LoadSampler:
         self._last_count = 0
         self._random: Final = Random(0)
 
-    @property
-    def is_sampling(self) -> bool:
-        """Whether there are too many items to choose all of them."""
-        return max(self._count, self._last_count) >= 2 * _SAMPLES_PER_SECOND
-
     def weight(self) -> int:
         """Return the weight of the next item."""
         if self.skipped > 0:

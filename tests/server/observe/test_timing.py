@@ -1,12 +1,16 @@
 """The steps of a slow request, and the table of revisions' times with its file."""
 
 import os
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from kvorum.server.observe import steps
 from kvorum.server.observe.revision_times import COMPACTED_ROWS, RevisionTimes, TimeRow, TimesFile
 from kvorum.server.observe.timeline import Timeline
+from tests.support.client import Client
+from tests.support.inside import running_inside
+from tests.support.waiting import wait_until
 
 
 def table(rows, most_rows=100_000):
@@ -31,6 +35,20 @@ def test_the_steps_of_a_write(marks, expected):
     for mark in [(0, 4, 4, 4), *marks]:
         timeline.mark(*mark)
     assert steps.seconds_of(steps.of_write(timeline, 0, 1, 10, 5)) == expected
+
+
+def test_a_pause_between_two_heartbeats_of_a_quiet_member_is_noticed_while_a_call_waits(tmp_path):
+    flags = ["--strict-reconfig-check=false", "--heartbeat-interval=10000", "--election-timeout=50000"]
+    with ThreadPoolExecutor() as threads, running_inside(tmp_path, flags) as inside:
+        with Client(inside.endpoint) as client:
+            client.member_add("http://127.0.0.1:1")
+        with Client(inside.endpoint) as client:
+            entries = inside.node.ready._raft.unapplied_entries
+            threads.submit(client.put, b"waits for a majority", b"")
+            wait_until(lambda: any(b"waits" in one.data for one in inside.call(entries)), "the entry")
+            inside.skip(1)
+            stalls = inside.call(lambda: list(inside.node.ready.timeline.stalls.periods))
+    assert any(end - start > 0.97 for start, end in stalls)
 
 
 def test_a_busy_loop_is_not_the_disk_and_a_held_database_is():

@@ -4,8 +4,8 @@ A fast call costs nothing here, not even a reading of the clock: a timer moves `
 calls that began before that time, or whose response has to wait for the client, are seen. The log line has
 the form of etcd's traces. Source: etcd ``pkg/traceutil``, ``etcdserver/v3_server.go``.
 
-A quiet member uses Raft's tick as that timer. A faster timer of its own runs only under load, where fewer
-calls must be seen, and for a while after any delay, so that the steps of further slow calls are precise.
+That timer also shows when the event loop was late. It runs only while calls are in progress, and for a while
+after any delay. An idle member uses Raft's tick instead.
 """
 
 import time
@@ -35,6 +35,7 @@ from kvorum.server.observe.steps import APPLY, CONSENSUS, QUEUE, SENDING, STEPS
 from kvorum.server.observe.timeline import Timeline
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Proposals
+from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.state.apply.operations import RangeOp, TxnOp
 from kvorum.telemetry.logging import Logger
 
@@ -49,13 +50,13 @@ _OPERATIONS: Final = {
 }
 """The methods that have steps, with their names in the log. Others, such as Lock, may wait on purpose."""
 _TICK_SECONDS: Final = 0.025
-"""Longest time between two ticks of the faster timer. The end of sending is found with this precision."""
+"""Longest time between two ticks. The end of sending is found with this precision."""
 _LEAST_PERIOD_SECONDS: Final = 0.01
 """Shortest time between two ticks. With a threshold that would need a shorter one, each call is timed."""
 _LATE_SECONDS: Final = 0.01
 """A timer that is later than this shows that the event loop was busy."""
 _PRECISE_SECONDS: Final = 10.0
-"""How long the faster timer runs after a delay."""
+"""How long the timer runs after a delay."""
 _UNREAD_OF_CONNECTION: Final = 4
 
 
@@ -79,6 +80,7 @@ class SlowCalls(Interceptor):
         requests: KvRequests,
         timeline: Timeline,
         proposals: Proposals,
+        reads: LinearizableReads,
         position: MemberPosition,
         timers: Timers,
         log: Logger,
@@ -89,6 +91,7 @@ class SlowCalls(Interceptor):
         self._meter: Final = meter
         self._timeline: Final = timeline
         self._proposals: Final = proposals
+        self._reads: Final = reads
         self._position: Final = position
         self._timers: Final = timers
         self._callers: Final = callers
@@ -117,7 +120,7 @@ class SlowCalls(Interceptor):
 
     def start(self) -> None:
         """Begin to look for slow calls."""
-        self._position.when_ticked.append(self._follow_raft)
+        self._position.when_ticked.append(self._check_without_timer)
         self.move()
 
     def stop(self) -> None:
@@ -133,33 +136,28 @@ class SlowCalls(Interceptor):
         before = now - self._threshold_seconds + period
         self._meter.slow_before = before if period >= _LEAST_PERIOD_SECONDS else inf
 
-    def _follow_raft(self, now: float) -> None:
+    def _check_without_timer(self, now: float) -> None:
         if not self._has_timer:
-            self._note_stall(now)
-            self._due = now + self._heartbeat_seconds
-            self._move(now)
-            self._start_timer_if_needed(now)
+            self._set_timer(now, self._needs_timer(now))
 
     def _needs_timer(self, now: float) -> bool:
-        was_delayed = now - self._timeline.delayed_at < _PRECISE_SECONDS
-        return not self._stopped and (was_delayed or bool(self._unread) or self._meter.requests.is_sampling)
+        return now - self._timeline.delayed_at < _PRECISE_SECONDS or bool(self._unread)
 
-    def _start_timer_if_needed(self, now: float) -> None:
-        if not self._has_timer and self._needs_timer(now):
-            self._tick()
+    def _set_timer(self, now: float, is_needed: bool) -> None:
+        """Note whether the last tick was late, and choose between the timer and Raft for the next one."""
+        self._note_stall(now)
+        self._has_timer, seconds, period = is_needed, self._heartbeat_seconds, self._period_seconds
+        if is_needed:
+            seconds = period if _LEAST_PERIOD_SECONDS <= period < _TICK_SECONDS else _TICK_SECONDS
+            self._timers.call_later(seconds, self._tick)
+        self._due = now + seconds
+        self._move(now)
 
     def _tick(self) -> None:
         """Notice slow calls, a late event loop, and responses that have left."""
-        now, period = self._timers.time(), self._period_seconds
-        self._note_stall(now)
-        self._has_timer = self._needs_timer(now)
-        self._move(now)
-        if not self._has_timer:
-            self._due = now + self._heartbeat_seconds
-            return
-        seconds = period if _LEAST_PERIOD_SECONDS <= period < _TICK_SECONDS else _TICK_SECONDS
-        self._timers.call_later(seconds, self._tick)
-        self._due = now + seconds
+        now = self._timers.time()
+        has_calls = self._proposals.has_unanswered or self._reads.pool.used > 0
+        self._set_timer(now, not self._stopped and (has_calls or self._needs_timer(now)))
         if self._unread:
             sent = [one for one in self._unread if one.call.outgoing is None]
             self._unread = [one for one in self._unread if one.call.outgoing is not None]
@@ -167,6 +165,12 @@ class SlowCalls(Interceptor):
                 described.steps[SENDING] += now - answered
                 if self._admits(now - call.started, now):
                     self._keep(described)
+
+    def begin(self, call: CallRecord, message: bytes) -> bool:
+        """Start the timer. The sample has each call of a quiet member, and enough of a busy one's."""
+        if not self._has_timer:
+            self._set_timer(self._timers.time(), True)
+        return True
 
     def end(self, call: CallRecord) -> None:
         """Keep a call if it was slow, or follow its response. A long poll waits on purpose."""
@@ -178,7 +182,7 @@ class SlowCalls(Interceptor):
         assert isinstance(call, UnaryCall)
         if call.outgoing is not None and call.code == OK and self._can_follow(call):
             self._unread.append(_Unread(call, self._describe_v3(call, now), now))
-            self._start_timer_if_needed(now)
+            self._check_without_timer(now)
         elif self._admits(now - call.started, now):
             self._keep(self._describe_v3(call, now))
 
