@@ -266,9 +266,11 @@ class Archiver:
             is_due = now >= self._rests_until or self._node.memory.archive.used >= self._enough_bytes
             has_other_leader = self._node.position.leader != self._decided_on[0]
             if is_due or has_other_leader or self._clock.may_have_stepped(self._checked):
-                self._check()
+                self._node.timers.call_later(0, self._check)  # an error within Raft's tick stops the member
 
     def _check(self) -> None:
+        if not self._is_running:
+            return
         node, self._checked = self._node, self._read_clock()
         now = node.timers.time()
         is_due = now >= self._rests_until or node.memory.archive.used >= self._enough_bytes
