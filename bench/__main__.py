@@ -148,6 +148,8 @@ def main() -> int:
     )
     go_settings = (f"{name}={os.environ[name]}" for name in ("GOGC", "GOMEMLIMIT") if name in os.environ)
     conditions = f"rounds: {rounds}", *releases, *go_settings
+    if not servers.kernel_workers():
+        conditions += ("CPU times without the kernel's workers (not visible), which favours Kvorum",)
     about = report.about("bench", *conditions, build=COMPILED)
     file, began = OUT / f"{datetime.now(UTC):%Y%m%d-%H%M%S}.json", time.monotonic()
     samples: Samples = {}

@@ -62,9 +62,9 @@ class Sizes:
     keepalives: int = 100_000
     expiring: int = 2_000
     nodes: int = 10_000
-    slow_puts: int = 200
+    slow_puts: int = 100
     puts_before_crash: int = 36_000
-    connections: int = 3_000
+    connections: int = 1_000
     pods: int = 40_000
 
 

@@ -114,6 +114,10 @@ _CLUSTER: Final = (
     _cpu("cluster-get", "a get from three members, 16 clients", 0.5, go_load.get_cost),
     _rate("cluster-put-16", "puts to three members, 16 clients", None, cluster.put_through_first),
 )
+_PEAK: Final = (
+    _rate("peak-get", "gets from three members, 1,000 clients", None, go_load.peak_gets),
+    _rate("peak-put", "puts to three members, 1,000 clients", None, go_load.peak_puts),
+)
 _SLOW_DISKS: Final = (
     _rate("slow-put-1", "puts of one client, with 5 ms syncs", 1.0, go_load.put_one),
     _rate("slow-get", "gets beside writers, with 5 ms syncs", 3.0, go_load.get_beside_writers),
@@ -216,6 +220,7 @@ PARTS: Final = (
     Part("follower", _METHODS, methods.FOLLOWER, _THREE, isolates_rows=True),
     Part("v2", "The v2 API", v2.MANY, flags=v2.FLAGS, prepare=v2.write_key, is_v2=True),
     Part("cluster", "Three members", _CLUSTER, _THREE, prepare=_write_key),
+    Part("peak", "Three members", _PEAK, _THREE, prepare=_write_key, has_tls=True),
     Part("slow-disks", "Three members", _SLOW_DISKS, (5, 5, 5), prepare=_write_key),
     Part("slow-member", "Three members", _SLOW_MEMBER, (0, 0, 50)),
     Part("shares", "CPU time of each process", cluster.SHARES, _THREE, prepare=_write_key),
@@ -224,7 +229,7 @@ PARTS: Final = (
     Part(
         "recovery",
         _RECOVERY,
-        [recovery.START, recovery.CONNECT, recovery.RECONNECT],
+        [recovery.START, recovery.RECONNECT],
         _THREE,
         has_tls=True,
         has_rsa_keys=True,
@@ -251,21 +256,23 @@ BUILDS: Final = {row.name: part.build for part in PARTS for row in part.rows}
 
 HEADLINES: Final = (
     *("idle", "writes-20", "writes-200", "gets-200", "api-objects", "writes-20-latency"),
-    *("put-1024", "get-1024", "kill-leader", "start", "idle-resident", "api-memory"),
+    *("peak-put", "peak-get", "kill-leader", "start", "idle-resident", "api-memory"),
 )
 """The rows that decide a user's choice. They open the results, and the README's chart shows them."""
 
 _ROWS_BY_TOPIC: Final = {
-    "idle CPU time": "idle default-idle",
-    "CPU time of occasional writes": "writes-20 writes-200 default-writes-20 five-writes-20",
+    "idle CPU time": "idle",
+    "CPU time of occasional writes": "writes-20 writes-200 five-writes-20",
     "write latency": "writes-20-latency writes-200-latency",
     "Kubernetes requests": "api-objects kubernetes-deadlines node-leases",
     "resident memory": "idle-resident api-memory",
     "idle heap": "idle-heap",
-    "peak throughput": "put-1024 get-1024",
+    "peak throughput": "peak-put peak-get",
+    "p99 latency under saturation": "tls-put-p99",
+    "disk writes": "paced-bytes",
     "failover": "kill-leader",
     "start time": "start",
-    "TLS handshakes": "connect",
+    "TLS handshakes": "reconnect",
     "health probes": "probes-15",
     "gets": "gets-200 get-2kB",
     "concurrent writes": "put-delete txn-swap",

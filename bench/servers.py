@@ -1,5 +1,6 @@
 """The servers that are compared, their slow disks, and their CPU time."""
 
+import re
 import sys
 import time
 from collections.abc import Sequence
@@ -23,6 +24,8 @@ FOLDERS: Final = {INTERPRETED: ROOT / "src", COMPILED: ROOT / "dist" / "unpacked
 _MAIN: Final = "from {}.main import main; raise SystemExit(main())"
 _SYNCS: Final = "fdatasync,fsync,msync,pwritev2"
 """Kvorum calls ``pwritev2`` only for a write that includes its sync."""
+_KERNEL_WORKER: Final = re.compile(rb"\d+ \((kworker|jbd2)/.*\) \S 2 ")
+"""The start of ``/proc/PID/stat``. The parent of all kernel threads has the ID 2."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,13 +70,27 @@ def with_slow_syncs(program: Program, sync_ms: int) -> Program:
     return replace(program, command=(*strace, *program.command))
 
 
+def _own_seconds(pid: int) -> float:
+    return time.clock_gettime(~pid << 3 | 2)  # as Linux's clock_getcpuclockid
+
+
 def _cpu_seconds(process: psutil.Process) -> float:
     """Return the time of a process, of the children that it has waited for, and of its other descendants."""
     while True:
         ended, children = process.cpu_times(), process.children()
-        own = time.clock_gettime(~process.pid << 3 | 2)  # as Linux's clock_getcpuclockid
+        own = _own_seconds(process.pid)
         with suppress(psutil.NoSuchProcess, OSError):  # a child has just ended, and its parent has its time
             return own + ended.children_user + ended.children_system + sum(map(_cpu_seconds, children))
+
+
+def kernel_workers() -> dict[int, float]:
+    """Return the CPU seconds of each worker and journal thread of the kernel. A container sees none."""
+    found = {}
+    for pid in psutil.pids():
+        with suppress(OSError):  # it has ended
+            if _KERNEL_WORKER.match(Path(f"/proc/{pid}/stat").read_bytes()):
+                found[pid] = _own_seconds(pid)
+    return found
 
 
 class CpuTime:
@@ -86,3 +103,21 @@ class CpuTime:
         """Return the microseconds for each request: the sum of these processes, or of all."""
         used = sum(_cpu_seconds(psutil.Process(pid)) - self._before[pid] for pid in pids or self._before)
         return used / requests * 1e6
+
+
+class TurnTime:
+    """The CPU time of a server's turn: that of all its members, and that of the kernel's workers.
+
+    The workers run asynchronous syncs, whereas a blocking sync counts for its caller. A worker ends only
+    after minutes without work, so no time is lost with it.
+    """
+
+    def __init__(self, *pids: int) -> None:
+        self._workers: Final = kernel_workers()
+        self._members: Final = CpuTime(*pids)
+
+    def per_request(self, requests: int) -> float:
+        """Return the microseconds for each request."""
+        members = self._members.per_request(requests)
+        workers = sum(now - self._workers.get(pid, 0) for pid, now in kernel_workers().items())
+        return members + workers / requests * 1e6

@@ -13,6 +13,7 @@ import (
 )
 
 const (
+	kthreadd  = 2                     // the parent of all kernel threads
 	clockTick = 10 * time.Millisecond // the unit of /proc/PID/stat
 	// quietTime is longer than the interval at which the servers commit their databases.
 	quietTime = 110 * time.Millisecond
@@ -31,18 +32,39 @@ func cpuTime() (total time.Duration) {
 	return total
 }
 
+// ownTime returns the time of a process and its threads.
+func ownTime(pid int) (time.Duration, error) {
+	var now syscall.Timespec
+	clock := ^pid<<3 | 2 // as Linux's clock_getcpuclockid; it counts nanoseconds, not ticks
+	if _, _, err := syscall.Syscall(syscall.SYS_CLOCK_GETTIME, uintptr(clock), uintptr(unsafe.Pointer(&now)), 0); err != 0 {
+		return 0, err
+	}
+	return time.Duration(now.Nano()), nil
+}
+
+// kernelWorkers returns the time of each worker and journal thread of the kernel. See TurnTime in servers.py.
+func kernelWorkers() map[int]time.Duration {
+	found := map[int]time.Duration{}
+	for _, pid := range children(kthreadd) {
+		name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)) // empty if the thread has ended
+		kind, _, _ := strings.Cut(string(name), "/")
+		if used, err := ownTime(pid); err == nil && (kind == "kworker" || kind == "jbd2") {
+			found[pid] = used
+		}
+	}
+	return found
+}
+
 // treeTime adds up the time of a process, of the children that it has waited for, and of its other descendants.
 func treeTime(pid int) (time.Duration, error) {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, err
 	}
-	var now syscall.Timespec
-	clock := ^pid<<3 | 2 // as Linux's clock_getcpuclockid; it counts nanoseconds, not ticks
-	if _, _, err := syscall.Syscall(syscall.SYS_CLOCK_GETTIME, uintptr(clock), uintptr(unsafe.Pointer(&now)), 0); err != 0 {
+	total, err := ownTime(pid)
+	if err != nil {
 		return 0, err
 	}
-	total := time.Duration(now.Nano())
 	for _, ticks := range strings.Fields(string(stat[strings.LastIndex(string(stat), ")")+1:]))[13:15] {
 		total += time.Duration(must(strconv.Atoi(ticks))) * clockTick // cutime and cstime
 	}

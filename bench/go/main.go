@@ -140,21 +140,26 @@ func main() {
 	}
 	measure := prepare()
 	log.Print("the measurement begins") // a profiler can start here
-	report(measure, settledCPUTime())
+	settledCPUTime()
+	report(measure)
 	for input := bufio.NewScanner(os.Stdin); *turns && input.Scan(); {
 		if prepareAgain != nil {
 			prepareAgain()
 			settledCPUTime()
 		}
-		report(measure, cpuTime())
+		report(measure)
 	}
 }
 
-// report measures, and prints the result. before is the members' CPU time so far.
-func report(measure func() []time.Duration, before time.Duration) {
+// report measures, and prints the result.
+func report(measure func() []time.Duration) {
+	workers, before := kernelWorkers(), cpuTime()
 	started := time.Now()
 	took := measure()
 	seconds, used, n := time.Since(started).Seconds(), settledCPUTime()-before, len(took)
+	for pid, now := range kernelWorkers() {
+		used += now - workers[pid]
+	}
 	for _, method := range strings.Fields(*methods) {
 		_, isCalled := called.Load(method)
 		expect("the load calls "+method, isCalled, true)

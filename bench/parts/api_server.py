@@ -19,7 +19,7 @@ from tests.support.waiting import wait_until
 from bench.load.h2load import LoadError
 from bench.model import COST, Bench, Part, Row, Sample, one_of
 from bench.parts import footprint, kubernetes
-from bench.servers import ROOT, CpuTime
+from bench.servers import ROOT, TurnTime
 
 PROGRAM: Final = str(ROOT / "dist" / "kubernetes" / "bin" / "kube-apiserver")
 _CLIENTS: Final = 4
@@ -99,7 +99,7 @@ def _create(connect: Connect, objects: int) -> None:
 
 def _measure(bench: Bench) -> dict[str, Sample]:
     connect, before = bench.helper(partial(_serving, bench)), bench.revision()
-    used = CpuTime(*(member.pid for member in bench.cluster.members))
+    used = TurnTime(*(member.pid for member in bench.cluster.members))
     _create(connect, bench.sizes.objects)
     if bench.revision() < before + bench.sizes.objects:
         raise LoadError("the cluster has fewer revisions than the API server has created objects")

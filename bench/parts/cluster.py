@@ -20,7 +20,7 @@ from bench.load import messages
 from bench.load.h2load import Load
 from bench.model import COST, Bench, Row, Sample, one_of
 from bench.parts import checked, go_load
-from bench.servers import CpuTime
+from bench.servers import CpuTime, TurnTime
 
 
 def put_through_first(bench: Bench) -> Sample:
@@ -71,12 +71,13 @@ def _load(bench: Bench, divisor: int) -> Load:
 
 def _member_shares(bench: Bench) -> dict[str, Sample]:
     leader, follower, load = bench.member, bench.cluster.followers()[0], _load(bench, 3)
-    used = CpuTime(leader.pid, follower.pid)
+    used, kernel = CpuTime(leader.pid, follower.pid), TurnTime()
     checked.write(bench, load, messages.PUT_PATH, messages.put(0))
     bench.cluster.wait_level()
+    syncs = kernel.per_request(load.requests) / len(bench.cluster.members)
     shares = {
-        "leader-put": used.per_request(load.requests, leader.pid),
-        "follower-put": used.per_request(load.requests, follower.pid),
+        "leader-put": used.per_request(load.requests, leader.pid) + syncs,
+        "follower-put": used.per_request(load.requests, follower.pid) + syncs,
     }
     used = CpuTime(leader.pid)
     checked.read(bench, load, messages.get(0))

@@ -20,7 +20,7 @@ from bench.load import messages
 from bench.load.h2load import RUN_SECONDS, LoadError
 from bench.model import Bench, Sample
 from bench.parts import checked
-from bench.servers import ROOT, CpuTime
+from bench.servers import ROOT, TurnTime
 
 BENCHMARK: Final = str(ROOT / ".peers" / "benchmark-3.7")
 OWN_LOAD: Final = str(ROOT / ".peers" / "bench-load")
@@ -77,7 +77,7 @@ def _cost(connections: int, clients: int, load: str, divisor: int) -> Callable[[
 
     def measure(bench: Bench) -> Sample:
         members, total = bench.cluster.members, bench.sizes.many // divisor
-        used = CpuTime(*(member.pid for member in members))
+        used = TurnTime(*(member.pid for member in members))
         sample = _send(bench, command_for(bench, members, connections, clients, load), total)
         return replace(sample, value=used.per_request(total))
 
@@ -89,6 +89,19 @@ stm_cost_as_user: Final = _cost(10, 100, f"--user=app:app {_STM}", 10)
 txn_put_cost: Final = _cost(10, 100, _TXN_PUT, 6)
 put_cost: Final = _cost(100, 1000, _PUT, 3)
 get_cost: Final = _cost(16, 16, _GET, 6)
+
+
+def _peak(load: str) -> Callable[[Bench], Sample]:
+    """Measure the rate of 1,000 clients of all members. They share connections, to keep handshakes rare."""
+
+    def measure(bench: Bench) -> Sample:
+        return _send(bench, command_for(bench, bench.cluster.members, 12, 1000, load), bench.sizes.many // 3)
+
+    return measure
+
+
+peak_puts: Final = _peak(_PUT)
+peak_gets: Final = _peak(_GET)
 
 
 def put_many(bench: Bench) -> dict[str, Sample]:

@@ -13,14 +13,14 @@ from tests.support.ports import free_port
 from bench.load.h2load import LoadError
 from bench.model import COST, Bench, Row, Sample
 from bench.parts.methods import TARGET
-from bench.servers import CpuTime
+from bench.servers import TurnTime
 
 _CHANGES: Final = 30
 
 
 def _cost(bench: Bench, change: Callable[[], object], times: int = _CHANGES) -> Sample:
     """Repeat a change. Returns the milliseconds of CPU time that all members have used for each."""
-    used = CpuTime(*(member.pid for member in bench.cluster.members))
+    used = TurnTime(*(member.pid for member in bench.cluster.members))
     for _ in range(times):
         change()
     return Sample(used.per_request(times) / 1000)

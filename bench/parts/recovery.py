@@ -5,8 +5,6 @@ import re
 import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor, wait
-from dataclasses import replace
-from functools import partial
 from typing import Final
 
 import grpc
@@ -64,13 +62,13 @@ def _term(cluster: Cluster) -> int:
     return cluster.client(cluster.wait_leader()).status().raftTerm
 
 
-def _reconnect(bench: Bench, divisor: int = 1) -> Sample:
+def _reconnect(bench: Bench) -> Sample:
     """Connect many clients to the leader, beside puts to a follower. Only etcd may fail some requests.
 
     Both sides have a 2,048-bit RSA key, the default of kubeadm. The time includes the clients' side of the
     handshakes. Elections are counted by the Raft term.
     """
-    cluster, clients = bench.cluster, bench.sizes.connections // divisor
+    cluster, clients = bench.cluster, bench.sizes.connections
     command = go_load.command_for(bench, [cluster.wait_leader()], clients, clients, "range none")
     writer, term, failed = cluster.client(cluster.followers()[0]), _term(cluster), 0
 
@@ -105,16 +103,10 @@ CRASH_RESTART: Final = Row(
 )
 RECONNECT: Final = Row(
     "reconnect",
-    "Duration: 3,000 clients connect at once over mutual TLS",
+    "Duration: 1,000 clients connect at once over mutual TLS",
     COST,
     "s",
     1.0,
     _reconnect,
     (go_load.BENCHMARK,),
-)
-CONNECT: Final = replace(
-    RECONNECT,
-    name="connect",
-    title="Duration: 200 clients connect at once over mutual TLS",
-    measure=partial(_reconnect, divisor=15),
 )

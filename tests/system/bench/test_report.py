@@ -144,7 +144,7 @@ def test_rows_and_parts_have_names_of_their_own() -> None:
 
 
 def test_a_run_replaces_only_its_whole_rows(root):
-    put, get = ROWS["put-1024"], ROWS["get-1024"]
+    put, get = ROWS["peak-put"], ROWS["peak-get"]
     results.save([_line(put, 1, 2, 3), _line(get, 1, 2, 3)], ABOUT | {"commit": "earlier"}, root)
     before = (root / RESULTS).read_text().partition("## Runs")[0].splitlines()
     results.save([_line(put, 400, 200, 800), _line(get, 5, 6)], ABOUT, root)
@@ -167,7 +167,7 @@ def test_too_few_or_unfinished_rounds_are_not_recorded(root, rounds, finished):
 
 
 def test_the_readme_says_where_etcd_is_ahead_and_the_chart_has_the_headlines(root):
-    values = {"hash-kv": 200, "hash-database": 600, "start": 300, "put-1024": 50, "idle": 50}
+    values = {"hash-kv": 200, "hash-database": 600, "start": 300, "peak-put": 50, "idle": 50}
     results.save([_line(row, 100, 900, values.get(name, 100)) for name, row in ROWS.items()], ABOUT, root)
     readme = (root / "README.md").read_text()
     assert "**etcd is ahead** in hashes (6.00), start time (3.00) and peak throughput (2.00).\n" in readme
@@ -177,7 +177,7 @@ def test_the_readme_says_where_etcd_is_ahead_and_the_chart_has_the_headlines(roo
     drawn = ElementTree.parse(root / results.CHART).getroot()
     assert int(drawn.get("height")) < 500
     marks = dict(zip(HEADLINES, drawn.findall("{*}g"), strict=True))
-    three = [marks[name] for name in ("idle", "gets-200", "put-1024")]
+    three = [marks[name] for name in ("idle", "gets-200", "peak-put")]
     assert [mark.get("class") for mark in three] == ["Kvorum", "level", "etcd"]
     half, equal, double = (float(mark.find("{*}circle").get("cx")) for mark in three)
     assert drawn.find("*[@class='equal']").get("d").startswith(f"M{equal} ")
