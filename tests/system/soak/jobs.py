@@ -49,7 +49,7 @@ def soak_jobs(jobs, directory, say, *, quota=QUOTA_BYTES, seconds=0.0, voters=2)
         flags += ["--feature-gates=CompactHashCheck=true"]
     if "archive" in jobs:
         (directory / "archive").mkdir()
-        flags += [f"--archive-url=file://{directory}/archive", f"--archive-snapshot-interval={4 * interval}s"]
+        flags += [f"--archive-url=file://{directory}/archive", f"--archive-snapshot-interval={8 * interval}s"]
         flags += [f"--archive-retention={8 * interval}s"]
     with (
         forming(directory, [process.kvorum()] * voters, flags) as cluster,
