@@ -2,9 +2,11 @@
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from types import SimpleNamespace
+from functools import cache
+from tempfile import TemporaryDirectory
 from typing import Final, final
 
+import lmdb
 import pytest
 
 from kvorum.cluster.request_ids import RequestIdGenerator
@@ -32,6 +34,8 @@ from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.ready import GATHER_SECONDS, ReadyLoop, Written
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
+from kvorum.storage.mvcc.sync_record import SyncRecord, skip_sync
+from kvorum.storage.mvcc.syncs import Syncs
 from kvorum.storage.wal.memdisk import MemoryDisk
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.recovery import valid_snapshots
@@ -45,6 +49,14 @@ RECEIVED: Final = 50
 LAST: Final = 52
 
 
+@cache
+def empty_database():
+    """Return a database that all followers share, because none writes to it."""
+    with TemporaryDirectory() as folder:
+        env = lmdb.open(f"{folder}/db", subdir=False, lock=False)
+        return env, SyncRecord(f"{folder}/db", env.stat()["psize"], skip_sync)
+
+
 @final
 class Follower:
     """A follower's log and Ready loop. Every callback is kept in ``steps`` until the test runs it."""
@@ -55,7 +67,8 @@ class Follower:
         self.raft: Final = RawNode(RaftConfig(1, lambda n: 0), conf_state=VOTERS)
         self.wal: Final[Wal] = create(disk)
         self.position: Final = MemberPosition(1, self.raft, 0, 0.0)
-        self.commit: SimpleNamespace | None = None
+        self.database: Final = Syncs(self.time, OSError, lambda seconds: None)
+        self.database.use(*empty_database())
         self.busy = False
         self.now = self.sync_seconds = 0.0
         self.sent: Final[list[Message]] = []
@@ -63,7 +76,7 @@ class Follower:
             self.raft,
             self.wal,
             self,
-            self,
+            self.database,
             transport=self,
             in_background=lambda work, done: None,
             timers=self,
@@ -111,14 +124,6 @@ class Follower:
 
     def stalled_seconds(self) -> float:
         return 0.0
-
-    # the database, which commits only if a test sets ``commit``
-
-    def defer(self, wake: Callable[[], None]) -> None:
-        pass
-
-    def next_commit(self) -> SimpleNamespace | None:
-        return self.commit
 
     # the timers
 
@@ -335,7 +340,7 @@ def test_the_member_stops_before_it_syncs_a_database_that_is_ahead_of_the_log() 
     follower = Follower(MemoryDisk())
     follower.raft.step(MESSAGES[0])
     count_as_written(follower)
-    follower.commit = SimpleNamespace(index=2)
+    follower.database.index, follower.database.unsynced = 2, 1
     with pytest.raises(AssertionError, match="never ahead of the log"):
         follower.run()
 

@@ -40,17 +40,17 @@ def test_a_table_has_fixed_memory_keeps_all_counts_and_the_culprits():
     tracemalloc.start()
     try:
         for number in range(10 * LOAD_ROWS):
-            table.row((f"user{number}", "", f"host{number}", "Put", b"/%d/" % number)).requests += 1
-            table.row(("flooder", "", "host", "Put", b"/jobs/%d/" % number)).requests += 1
-            table.row(("steady", "", "host", "Put", b"/one/")).requests += 1
+            table.row((f"user{number}", "", f"host{number}", "Put", False, b"/%d/" % number)).requests += 1
+            table.row(("flooder", "", "host", "Put", False, b"/jobs/%d/" % number)).requests += 1
+            table.row(("steady", "", "host", "Put", False, b"/one/")).requests += 1
             assert len(table.rows) <= LOAD_ROWS
         assert tracemalloc.get_traced_memory()[1] < 2000 * LOAD_ROWS
     finally:
         tracemalloc.stop()
     table.shrink()
     assert sum(row.requests for row in table.rows.values()) == 30 * LOAD_ROWS
-    assert table.rows["steady", "", "host", "Put", b"/one/"].requests == 10 * LOAD_ROWS
-    assert table.rows["flooder", "", "host", "Put", b"/jobs/"].requests > 9.9 * LOAD_ROWS
+    assert table.rows["steady", "", "host", "Put", False, b"/one/"].requests == 10 * LOAD_ROWS
+    assert table.rows["flooder", "", "host", "Put", False, b"/jobs/"].requests > 9.9 * LOAD_ROWS
     assert table.rows[OTHERS].requests > 9 * LOAD_ROWS
 
 
