@@ -12,6 +12,7 @@ from google.protobuf.descriptor import Descriptor
 from h2.settings import SettingCodes
 
 from kvorum.api.json import to_json
+from kvorum.base.limits import STREAM_MEMORY_SHARE
 from kvorum.net.grpc.server import GrpcServer, UnaryCall
 from kvorum.proto import grpc_reflection_v1_pb2 as reflection
 from kvorum.proto import rpc_pb2 as pb
@@ -48,8 +49,9 @@ def clients() -> Iterator[ExitStack]:
         yield stack
 
 
-def wait_until_freed() -> None:
-    wait_until(lambda: tracemalloc.get_traced_memory()[0] < CLIENTS * LONG / 2, "little memory in use", 10)
+def wait_until_freed(allowed_bytes: float = 0) -> None:
+    most = allowed_bytes + CLIENTS * LONG / 2
+    wait_until(lambda: tracemalloc.get_traced_memory()[0] < most, "little memory in use", 10)
 
 
 def port_of(inside: Inside) -> int:
@@ -81,7 +83,7 @@ def test_a_websocket(inside: Inside, clients: ExitStack) -> None:
 
 
 def test_a_range_stream_between_two_chunks(inside: Inside, clients: ExitStack) -> None:
-    """The window ends shortly before the end of the first chunk."""
+    """The window ends shortly before the end of the first chunk. Further chunks may stay in memory."""
     with Client(inside.endpoint) as reader:
         window = reader.range_stream(b"k", b"l")[0].ByteSize() - 70_000
     request = prefixed(pb.RangeRequest(key=b"k", range_end=b"l").SerializeToString())
@@ -93,7 +95,7 @@ def test_a_range_stream_between_two_chunks(inside: Inside, clients: ExitStack) -
         left = window
         while left > 0:
             left -= len(client.socket.recv(65536))
-    wait_until_freed()
+    wait_until_freed(STREAM_MEMORY_SHARE * inside.node.memory.responses.limit)
 
 
 def test_a_call_whose_answer_waits(inside: Inside, clients: ExitStack) -> None:
