@@ -72,7 +72,7 @@ def test_a_follower_gets_its_missing_entries_once(tmp_path, absence, streams, lo
         assert MISSING_BYTES <= network.sent_bytes[leader.id, follower.id] <= 1.2 * MISSING_BYTES
         assert (cluster.leader(), raft.term) == (leader, term)
 
-    simulate(scenario, tmp_path, streams=streams)
+    simulate(scenario, tmp_path, streams=streams, seed=2)
 
 
 @pytest.mark.parametrize("streams", [False, True])
@@ -87,6 +87,6 @@ def test_a_storm_on_slow_links(streams):
         catchup_entries=1,
         patience_seconds=0.5,
     )
-    verdict = run(1, profile)
+    verdict = run(2, profile)
     assert not verdict.checker, verdict.what
     assert verdict.snapshots

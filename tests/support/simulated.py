@@ -20,7 +20,13 @@ _LONGEST_SECONDS: Final = 600.0
 
 
 def simulate(
-    scenario: Scenario, directory: Path, *, members: int = 3, streams: bool = False, **more: Any
+    scenario: Scenario,
+    directory: Path,
+    *,
+    members: int = 3,
+    streams: bool = False,
+    seed: int = 1,
+    **more: Any,
 ) -> None:
     """Run a scenario on a cluster that has a leader. With ``streams`` the members use the peer protocol.
 
@@ -29,7 +35,7 @@ def simulate(
     errors: list[BaseException] = []
     loop = SimulatedLoop(errors.append)
     profile = Profile(members=members, snapshot_count=1000, clock_drift=0.0, streams=streams, **more)
-    cluster = SimulatedCluster(profile, random.Random(1), str(directory), loop)
+    cluster = SimulatedCluster(profile, random.Random(seed), str(directory), loop)
 
     async def run() -> None:
         cluster.create()
