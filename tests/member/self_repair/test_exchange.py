@@ -2,19 +2,21 @@
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
 from kvorum.member.self_repair.exchange import StatusExchange
 from tests.member.self_repair.test_planner import runs, url
+from tests.member.test_idle_cost import Counting
 
 
 class Network:
     """Two members, whose requests reach each other at once."""
 
     def __init__(self):
-        self.requests, self.heard = 0, []
+        self.requests, self.heard, self.hanging = 0, [], set()
         self.statuses = {url("a"): runs("a", "a", joins_as=1), url("b"): runs("b", "a", joins_as=2)}
         self.exchanges = {address: self._exchange(address) for address in self.statuses}
 
@@ -25,6 +27,8 @@ class Network:
 
     async def post(self, address, _path, body, **_options):
         self.requests += 1
+        if address in self.hanging:
+            raise TimeoutError
         return self.exchanges[address].answer(SimpleNamespace(body=body))
 
     def requests_in(self, rounds):
@@ -71,3 +75,47 @@ def test_any_other_change_needs_a_survey_by_both(change):
     assert not share(network, "b")
     asyncio.run(network.exchanges[url("b")].survey([(url("a"),)]))
     assert not share(network, "a")
+
+
+def grow(network, name, index):
+    status = network.statuses[url(name)]
+    promise = status.promise._replace(committed=index)
+    network.statuses[url(name)] = replace(status, last_index=index, promise=promise)
+    return network.statuses[url(name)]
+
+
+@pytest.mark.parametrize("check_seconds", [0, 0.5])
+def test_a_lagging_member_tells_its_promise_within_an_election_timeout(check_seconds):
+    network, selector = Network(), Counting()
+    network.requests_in(2)
+    first, lagging = (network.exchanges[url(name)] for name in "ab")
+
+    async def seconds_until_told():
+        began, selector.is_skipping = selector.now, True
+        await first.share_promises(grow(network, "a", 1000))
+        own = grow(network, "b", 1000)
+        await asyncio.sleep(0.9)
+        await lagging.share_promises(own)
+        await asyncio.sleep(check_seconds)
+        await lagging.rest()
+        network.heard.clear()
+        await lagging.share_promises(own)
+        assert {one.address: one.committed for one in network.heard}[url("b")] == 1000
+        return selector.now - began
+
+    with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(selector)) as runner:
+        runner.get_loop().time = lambda: selector.now
+        assert runner.run(seconds_until_told()) == pytest.approx(max(1, 0.9 + check_seconds), abs=0.03)
+
+
+def test_a_check_waits_only_once_for_a_peer_that_hangs():
+    network = Network()
+    network.requests_in(2)
+    network.requests, network.hanging = 0, {url("b")}
+    grow(network, "a", 1000)
+    assert not share(network, "a")
+    survey = partial(network.exchanges[url("a")].survey, [(url("b"),)])
+    assert asyncio.run(survey()).silent == {(url("b"),): "no response in time"}
+    assert network.requests == 1
+    network.hanging.clear()
+    assert not asyncio.run(survey()).silent

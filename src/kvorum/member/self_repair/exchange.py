@@ -8,7 +8,7 @@ learns what the others have promised. One request between two members serves bot
 """
 
 import asyncio
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, final
 
@@ -28,6 +28,7 @@ from kvorum.member.self_repair.status import (
 )
 from kvorum.member.start.joining import JoinError, fetch_cluster
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
+from kvorum.runtime.timers import next_period
 
 Urls = tuple[str, ...]
 """The peer URLs of one member."""
@@ -37,6 +38,8 @@ _IDLE_SURVEYS: Final = 10
 """A healthy cluster makes one in so many surveys. A member whose status changes calls at once."""
 IDLE_CONNECTION_TIMEOUTS: Final = 1.5 * _IDLE_SURVEYS
 """Election timeouts for which an unused connection is kept, so that a survey needs no TLS handshake."""
+_OVERDUE_TIMEOUTS: Final = 1.02
+"""Election timeouts after a peer's request at which its next one is overdue. Timers and networks jitter."""
 _MAX_TEXT: Final = 500
 """The longest part of a refusal that is shown, because any server may have sent it."""
 
@@ -88,7 +91,7 @@ class StatusExchange:
     """This member's side of the exchange.
 
     Args:
-        timeout_seconds: the longest wait at one URL.
+        timeout_seconds: the election timeout, which is also the longest wait at one URL.
         own: returns this member's status.
         is_removed: returns whether this member's data says that a member was removed.
         heard: is called with each status of another process, at once.
@@ -119,8 +122,13 @@ class StatusExchange:
         self._skipped = 0
         self._told: dict[str, Promise] = {}
         """By address, this member's last promise that a peer has received."""
-        self._will_call: Final[set[str]] = set()
-        """The addresses of the peers that have made the request for both since the last check."""
+        self._will_call: Final[dict[str, asyncio.TimerHandle]] = {}
+        """By address, the peers that make the request for both, each with a timer for its next request."""
+        self._awaited: Final[set[str]] = set()
+        """The addresses that the last check has left out for that reason, until they call."""
+        self._resting: asyncio.Future[None] | None = None
+        self._just_failed: dict[str, str] = {}
+        """Why addresses gave ``share_promises`` no response. The survey must not wait for them again."""
         self.aliases: Final[list[str]] = []
         """The URLs at which this process has reached itself, although its flags spell them differently."""
         self.waiting: Final[dict[int, WaitingPeer]] = {}
@@ -151,7 +159,26 @@ class StatusExchange:
         self._note(sender.changed(address=known.address))  # this very process has responded there
         self._told[known.address] = own.promise
         if sender.member_id < own.member_id:  # otherwise each could wait for the other's request
-            self._will_call.add(known.address)
+            self._expect_call(known.address)
+
+    def _expect_call(self, address: str) -> None:
+        self._awaited.discard(address)
+        if (timer := self._will_call.get(address)) is not None:
+            timer.cancel()
+        seconds = _OVERDUE_TIMEOUTS * self._timeout_seconds
+        self._will_call[address] = asyncio.get_running_loop().call_later(seconds, self._overdue, address)
+
+    def _overdue(self, address: str) -> None:
+        del self._will_call[address]
+        if address in self._awaited and self._resting is not None and not self._resting.done():
+            self._resting.set_result(None)
+
+    async def rest(self) -> None:
+        """Wait an election timeout, or until a request on which the last check has relied is overdue."""
+        if self._awaited <= self._will_call.keys():
+            self._resting = next_period(self._timeout_seconds)
+            await self._resting
+        self._awaited.clear()
 
     def refuse_raft(self, request: HttpRequest) -> HttpResponse:
         """Answer any other request while Raft does not run. Its sender shows that a cluster exists."""
@@ -182,13 +209,18 @@ class StatusExchange:
         for peer in self.last.statuses:
             if peer.marks[-1:] != own.marks[-1:]:  # longer logs could then show a conflict
                 return False
-            if self._told.get(peer.address) != own.promise and peer.address not in self._will_call:
+            if self._told.get(peer.address) == own.promise:
+                continue
+            if peer.address in self._will_call:
+                self._awaited.add(peer.address)
+            else:
                 due.append(peer)
         self._skipped += 1
-        self._will_call.clear()
         results = await asyncio.gather(*(self.ask([peer.address]) for peer in due)) if due else []
         for peer, result in zip(due, results, strict=True):
             self._told[peer.address] = own.promise
+            if isinstance(result, str):
+                self._just_failed[peer.address] = result
             if isinstance(result, str) or not result.continues(peer):
                 self._healthy_as = None
         return self._healthy_as is not None
@@ -200,11 +232,11 @@ class StatusExchange:
         if self._skipped:
             return self.last
         self._healthy_as, others = own, called_from.copy()
-        self._will_call.clear()
+        failed, self._just_failed = self._just_failed, {}
         if not own.leader:
             known = [*known, *_addresses_in(self.last.statuses)]
             others += _addresses_in(caller for caller in self.last.callers if caller_counts(own, caller))
-        statuses, silent, _ = await self.ask_all([*known, *others])
+        statuses, silent, _ = await self.ask_all([*known, *others], failed)
 
         known_urls = {url for urls in known for url in urls}
         peers = [peer for peer in statuses if peer.address in known_urls or self._awaits_return(own, peer)]
@@ -253,10 +285,10 @@ class StatusExchange:
             if listing.isdisjoint(urls) and not may_have_the_data:
                 self._callers.pop(urls, None)
 
-    async def ask_all(self, contacts: Iterable[Sequence[str]]) -> Responses:
+    async def ask_all(self, contacts: Iterable[Sequence[str]], failed: Mapping[str, str] = {}) -> Responses:
         """Ask several members at once. Each process counts once, and this one never."""
         unique = list(dict.fromkeys(tuple(sorted(urls)) for urls in contacts))
-        results = await asyncio.gather(*map(self.ask, unique))
+        results = await asyncio.gather(*(self.ask(urls, failed) for urls in unique))
         responses = Responses([], {})
         known = {self.own().joins_as}
         for urls, result in zip(unique, results, strict=True):
@@ -267,10 +299,16 @@ class StatusExchange:
                 responses.statuses.append(result)
         return responses
 
-    async def ask(self, urls: Sequence[str]) -> PeerStatus | str:
-        """Return the status of the process at some URLs, or why there is no response."""
+    async def ask(self, urls: Sequence[str], failed: Mapping[str, str] = {}) -> PeerStatus | str:
+        """Return the status of the process at some URLs, or why there is no response.
+
+        ``failed`` has the reasons for URLs that need not be tried.
+        """
         reason = "it has no URL"
         for url in urls:
+            if url in failed:
+                reason = failed[url]
+                continue
             own = self.own()
             try:
                 peer = await self._ask_at(url, own)

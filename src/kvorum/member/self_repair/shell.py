@@ -48,7 +48,6 @@ from kvorum.member.start.joining import JoinError, initial_members
 from kvorum.net.http1.server import HttpServer
 from kvorum.runtime import failpoint
 from kvorum.runtime.tasks import Tasks
-from kvorum.runtime.timers import next_period
 from kvorum.server.driver import Driver
 from kvorum.storage.damage import DamageError
 from kvorum.storage.own_directory import is_caused_by_replacement
@@ -241,7 +240,7 @@ class SelfRepair:
             if self.state is RepairState.ENDED:
                 return
             if self._running.node.position.leader:
-                await next_period(self._election_seconds)
+                await self.exchange.rest()
             else:
                 await self._pause(_WAITING_PAUSE)
 
