@@ -325,10 +325,13 @@ class HttpClient:
             response = Response(self, key, connection)
             connection.begin(response.take, response.end)
             try:
-                connection.write(_request_head(method, key, path, headers, body, size))
-                await _send(connection, body, size, stall_seconds)
-                async with timeouts.after(answer_seconds):
+                head = _request_head(method, key, path, headers, body, size)
+                await _send(connection, head, body, size, stall_seconds)
+                if answer_seconds is None:
                     response.head = await connection.head()
+                else:
+                    async with timeouts.after(answer_seconds):
+                        response.head = await connection.head()
             except OSError:
                 is_broken = connection.failure is not None and not connection.answered
                 self._drop(connection)
@@ -515,8 +518,14 @@ async def _in_pieces(body: bytes, progress: Callable[[], None]) -> AsyncIterator
         progress()
 
 
-async def _send(connection: ClientConnection, body: Body, size: int | None, stall_seconds: float) -> None:
-    """Send a body, no faster than the peer reads. Raises OSError."""
+async def _send(
+    connection: ClientConnection, head: bytes, body: Body, size: int | None, stall_seconds: float
+) -> None:
+    """Send a request, no faster than the peer reads. Raises OSError."""
+    if isinstance(body, bytes) and len(body) <= _PIECE_BYTES:
+        connection.write(head + body)  # one packet, so that the peer wakes up only once
+        return
+    connection.write(head)
     if isinstance(body, bytes):
         connection.write(body)
         return
