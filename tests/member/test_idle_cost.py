@@ -86,6 +86,7 @@ def counted(work, folder):
 
 
 @pytest.mark.long
+@pytest.mark.interpreted
 def test_the_jobs_of_an_idle_member_do_little(tmp_path):
     counts = counted(count_idle_work, tmp_path)
     assert counts.pop("wake-ups") <= 13 * SECONDS, "ten of them are Raft's ticks"
