@@ -117,10 +117,11 @@ def keep_alive(connection: socket.socket | None, *, for_clients: bool = False) -
     """
     if connection is not None:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        connection.setsockopt(socket.IPPROTO_TCP, _TCP_KEEPIDLE, TCP_KEEPALIVE_SECONDS)
         interval = (TCP_STALL_SECONDS - TCP_KEEPALIVE_SECONDS) // _KEEPALIVE_PROBES
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, interval)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, _KEEPALIVE_PROBES)
+        with suppress(OSError):  # a system without these options, such as Wine, uses its own times
+            connection.setsockopt(socket.IPPROTO_TCP, _TCP_KEEPIDLE, TCP_KEEPALIVE_SECONDS)
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, interval)
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, _KEEPALIVE_PROBES)
         if sys.platform == "linux":  # TCP sends no keepalive while data is unacknowledged
             if for_clients:
                 with suppress(OSError):

@@ -497,7 +497,8 @@ def _request_head(method: str, url: Url, path: str, headers: Headers, body: Body
 
 def _reason(error: OSError) -> str:
     """Return why a connection failed, in Go's words for errors of the kernel."""
-    if error.errno is not None and error.errno in errno.errorcode:
+    is_of_windows = hasattr(error, "winerror")  # ``os.strerror`` knows none of its socket errors
+    if error.errno is not None and error.errno in errno.errorcode and not is_of_windows:
         return f"connect: {os.strerror(error.errno).lower()}"
     return error.strerror or str(error)
 
