@@ -109,7 +109,7 @@ class Remedies:
                 for one in named:
                     one.volume.unlink(str(one.config.member_path / IDENTITY_FILE))
             case RemedyKind.FORCE if not hosts.is_healthy:
-                hosts.force(named[0])
+                self._force(named[0])
                 if hosts.dice.random() < 0.5:  # otherwise the others exit, and repeat this part of the advice
                     self._empty([one for one in hosts.members if one is not named[0]], cause)
             case RemedyKind.NEWER_FILES if not hosts.is_healthy:
@@ -133,6 +133,13 @@ class Remedies:
                 return False
         return True
 
+    def _force(self, host: SimulatedMember) -> None:
+        """Force a member. If its last start was forced too, do what ``REPEATED_FORCE`` would advise."""
+        if host.self_repair is not None and host.self_repair.shell.records.identity().was_forced:
+            self._hosts.stop(host)
+            host.volume.unlink(str(host.config.member_path / IDENTITY_FILE))
+        self._hosts.force(host)
+
     def _forced_by_mistake(self, host: SimulatedMember, why: Explanation) -> list[SimulatedMember]:
         """Return the members that a removed one offers to stop instead, if it has more writes than they."""
         hosts, required = self._hosts, self._writes.required
@@ -148,7 +155,7 @@ class Remedies:
         for host in hosts.members:
             if f"start {host.config.name} once" in remedy.text:
                 hosts.round.is_forked = True
-                hosts.force(host)
+                self._force(host)
                 return True
         return False
 
