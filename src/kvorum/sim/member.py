@@ -442,10 +442,14 @@ class SimulatedMember:
         member in another program's loop stops in the usual order instead (``embed/in_loop.py``).
         """
         if isinstance(error, ViolationError):
+            # A round may run within the read of a peer's stream, which would catch the error and only close.
+            self._cluster.loop.call_exception_handler({"exception": error})
             raise error
         is_damage = self.self_repair is not None and isinstance(error, DamageError)
         if not isinstance(error, DISK_ERRORS) and not (is_injected(error) or is_damage or self._may_exit):
-            raise ViolationError("program", f"{self.name} has an internal error: {error!r}") from error
+            violation = ViolationError("program", f"{self.name} has an internal error: {error!r}")
+            violation.__cause__ = error
+            self.fail(violation)
         running = self.running
         if running is None or running.failed.done():
             return
