@@ -129,3 +129,11 @@ def test_a_clock_may_have_been_behind_by_more_than_the_times_go_back():
     """A member was killed at 18 s, with its clock 1,000 s behind. Change 1 has the time of its log."""
     earliest, latest = [1_011_000, 0, 1_019_000], [1_011_000, 18_000, 1_019_000]
     assert candidates_at(earliest, latest, 1_014_000) == (0, 1)
+
+
+def test_the_candidates_after_a_step_include_a_revision_from_just_before_the_time():
+    times = RevisionTimes()
+    for revision, made_ms in ((2, 100_000), (3, 110_000), (4, 120_000)):
+        times.add((made_ms, made_ms + 10, revision, 0))
+    times.widen(1, 4, 0, 3_600_000)
+    assert times.rival_of(111_000) == 3

@@ -109,7 +109,10 @@ class RevisionTimes:
         if self._is_ordered:
             return 0
         first, last = candidates_at(self._earliest, self._latest, time_ms, limits.CLOCK_TOLERANCE_MS)
-        return self._revisions[last] if last > first else 0
+        if last <= first:
+            return 0
+        # The tolerance only decides whether there is a doubt. The candidates include the last seconds.
+        return self._revisions[max(last, candidates_at(self._earliest, self._latest, time_ms).last)]
 
     def thin_out(self, compact_revision: int) -> bool:
         """Merge old rows in pairs if there are too many. Returns whether it did."""
