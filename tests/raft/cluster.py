@@ -206,6 +206,8 @@ class Judge:
         self.leaders: dict[int, int] = {}
         self.entries: dict[tuple[int, int], tuple[int, bytes, int]] = {}
         self.committed: dict[int, int] = {}
+        self.committed_in: dict[int, int] = {}
+        """By index, the term of the commit. Until then, a leader may lack an older entry (Raft Figure 8)."""
         self.applied: dict[int, bytes] = {}
         self._commit_seen: dict[int, int] = {}
 
@@ -226,7 +228,7 @@ class Judge:
         first = self.leaders.setdefault(raft.term, member.id)
         assert first == member.id, f"term {raft.term} is led by {first} and by {member.id}"
         for index, term in self.committed.items():
-            if index > raft.log.offset and term <= raft.term:
+            if index > raft.log.offset and self.committed_in[index] <= raft.term:
                 assert raft.log.term(index) == term, f"leader {member.id} lacks committed {term}/{index}"
 
     def _log_matching(self, member: Member) -> None:
@@ -248,6 +250,7 @@ class Judge:
                 halves = (raft.config.voters, raft.config.voters_outgoing)
                 assert quorum.joint_committed_index(*halves, held) >= 1, f"{index} is on no majority of disks"
             assert self.committed.setdefault(index, term) == term, f"two entries committed at {index}"
+            self.committed_in[index] = min(raft.term, self.committed_in.get(index, raft.term))
         self._commit_seen[member.id] = raft.log.committed
 
     def _state_machine_safety(self, member: Member) -> None:

@@ -52,7 +52,6 @@ class Storm:
             self.step()
         # A removed leader may crash before the others know that its removal is committed. If they need its
         # vote, the cluster is safe but can't continue, as in etcd.
-        # vote they need with it: safe, but not live, and so with etcd.
         if not self.leader_removed:
             self.recover()
 
