@@ -124,8 +124,9 @@ def test_automatic_defragmentation_fails(start_member, doctor):
         client.delete("k")
         client.compact(client.maintenance.status().revision, physical=True)
         wait_finding(partial(doctor, at(member)), "defragment", "No space")
-        for number in range(5):  # the free pages are used again
-            client.put(f"{number}", bytes(900_000))
+        # Pages are used again only after a sync, so the file may grow first.
+        while (status := client.maintenance.status()).size_in_use_bytes < 0.6 * status.size_bytes:
+            client.put("k", bytes(50_000))
     wait_healthy(partial(doctor, at(member)), 0)
 
 

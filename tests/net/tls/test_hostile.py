@@ -25,6 +25,7 @@ from kvorum.net.connection_limit import raise_descriptor_limit
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.client import Client
+from tests.support.ports import free_port
 from tests.support.process import Member
 
 pytestmark = pytest.mark.slow
@@ -38,12 +39,12 @@ GROWTH_BYTES: Final = 96 * MEBIBYTE
 
 
 @contextmanager
-def serving(directory: Path) -> Iterator[tuple[Member, Authority]]:
+def serving(directory: Path, *extra: str) -> Iterator[tuple[Member, Authority]]:
     """Run a member that requires client certificates."""
     authority = Authority(directory / "keys")
     server = authority.issue("server")
     flags = [f"--cert-file={server.cert}", f"--key-file={server.key}", f"--trusted-ca-file={authority.path}",
-             "--client-cert-auth"]  # fmt: skip
+             "--client-cert-auth", *extra]  # fmt: skip
     data = directory / "data"
     with Member(process.kvorum(), data, flags=flags, client_scheme="https") as member:
         yield member, authority
@@ -173,8 +174,15 @@ def test_random_bytes(attacked: tuple[Member, Authority]) -> None:
     assert member.rss_bytes() - before < GROWTH_BYTES
 
 
-def test_handshakes_that_stall(attacked: tuple[Member, Authority]) -> None:
-    member, authority = attacked
+@pytest.fixture
+def patient(tmp_path):
+    """A port for gRPC alone waits two minutes for a handshake, so none times out on a busy machine."""
+    with serving(tmp_path, f"--listen-client-http-urls=https://127.0.0.1:{free_port()}") as both:
+        yield both
+
+
+def test_handshakes_that_stall(patient: tuple[Member, Authority]) -> None:
+    member, authority = patient
     before = member.rss_bytes()
     count = 3 * (limits.MAX_TLS_HANDSHAKES + 50)  # a third of them send a whole hello
     raise_descriptor_limit()

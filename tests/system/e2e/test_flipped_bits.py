@@ -183,7 +183,11 @@ def test_only_the_watches_that_need_a_damaged_record_end(damaged):
         lambda client: client.put(b"account", b"", ignore_value=True),
         lambda client: client.txn([], [op_put(b"x", b"y"), op_range(b"account")]),
         slow(lambda client: client.delete(b"account", prev_kv=True)),
-        slow(lambda client: client.txn([pb.Compare(key=b"account", target="VALUE")], [op_put(b"x", b"y")])),
+        slow(
+            lambda client: client.txn(
+                [pb.Compare(key=b"account", target="VALUE", value=b"amount=1000")], [op_put(b"x", b"y")]
+            )
+        ),
     ],
 )
 def test_an_entry_that_needs_a_damaged_record_stops_the_member(kvorum, damaged, write):
