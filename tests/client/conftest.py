@@ -1,11 +1,12 @@
 """A member of Kvorum and one of etcd, shared by the tests of this package."""
 
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from kvorum.client import Client
+from kvorum.client import Client, LeaseNotFoundError
 from tests.support import process
 from tests.support.cluster import Cluster, forming
 from tests.support.process import Member
@@ -18,6 +19,16 @@ def member(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
     started = Member(request.param(), directory / "member.etcd").start()
     yield started
     started.close()
+
+
+@pytest.fixture(autouse=True)
+def without_leases(request: pytest.FixtureRequest) -> None:
+    """Revoke the leases that earlier tests left on the shared member, because an expiry makes a revision."""
+    if "member" in request.fixturenames:
+        with Client(request.getfixturevalue("member").endpoint) as client:
+            for lease_id in client.leases.list():
+                with suppress(LeaseNotFoundError):
+                    client.leases.revoke(lease_id)
 
 
 @pytest.fixture(scope="package")
