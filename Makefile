@@ -307,10 +307,12 @@ dist/windows: | $(VENV)/.run
 		--target $@.new/Lib/site-packages hpack httptools protobuf
 	mv $@.new $@
 
+# Wine's server is started here, because it would otherwise inherit the stderr that a test checks, and write to it.
 test-windows: export WINEPREFIX := $(CURDIR)/dist/wine
 test-windows: export WINEDEBUG := -all
 test-windows: dist/windows $(VENV)/.dev ## the tests for Windows (needs wine and micromamba)
-	wine winecfg -v win10
+	mkdir -p $$WINEPREFIX
+	trap 'wineserver --kill' EXIT; wineserver --persistent && wine winecfg -v win10 && \
 	WINDOWS_PYTHON=$(CURDIR)/dist/windows/python.exe PYTHONPATH=Z:$(CURDIR)/src $(BIN)/python -m pytest -m windows
 
 ##@ Benchmarks

@@ -103,7 +103,8 @@ class Console(ServedConsole):
 
     def __exit__(self, *_: object) -> None:
         if self.process.returncode is None:
-            assert self.stop(signal.SIGTERM).count("\n") == 1
+            logged = self.stop(signal.SIGTERM)
+            assert logged.count("\n") == 1, logged
 
     def stop(self, number: signal.Signals) -> str:
         """End the process with a signal, and return its stderr."""
