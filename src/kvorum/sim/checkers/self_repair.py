@@ -140,9 +140,18 @@ class RepairChecker:
         is_taken = any(one.id == info.id or one.peer_urls == info.peer_urls for one in self.listed.values())
         return not is_taken and info.id not in self.removed
 
+    def _is_twin(self, info: MemberInfo) -> bool:
+        """Return whether another machine runs with this name and address. It has none of the old files."""
+        return any(
+            one.name != one.config.name == info.name
+            and str(one.config.advertise_peer_urls[0]) in info.peer_urls
+            for one in self._cluster.members
+            if one.process is not None
+        )
+
     def _check_addition(self, info: MemberInfo) -> None:
         self._out_since.pop(info.name, None)
-        if info.name in self.barred:
+        if info.name in self.barred and not self._is_twin(info):
             raise ViolationError("stays-removed", f"{info.name} returns, although an operator has removed it")
         if learner := next((one for one in self.listed.values() if one.is_learner), None):
             raise ViolationError("one-at-a-time", f"{info.name} is added before {learner.name} votes")
