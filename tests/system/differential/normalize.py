@@ -60,6 +60,17 @@ def is_transaction_without_keys(request: Message) -> bool:
     return all(isinstance(part, pb.TxnRequest | pb.RequestOp) for part in walk(request))
 
 
+def may_keep_a_deleted_key(request: Message) -> bool:
+    """Return whether a transaction deletes all keys from one on, and keeps the value or lease of such a key.
+
+    etcd overlooks this overlap, and panics if the branch runs. Kvorum refuses it in either branch.
+    """
+    parts = list(walk(request))
+    firsts = [one.key for one in parts if isinstance(one, pb.DeleteRangeRequest) and one.range_end == b"\0"]
+    puts = [one for one in parts if isinstance(one, pb.PutRequest) and (one.ignore_value or one.ignore_lease)]
+    return any(first <= put.key for first in firsts for put in puts)
+
+
 def of_faulty_transaction(answer: object) -> object:
     """Return one error for all faults of a branch: etcd 3.7 names the first one, and Kvorum that of a put."""
     faults = ("is a future revision", "has been compacted", "key not found", "requested lease not found")

@@ -65,6 +65,8 @@ class Side:
         """Make a unary call. Returns the comparable response."""
         if self.sessions is not None and normalize.is_transaction_without_keys(request):
             return "left out: etcd answers it even without a user"
+        if normalize.may_keep_a_deleted_key(request):
+            return "left out: etcd may panic"
         answer = self.comparable(self.outcome(method, self.placed(request)))
         if isinstance(request, pb.TxnRequest):
             answer = normalize.of_faulty_transaction(answer)

@@ -45,7 +45,8 @@ class ProgramStream:
     def exchange(self, *requests: pb.WatchRequest) -> list[pb.WatchResponse]:
         """Send requests, then a progress request. Returns the responses without events."""
         since = len(self._stream.responses)
-        for request in (*requests, pb.WatchRequest(progress_request=pb.WatchProgressRequest())):
+        progress = pb.WatchRequest(progress_request=pb.WatchProgressRequest())
+        for request in (*requests, *self._cancels_of_compacted(), progress):
             self._stream.send(request)
         at = self._stream.wait(
             lambda response: response.watch_id == PROGRESS_ID and not response.created,
@@ -53,6 +54,15 @@ class ProgramStream:
             since,
         )
         return [answer for answer in self._stream.responses[since : at + 1] if not answer.events]
+
+    def _cancels_of_compacted(self) -> list[pb.WatchRequest]:
+        """etcd ignores progress requests until the client cancels the watches that a compaction ended."""
+        last = {response.watch_id: response for response in list(self._stream.responses)}
+        return [
+            pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=watch_id))
+            for watch_id in sorted(last)
+            if last[watch_id].compact_revision
+        ]
 
     def wait_marker(self, revision: int) -> None:
         """Wait until the marker's event at ``revision`` has arrived."""
