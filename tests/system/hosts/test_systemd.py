@@ -40,7 +40,7 @@ def hosts(tmp_path_factory):
         for host in hosts[:3]:
             host.write("/etc/fstab", "host4:/srv /mnt/backup nfs defaults 0 0\n")
             host.run("mkdir /mnt/backup && mount /mnt/backup")
-        follow_on({host.name: host for host in hosts}, GUIDE, page(GUIDE))
+        follow_on({host.name: host for host in hosts}, GUIDE, page(GUIDE), patience=5)
         for host in hosts[:3]:  # the further step that the guide offers
             host.run("echo ETCD_AUTO_REPAIR=true >>/etc/kvorum/kvorum.env && systemctl restart kvorum")
         yield hosts

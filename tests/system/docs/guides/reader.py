@@ -69,11 +69,11 @@ def follow(name: str, text: str, directory: Path) -> None:
         follow_on(hosts, name, text)
 
 
-def follow_on(hosts, name, text):
-    """Run a guide on these hosts, which are given by name."""
+def follow_on(hosts, name, text, patience=1):
+    """Run a guide on these hosts, which are given by name. ``patience`` multiplies the time limits."""
     steps = [(block.line, block) for block in blocks(text)]
     steps += [(text.count("\n", 0, found.start()) + 1, found) for found in _COMMENT.finditer(text)]
-    reader = _Reader(hosts)
+    reader = _Reader(hosts, patience)
     try:
         for reader.line, step in sorted(steps, key=lambda step: step[0]):
             if isinstance(step, Block):
@@ -87,8 +87,9 @@ def follow_on(hosts, name, text):
 
 
 class _Reader:
-    def __init__(self, hosts):
+    def __init__(self, hosts, patience):
         self.hosts = hosts
+        self._patience = patience
         self.line = 0
         self.pending = None  # a comment that applies to the next block
         self._words = {}
@@ -182,13 +183,13 @@ class _Reader:
         if shadowed := [name for flag, name in _FLAGS.items() if flag in command]:
             typed = f"(unset {' '.join(shadowed)}\n{command}\n)"  # the tools refuse to be given both
         may_fail = bool(expected.replace(ELLIPSIS, "").strip())
-        hosts, deadline, pause = self._named(where), time.monotonic() + RETRY_SECONDS, 0.25
+        hosts, deadline, pause = self._named(where), time.monotonic() + RETRY_SECONDS * self._patience, 0.25
         while True:
             for host in hosts:
                 host.send(typed)
             wrong = {}
             for host in hosts:
-                status, output = host.result(COMMAND_SECONDS)
+                status, output = host.result(COMMAND_SECONDS * self._patience)
                 said = f"[{host.name}]# {command}\n--- expected\n{expected}\n--- actual"
                 assert status is not None, f"{said}, and the command hangs or has ended the shell\n{output}"
                 if (
