@@ -156,6 +156,8 @@ def _change(make: Maker) -> None:
             parameters |= _conditions(make)
         if kind == "ttl" or make.chance(0.1):
             parameters["ttl"] = dice.choice(("500", "1000", "", "10000000000", "9223372036"))
+            if kind == "cas":  # an update whose TTL overflows would expire at some moment during the program
+                parameters["ttl"] = parameters["ttl"][:4]
         if make.chance(0.1):
             parameters["noValueOnSuccess"] = "true"
         make.ask("PUT", make.path(), parameters)
