@@ -17,7 +17,14 @@ from kvorum.config.settings import Config
 from kvorum.member.scrub.scrubber import Scrubber
 from kvorum.member.self_repair import admission, set_aside, shell
 from kvorum.member.self_repair.shell import RepairHost, SelfRepair
-from kvorum.member.start.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
+from kvorum.member.start.bootstrap import (
+    Bootstrap,
+    BootstrapError,
+    JoinedCluster,
+    Machine,
+    MemberParts,
+    has_snapshots,
+)
 from kvorum.member.start.catch_up_check import CatchUpCheck
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import timed_server
@@ -139,8 +146,9 @@ class SimulatedRepair:
         self._bootstrap = Bootstrap(config, log, clock=self.process.time, machine=machine)
         is_new = not (self._bootstrap.has_data or config.database_path.exists())
         self._is_forced = config.force_new_cluster
+        founds = is_new and joined is None and not has_snapshots(config, machine.disk)
         self._cluster.repair_checker.opens(
-            self._member, founds=is_new and joined is None, joined=joined, is_forced=self._is_forced
+            self._member, founds=founds, joined=joined, is_forced=self._is_forced
         )
         if is_new:
             self._cluster.at_step("bootstrap_before_wal")
