@@ -5,7 +5,7 @@ results that etcd leaves to chance, and the deliberate differences in ``docs/ref
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
-from itertools import groupby
+from itertools import combinations, groupby
 from typing import Any, Final
 
 from google.protobuf.message import Message
@@ -61,14 +61,20 @@ def is_transaction_without_keys(request: Message) -> bool:
 
 
 def may_keep_a_deleted_key(request: Message) -> bool:
-    """Return whether a transaction deletes all keys from one on, and keeps the value or lease of such a key.
+    """Return whether a transaction deletes all keys from one on, and then keeps such a key's value or lease.
 
     etcd overlooks this overlap, and panics if the branch runs. Kvorum refuses it in either branch.
     """
-    parts = list(walk(request))
-    firsts = [one.key for one in parts if isinstance(one, pb.DeleteRangeRequest) and one.range_end == b"\0"]
-    puts = [one for one in parts if isinstance(one, pb.PutRequest) and (one.ignore_value or one.ignore_lease)]
-    return any(first <= put.key for first in firsts for put in puts)
+    transactions = [one for one in walk(request) if isinstance(one, pb.TxnRequest)]
+    branches = [branch for one in transactions for branch in (one.success, one.failure)]
+    return any(_keeps_what_is_deleted(*pair) for branch in branches for pair in combinations(branch, 2))
+
+
+def _keeps_what_is_deleted(earlier: Message, later: Message) -> bool:
+    deletes = [one for one in walk(earlier) if isinstance(one, pb.DeleteRangeRequest)]
+    puts = [one for one in walk(later) if isinstance(one, pb.PutRequest)]
+    kept = [put.key for put in puts if put.ignore_value or put.ignore_lease]
+    return any(delete.range_end == b"\0" and delete.key <= key for delete in deletes for key in kept)
 
 
 def of_faulty_transaction(answer: object) -> object:
