@@ -76,6 +76,14 @@ def test_a_storm(seed: int, capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "seed", [929294425, 929294515], ids=["a twin joins after a removal", "a member has only .snap files"]
+)
+def test_the_checkers_accept_a_rare_but_correct_run(seed, capsys):
+    assert cli.main(["--repair", "--seed", str(seed)]) == 0, capsys.readouterr().out
+
+
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace() -> None:
     profile = replace(draw_repair(2), seconds=8.0, repair_faults=("flip_database", "flip_log", "old_copy"))
     first = _trace(2, profile)

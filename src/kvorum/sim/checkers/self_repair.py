@@ -90,6 +90,8 @@ class RepairChecker:
             raise ViolationError("founding", f"{member.name} founds a cluster beside one that has data")
         if is_forced and member is not self.may_force:
             raise ViolationError("forced-quorum", f"{member.name} forces a quorum that no operator wants")
+        if joined is not None and member.name in self.barred:  # the log cannot tell it from a twin
+            raise ViolationError("stays-removed", f"{member.name} joins, although an operator has removed it")
         if joined is not None and len(copies := self._copies(member)) > limits.MAX_SET_ASIDE_COPIES:
             raise ViolationError("copies", f"{member.name} keeps the copies {copies} of its files")
 
