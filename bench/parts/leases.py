@@ -138,11 +138,13 @@ def _put_until_gone(
     loop: Loop, fleet: Sequence[Streams], putter: Connection, due: float, leases: int
 ) -> None:
     body, puts = messages.put(0), 0
-    while sum(wire.marks for wire in fleet) < leases or putter.open:
+    while (is_expiring := sum(wire.marks for wire in fleet) < leases) or putter.open:
         now = time.perf_counter()
         if now - due > _GONE_SECONDS:
             raise LoadError(f"leases that were due {_GONE_SECONDS:g} s ago have not expired")
-        if now >= due + puts / PUTS_PER_SECOND:
+        if not is_expiring:  # with further puts, a slow member would always have one open
+            loop.turn(1.0)
+        elif now >= due + puts / PUTS_PER_SECOND:
             putter.start(body)
             puts += 1
         else:
