@@ -3,6 +3,7 @@
 import gc
 import os
 import re
+import signal
 import sys
 from collections.abc import Callable, Generator, Iterator, Sequence
 from importlib.util import find_spec
@@ -21,6 +22,10 @@ from tests.support.process import Member, Program
 # Members start in half the time if Python caches compiled modules.
 sys.dont_write_bytecode = False
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+
+# Under nohup, members would inherit that SIGHUP is ignored. They do not inherit a handler.
+if sys.platform != "win32" and signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+    signal.signal(signal.SIGHUP, lambda *_: None)
 
 # The time of an example depends on the machine's load.
 settings.register_profile(

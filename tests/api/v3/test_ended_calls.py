@@ -31,6 +31,7 @@ from kvorum.net.http2.requests import Request
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as election
 from kvorum.raft.types import Entry
+from kvorum.server.observe.slow_syncs import SlowSync
 from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.tokens import _SimpleToken
 from kvorum.storage.mvcc.records import TableRecords
@@ -70,9 +71,9 @@ V2: Final = (
 )  # fmt: skip
 WORK: Final = (asyncio.Task, BaseException, CoroutineType, GeneratorType, AsyncGeneratorType, partial)
 """What may refer to a call, besides the objects of Kvorum's own classes."""
-KEPT: Final = (Entry, CallPlan, Request, Field, _SimpleToken, Identity, Histogram, TableRecords)
-"""The log, a connection's cache of headers, the tokens of logins, the metrics of each method, and the tables
-of a defragmented database."""
+KEPT: Final = (Entry, CallPlan, Request, Field, _SimpleToken, Identity, Histogram, TableRecords, SlowSync)
+"""The log, a connection's cache of headers, the tokens of logins, the metrics of each method, the tables
+of a defragmented database, and the recent slow syncs of a busy machine."""
 RESET: Final = struct.pack("ii", 1, 0)
 """The value of SO_LINGER that makes ``close`` reset the connection."""
 

@@ -73,7 +73,7 @@ def test_the_stream_ends_if_the_cluster_is_gone(kvorum: Member) -> None:
 
 def test_a_very_large_change_is_not_read(console: Console, client: Client) -> None:
     for number in range(limits.CHANGE_BYTES // 1_000_000 + 1):
-        client.put(b"long/%d" % number + bytes(1_000_000), "")
+        client.with_timeout(60).put(b"long/%d" % number + bytes(1_000_000), "")
     with console.stream("changes", prefix="") as messages:
         next(messages)
         deleted = client.delete(prefix("long/")).revision
