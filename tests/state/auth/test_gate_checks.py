@@ -41,10 +41,24 @@ def member(tmp_path_factory):
         yield inside, {name: users.token_of(name) for name in ("ann", "root")}
 
 
+class GateOnLoop:
+    """A gate whose methods run on the member's loop, because another thread would race with its commits."""
+
+    def __init__(self, inside, **options):
+        node, self._inside = inside.node, inside
+        self._gate = Gate(
+            node.auth, node.position, node.cluster, node.lessor, inside.loop, Logger([]), **options
+        )
+        self.users = self._gate.users
+
+    def __getattr__(self, name):
+        method = getattr(self._gate, name)
+        return lambda *arguments, **options: self._inside.call(lambda: method(*arguments, **options))
+
+
 @pytest.fixture
 def gate(member):
-    node = member[0].node
-    return Gate(node.auth, node.position, node.cluster, node.lessor, member[0].loop, Logger([]))
+    return GateOnLoop(member[0])
 
 
 @pytest.fixture
@@ -79,9 +93,9 @@ def test_a_call_waits_once_for_the_entry_of_its_token(member, gate, call):
 
 
 def test_a_call_from_before_authentication_was_enabled_is_refused(gate, call):
-    for check, *arguments in ([gate.log_identity], [gate.check_renewal, []], [gate.check_lease_keys, []]):
+    for name, *arguments in (["log_identity"], ["check_renewal", []], ["check_lease_keys", []]):
         with pytest.raises(errors.ERR_USER_EMPTY):
-            check(call(is_stream=check == gate.check_renewal), *arguments)
+            getattr(gate, name)(call(is_stream=name == "check_renewal"), *arguments)
 
 
 def test_a_user_from_before_a_change_of_the_users_is_refused(gate):
@@ -136,10 +150,7 @@ def test_which_methods_a_member_with_wrong_data_refuses(path, with_wrong_keys, w
 
 
 def test_a_certificate_names_the_user_only_with_its_flag_and_without_a_gateway(member, gate):
-    node, loop = member[0].node, member[0].loop
-    trusting = Gate(
-        node.auth, node.position, node.cluster, node.lessor, loop, Logger([]), by_certificate=True
-    )
+    trusting = GateOnLoop(member[0], by_certificate=True)
     named, nameless = (SimpleNamespace(extra_info=info.get) for info in ({"common_name": "ann"}, {}))
     assert trusting.identify([("other", "")], named, "") == Identity("ann", gate.users.revision)
     assert trusting.identify([("grpcgateway-accept", "")], named, "") is ANONYMOUS
