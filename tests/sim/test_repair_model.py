@@ -150,13 +150,8 @@ def test_the_command_prints_a_shortest_trace(capsys: pytest.CaptureFixture[str])
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize(
-    "arguments",
-    [
-        "--events 1 --members 5 --no-groups",
-        "--events 2",
-        "--events 2 --anytime --no-idle --no-mistakes",
-        "--events 3",
-    ],
+    "arguments", ["--events 1 --members 5 --no-groups", "--events 2 --anytime --no-idle --no-mistakes"]
 )
 def test_a_large_bound_breaks_nothing(arguments: str) -> None:
+    """`make sim` runs the usual bounds for two and three events."""
     run(arguments)
