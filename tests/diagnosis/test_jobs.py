@@ -106,6 +106,7 @@ def test_the_times_of_revisions_cannot_be_saved(kvorum, doctor):
         client.put("k", "v")
     wait_finding(partial(doctor, at(kvorum)), "revision-times", "Is a directory")
     path.rmdir()
+    wait_until(path.exists, "the retry, which comes after 30 s", deadline_seconds=120)
     wait_healthy(partial(doctor, at(kvorum)), 0)
 
 

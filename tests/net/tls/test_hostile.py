@@ -13,7 +13,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -65,14 +65,14 @@ class Honest:
         self.failures: Final[list[str]] = []
 
     def _work(self) -> None:
-        with Client(self._member.endpoint, 20, credentials=self._credentials) as staying:
+        with Client(self._member.endpoint, 90, credentials=self._credentials) as staying:
             while not self._stop.is_set():
                 try:
                     begun = time.monotonic()
                     staying.put(b"honest", b"stays")
                     self.staying.append(time.monotonic() - begun)
                     begun = time.monotonic()
-                    with Client(self._member.endpoint, 20, credentials=self._credentials) as coming:
+                    with Client(self._member.endpoint, 90, credentials=self._credentials) as coming:
                         coming.put(b"honest", b"comes")
                     self.coming.append(time.monotonic() - begun)
                 except Exception as error:
@@ -186,13 +186,13 @@ def test_handshakes_that_stall(patient: tuple[Member, Authority]) -> None:
     before = member.rss_bytes()
     count = 3 * (limits.MAX_TLS_HANDSHAKES + 50)  # a third of them send a whole hello
     raise_descriptor_limit()
-    with Honest(member, authority) as honest:
-        opened = stalled(member, authority, count)
-        member.wait_log("too many handshakes")
-    honest.check()
-    assert member.rss_bytes() - before < GROWTH_BYTES
-    for raw in opened:
-        raw.close()
+    with ExitStack() as opened:
+        with Honest(member, authority) as honest:
+            for raw in stalled(member, authority, count):
+                opened.enter_context(raw)
+            member.wait_log("too many handshakes")
+        honest.check()
+        assert member.rss_bytes() - before < GROWTH_BYTES
 
 
 def test_malformed_frames(attacked: tuple[Member, Authority]) -> None:

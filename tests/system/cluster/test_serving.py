@@ -149,6 +149,6 @@ def test_the_deletion_of_a_million_keys_costs_no_election(form: Form) -> None:
     term = client.status().raftTerm
     with suppress(grpc.RpcError):  # on a slow machine the call times out, and the members continue
         client.delete(b"\0", b"\0")
-    cluster.wait_level()
+    cluster.wait_level(deadline_seconds=300)
     assert client.range(b"\0", b"\0", count_only=True).count == 0
     assert {status.raftTerm for status in cluster.statuses().values()} == {term}
