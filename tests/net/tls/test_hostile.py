@@ -65,14 +65,14 @@ class Honest:
         self.failures: Final[list[str]] = []
 
     def _work(self) -> None:
-        with Client(self._member.endpoint, 90, credentials=self._credentials) as staying:
+        with Client(self._member.endpoint, 20, credentials=self._credentials) as staying:
             while not self._stop.is_set():
                 try:
                     begun = time.monotonic()
                     staying.put(b"honest", b"stays")
                     self.staying.append(time.monotonic() - begun)
                     begun = time.monotonic()
-                    with Client(self._member.endpoint, 90, credentials=self._credentials) as coming:
+                    with Client(self._member.endpoint, 20, credentials=self._credentials) as coming:
                         coming.put(b"honest", b"comes")
                     self.coming.append(time.monotonic() - begun)
                 except Exception as error:
