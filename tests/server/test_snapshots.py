@@ -260,3 +260,26 @@ def test_more_of_the_log_is_kept_for_each_further_snapshot_of_a_follower(tmp_pat
         assert snapshots._catch_up_bytes() == 1000
 
     simulate(scenario, tmp_path)
+
+
+def test_the_log_is_kept_while_the_leader_asks_which_form_of_snapshot_a_follower_reads(tmp_path):
+    """A starting follower responds slowly. A compaction in that time would cause a second snapshot."""
+
+    async def scenario(cluster):
+        leader = await leader_of(cluster)
+        behind = next(member for member in cluster.members if member is not leader)
+        behind.crash(power=False)
+        running = leader.require()
+        running.driver.snapshots.drop_log(running.node.position.applied_index + 2)
+        for _ in range(3):
+            await propose(leader, request_numbers.DELETE_RANGE, DeleteRangeRequest(key=b"key"))
+        await asyncio.sleep(2)
+        source = running.peers.peering.source
+        assert not source.in_flight()
+        behind.start()
+        while not running.parts.raft.status().progress[behind.id].pending_snapshot:  # noqa: ASYNC110
+            await asyncio.sleep(0.001)
+        await asyncio.sleep(0.001)
+        assert source.in_flight()
+
+    simulate(scenario, tmp_path, streams=True, keeps_log=True, delay_seconds=0.02)

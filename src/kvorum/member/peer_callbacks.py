@@ -4,6 +4,7 @@ Source: etcd ``server/etcdserver/server.go`` (Process, IsIDRemoved, ReportUnreac
 """
 
 from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractContextManager
 from typing import Final, final
 
 from kvorum.cluster.commit_notices import CommitNotices
@@ -78,6 +79,10 @@ class PeerCallbacks:
     def removed_from_cluster(self) -> None:
         """Handle another member's report that this one was removed from the cluster."""
         self.driver.stop_after_removal()
+
+    def keeping_log(self) -> AbstractContextManager[None]:
+        """Delay the compaction of the Raft log, because a snapshot is about to be opened."""
+        return self.source.keeping_log()
 
     async def open_snapshot(self, member_id: int, direct: bool) -> SnapshotToSend:
         """Open this member's current state to send it to another one. Raises OSError.

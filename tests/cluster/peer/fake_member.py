@@ -4,6 +4,7 @@ import asyncio
 import socket
 import ssl
 from collections.abc import AsyncIterator, Callable
+from contextlib import nullcontext
 from typing import Final, final
 
 from kvorum.base.urls import Url, parse_url
@@ -192,6 +193,10 @@ class FakeMember:
         """Record the call."""
         self.removal_reports += 1
         self.changed.set()
+
+    def keeping_log(self):
+        """Do nothing, because this member has no log."""
+        return nullcontext()
 
     async def open_snapshot(self, member_id: int, direct: bool) -> SnapshotToSend:
         """Return the snapshot that the test has prepared."""

@@ -1,6 +1,7 @@
 """What the peer transport needs from its member."""
 
 from collections.abc import AsyncIterator
+from contextlib import AbstractContextManager
 from typing import Protocol
 
 from kvorum.raft.types import Message, Snapshot
@@ -54,6 +55,9 @@ class LocalMember(Protocol):
 
     def removed_from_cluster(self) -> None:
         """Stop this member, because a peer reports its removal. May be called repeatedly."""
+
+    def keeping_log(self) -> AbstractContextManager[None]:
+        """Delay the compaction of the Raft log, because a snapshot is about to be opened."""
 
     async def open_snapshot(self, member_id: int, direct: bool) -> SnapshotToSend:
         """Return a snapshot for a member, at least as new as the MsgSnap that asked for it.

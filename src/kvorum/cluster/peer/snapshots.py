@@ -61,7 +61,11 @@ class SnapshotSender:
         link.metrics.snapshots_sending[link.name] += 1
         started = asyncio.get_running_loop().time()
         try:
-            snapshot = await link.member.open_snapshot(link.peer_id, await self._reads_direct_form(url))
+            # Raft continues from the index in ``message``. If the log were compacted past that index now,
+            # Raft could request a second snapshot before the peer has acknowledged the first.
+            with link.member.keeping_log():
+                direct = await self._reads_direct_form(url)
+            snapshot = await link.member.open_snapshot(link.peer_id, direct)
             fields |= {"snapshot-index": snapshot.snapshot.metadata.index, "bytes": snapshot.size,
                        "size": human_bytes(snapshot.size)}  # fmt: skip
             fields["form"] = DIRECT_FORM if snapshot.is_direct else "bbolt"

@@ -243,6 +243,7 @@ class SnapshotSource:
         self._seconds: Final = histogram("etcd_disk_backend_snapshot_duration_seconds")
         self.refusal = ""
         """Why each export fails with an OSError, or "". The scrubber sets it if the data is wrong."""
+        self._preparing = 0
         self._held_until = 0.0
         self._ending: Final[dict[asyncio.Task[None], None]] = {}
 
@@ -252,7 +253,18 @@ class SnapshotSource:
 
     def in_flight(self) -> bool:
         """Return whether a member is receiving a snapshot, or received one recently and may still lag."""
-        return self._members.outgoing > 0 or asyncio.get_running_loop().time() < self._held_until
+        if self._preparing or self._members.outgoing:
+            return True
+        return asyncio.get_running_loop().time() < self._held_until
+
+    @contextmanager
+    def keeping_log(self) -> Iterator[None]:
+        """Count a snapshot as in flight, although it has not been opened yet."""
+        self._preparing += 1
+        try:
+            yield
+        finally:
+            self._preparing -= 1
 
     @property
     def is_full(self) -> bool:
