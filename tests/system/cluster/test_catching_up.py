@@ -10,7 +10,6 @@ from tests.support.clients.load import Load
 from tests.support.clients.workload import everything, large, many, same_everywhere
 from tests.support.cluster import Cluster
 from tests.support.process import Member
-from tests.support.waiting import wait_until
 from tests.system.cluster.conftest import Form, programs
 
 pytestmark = pytest.mark.long
@@ -64,8 +63,7 @@ def test_a_member_that_was_down_gets_a_snapshot_while_the_others_serve(form: For
         load.wait_acknowledged(20)
     load.check()
     same_everywhere(cluster)
-    # After a leader change, a second snapshot may still be arriving.
-    wait_until(lambda: not left_over(member), "the removal of received files")
+    assert left_over(member) == []
     member.kill()  # the snapshot is on its disk
     member.start()
     same_everywhere(cluster)
