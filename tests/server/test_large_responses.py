@@ -298,7 +298,10 @@ def test_other_calls_and_events_of_the_connection_do_not_wait_for_it(inside: Ins
         while watch not in raw.bodies:
             raw.pump()
         put = pb.PutRequest(key=b"w", value=b"an event").SerializeToString()
-        assert raw.status("/etcdserverpb.KV/Put", prefixed(put)) == (0, "")
+        write = raw.request("/etcdserverpb.KV/Put", prefixed(put))
+        # Nothing is read during the sync, which can take longer than the rest of the response.
+        wait_until(lambda: client.range(b"w").count, "the write")
+        assert raw.finish(write)["grpc-status"] == "0"
         while b"an event" not in raw.bodies[watch]:
             raw.pump()
         assert stream not in raw.ended
@@ -385,12 +388,13 @@ def test_a_permission_is_checked_when_the_read_begins(tmp_path: Path, method, re
             for name in ("root", "reader")
         )
         raw, stream = begun(inside, method, token=reader)
-        with raw:
-            revoke = pb.AuthUserRevokeRoleRequest(name="reader", role="reader").SerializeToString()
-            assert raw.status("/etcdserverpb.Auth/UserRevokeRole", prefixed(revoke), {"token": root})[0] == 0
-            again = raw.status(RANGE, prefixed(EVERYTHING.SerializeToString()), {"token": reader})
+        with raw, RawClient(int(inside.endpoint.rpartition(":")[2])) as other:
+            # While it waited for this write, ``raw`` would read the rest of the response.
+            revoke = prefixed(pb.AuthUserRevokeRoleRequest(name="reader", role="reader").SerializeToString())
+            assert other.status("/etcdserverpb.Auth/UserRevokeRole", revoke, {"token": root})[0] == 0
+            again = other.status(RANGE, prefixed(EVERYTHING.SerializeToString()), {"token": reader})
             assert again[0] == errors.PERMISSION_DENIED
-            assert stream not in raw.ended
+            assert spooled(inside), "the response has not been sent yet"
             inside.skip(2 * limits.SIMPLE_TOKEN_TTL_SECONDS)
             assert read(raw, stream) == values
             again = raw.status(RANGE, prefixed(EVERYTHING.SerializeToString()), {"token": reader})
