@@ -39,7 +39,7 @@ def test_all_logs_are_equal(tmp_path: Path, leader: str) -> None:
             client.put(b"a", b"updated")
             client.member_remove(added)
             client.put(b"a", b"removed")
-        cluster.wait_level()
+        cluster.wait_logged()
         for member in cluster.members:
             member.kill()
         logs = [log_of(member) for member in cluster.members]

@@ -300,7 +300,7 @@ def test_other_calls_and_events_of_the_connection_do_not_wait_for_it(inside: Ins
         put = pb.PutRequest(key=b"w", value=b"an event").SerializeToString()
         write = raw.request("/etcdserverpb.KV/Put", prefixed(put))
         # Nothing is read during the sync, which can take longer than the rest of the response.
-        wait_until(lambda: client.range(b"w").count, "the write")
+        wait_until(lambda: client.get(b"w"), "the write")
         assert raw.finish(write)["grpc-status"] == "0"
         while b"an event" not in raw.bodies[watch]:
             raw.pump()

@@ -1,6 +1,6 @@
 """A cluster of real processes, each of them etcd 3.5.1, etcd 3.4.23 or Kvorum, with the same flags.
 
-All questions go over the wire, so they work with any member: the leader is known from ``Status``, the
+Most questions go over the wire, so they work with any member: the leader is known from ``Status``, the
 progress of each member from its applied index, and equality from ``HashKV``. Members that are dead or paused
 (``Member.pause``) are not asked. A member that hangs costs ``POLL_SECONDS``, and does not fail the test.
 """
@@ -16,6 +16,8 @@ import grpc
 
 from kvorum import errors
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.storage.wal.errors import WalError
+from kvorum.storage.wal.recovery import read_log, valid_snapshots
 from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member, Program
@@ -100,22 +102,8 @@ class Cluster:
         return self.announce(program, flags, learner=learner).start()
 
     def promote(self, learner_id: int, *, through: Member | None = None) -> None:
-        """Make a voter of a learner.
-
-        The leader refuses that until the learner's acknowledgement has arrived, which may be after
-        ``wait_level`` has returned. So the request is repeated after this refusal, and after no other.
-        """
-
-        def is_promoted() -> bool:
-            try:
-                self.client(through or self.wait_leader()).member_promote(learner_id)
-            except grpc.RpcError as error:
-                if errors.ERR_LEARNER_NOT_READY.message not in str(error):
-                    raise
-                return False
-            return True
-
-        wait_until(is_promoted, f"the promotion of {learner_id:x}")
+        """Make a voter of a learner."""
+        once_in_sync(lambda: self.client(through or self.wait_leader()).member_promote(learner_id))
 
     def remove(self, member: Member, *, through: Member | None = None) -> None:
         """Remove a member (``MemberRemove``), at the leader unless another member is given."""
@@ -272,6 +260,18 @@ class Cluster:
 
         return self._wait(level, "all applied the same index", deadline_seconds)
 
+    def wait_logged(self) -> None:
+        """Wait until all live members have the last entry in their log files, where a kill leaves it.
+
+        ``wait_level`` does not show that, because Kvorum applies an entry once any majority has synced it.
+        """
+        index = self.wait_level()
+        self._wait(
+            lambda: all(_last_logged(member) >= index for member in self.live),
+            f"all logs have entry {index}",
+            WAIT_SECONDS,
+        )
+
     def check_equal(self) -> int:
         """Wait until all members are level, and compare their data. Returns the revision."""
         self.wait_level()
@@ -299,6 +299,33 @@ class Cluster:
             f"--- {member.name}, {member.program.name}\n{member.log_tail(lines)}"
             for member in (*self.members, *self.gone)
         )
+
+
+def once_in_sync(promote: Callable[[], T]) -> T:
+    """Return the result of a learner's promotion.
+
+    The leader refuses that until the learner's acknowledgement has arrived, which may be after
+    ``wait_level`` has returned. So the request is repeated after this refusal, and after no other.
+    """
+
+    def promoted() -> T | None:
+        try:
+            return promote()
+        except Exception as error:  # of gRPC, or of etcdctl
+            if errors.ERR_LEARNER_NOT_READY.message not in str(error):
+                raise
+            return None
+
+    return wait_until(promoted, "the promotion")
+
+
+def _last_logged(member: Member) -> int:
+    named = [flag.removeprefix("--wal-dir=") for flag in member.flags if flag.startswith("--wal-dir=")]
+    directory = named[-1] if named else str(member.data_dir / "member" / "wal")
+    try:
+        return read_log(directory, start=valid_snapshots(directory)[-1]).last_index
+    except WalError:  # the member is writing
+        return 0
 
 
 @contextmanager

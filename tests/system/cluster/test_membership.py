@@ -18,7 +18,7 @@ from kvorum.proto import rpc_pb2 as pb
 from tests.support import process
 from tests.support.client import refused_with
 from tests.support.clients.load import Load
-from tests.support.cluster import Cluster
+from tests.support.cluster import Cluster, once_in_sync
 from tests.support.ports import free_port
 from tests.support.process import Member
 from tests.support.waiting import WAIT_SECONDS, wait_until
@@ -230,7 +230,8 @@ def test_a_learner_is_added_and_promoted(form: Form) -> None:
             call()
     with refused_with(errors.ERR_BAD_LEADER_TRANSFEREE()):
         cluster.client(leader).move_leader(number)
-    printed = cluster.etcdctl(cluster.followers()[0]).run("member", "promote", f"{number:x}").stdout
+    etcdctl = cluster.etcdctl(cluster.followers()[0])
+    printed = once_in_sync(lambda: etcdctl.run("member", "promote", f"{number:x}")).stdout
     assert re.fullmatch(rf"Member +{number:x} promoted in cluster +[0-9a-f]+\n", printed)
     wait_until(lambda: not client.status().isLearner, "the learner applied its promotion")
     cluster.lead(learner)

@@ -17,7 +17,7 @@ from tests.state.auth.users import Users
 from tests.support import process
 from tests.support.client import op_delete, op_put, refused_with
 from tests.support.clients.workload import everything, many, same_everywhere
-from tests.support.cluster import Cluster
+from tests.support.cluster import Cluster, once_in_sync
 from tests.support.process import Member, Program
 from tests.system.cluster.conftest import Form, programs
 from tests.system.cluster.test_releases import wait_version
@@ -136,7 +136,9 @@ def test_a_follower_forwards_the_token_with_a_promotion(form: Form) -> None:
         root = users.log_in("root")
         with closing(Users(leader.endpoint)) as there:
             there.log_in("root")  # afterwards, the leader has applied the first login as well
-        promoted = root.call("etcdserverpb.Cluster/MemberPromote", request, pb.MemberPromoteResponse)
+        promoted = once_in_sync(
+            lambda: root.call("etcdserverpb.Cluster/MemberPromote", request, pb.MemberPromoteResponse)
+        )
     assert not any(member.isLearner for member in promoted.members)
 
 

@@ -47,6 +47,7 @@ def test_force_new_cluster_after_the_majority_is_lost(program: Callable[[], Prog
         tree = v2_tree(last)
         for more in range(3):  # etcd writes the commit index together with the next entries
             cluster.client(last).put(b"after", b"%d" % more)
+        cluster.wait_logged()
         cluster.kill_all()
         alone = successor(last, program(), ["--force-new-cluster"])
         cluster.members[:] = [alone]

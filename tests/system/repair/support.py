@@ -128,5 +128,5 @@ def started(form, count=3, flags=REPAIR):
     cluster = form(count, flags)
     voters = wait_voters(cluster, cluster.members[0], len(cluster.members))
     cluster.client(cluster.members[0]).put(b"account", b"amount=1000")
-    cluster.wait_level()
+    cluster.wait_logged()
     return cluster, voters

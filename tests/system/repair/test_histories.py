@@ -75,7 +75,7 @@ def test_a_member_with_the_writes_that_a_rolled_back_majority_lacks_waits(form, 
     images = [copy_of(member) for member in rolled_back]
     cluster.restart_all()  # the same term will be used again
     cluster.client(third).put(b"branch", b"lost by two")
-    cluster.wait_level()
+    cluster.wait_logged()
     third.pause() if absence == "paused" else third.stop()
     for member in rolled_back:
         member.kill()
@@ -129,7 +129,7 @@ def test_an_undone_rollout_of_a_wrong_path_points_to_the_newer_files(form):
         member.stop()
         member.flags += (f"--data-dir={member.data_dir}-wrong",)
         ids = wait_replaced(cluster, member.start(), ids)
-        cluster.wait_level()
+        cluster.wait_logged()
     cluster.client(cluster.members[0]).put(b"later", b"write")
     cluster.kill_all()
     for member in cluster.members:

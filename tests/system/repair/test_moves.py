@@ -62,7 +62,7 @@ def test_old_copies_of_a_majority_get_the_writes_of_the_third_member(form):
     copies = [copy_of(member) for member in old]
     cluster.restart_all()
     cluster.client(current).put(b"later", b"write")
-    cluster.wait_level()
+    cluster.wait_logged()
     current.stop()
     cluster.kill_all()
     for member, copy in zip(old, copies, strict=True):

@@ -63,7 +63,7 @@ class Site:
         self.start(*members)
         wait_voters(self.cluster, members[0], len(members))
         self.write(members[0])
-        self.cluster.wait_level()
+        self.cluster.wait_logged()
         return members
 
     def start(self, *members):
