@@ -66,7 +66,7 @@ def test_the_callback_can_start_the_member_again() -> None:
         etcd.client().put("key", "value")
         killed = etcd.pid
         os.kill(killed, signal.SIGTERM)
-        wait_until(lambda: etcd.pid != killed and etcd.ready, "it runs again", SECONDS)
+        wait_until(lambda: etcd.pid != killed and etcd.ready.is_set(), "it runs again", SECONDS)
         assert etcd.client().get("key").text == "value"
 
 

@@ -177,7 +177,7 @@ def test_client_pools_are_empty_after_the_last_connection_has_closed(start_membe
         client.put(b"large", bytes(1_500_000))
         for _ in range(18):
             begin("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"large"))
-        wait_until(lambda: pool_metric(member.url, "closed_connections_total")["responses"])
+        wait_until(lambda: pool_metric(member.url, "closed_connections_total")["responses"] > 0)
     client.close()
     wait_until(lambda: not in_use())
     assert (

@@ -135,7 +135,7 @@ def test_a_job_gives_way_early_and_at_once_if_writes_cannot_wait(tmp_path, monke
         hashing = begin_hash(inside, jobs.hashes.run(EndlessHash))
         fill(inside, client, 0.6)
         client.compact(store.revision)
-        wait_until(lambda: jobs.precedence._urgent_bytes)
+        wait_until(lambda: jobs.precedence._urgent_bytes > 0)
         client.put(b"hot", bytes(QUOTA // 4))
         wait_until(lambda: not store.compacting)
         client.put(b"hot", bytes(QUOTA // 4))

@@ -129,7 +129,7 @@ def test_an_undone_rollout_of_a_wrong_path_points_to_the_newer_files(form):
         member.stop()
         member.flags += (f"--data-dir={member.data_dir}-wrong",)
         ids = wait_replaced(cluster, member.start(), ids)
-        cluster.wait_logged()
+        cluster.wait_level()
     cluster.client(cluster.members[0]).put(b"later", b"write")
     cluster.kill_all()
     for member in cluster.members:
