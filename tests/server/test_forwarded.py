@@ -1,16 +1,8 @@
-"""Requests that a member gets from others, and cannot pass to Raft yet."""
+"""Requests that a member gets from others while leadership is transferred."""
 
 import pytest
 
-from kvorum.raft.codec import encode_conf_change
-from kvorum.raft.types import (
-    CONF_CHANGE_ADD_LEARNER_NODE,
-    ENTRY_CONF_CHANGE,
-    MSG_PROP,
-    ConfChange,
-    Entry,
-    Message,
-)
+from kvorum.raft.types import MSG_PROP, Entry, Message
 from kvorum.runtime.memory import MemoryBudget
 from kvorum.server.forwarded import ForwardedRequests
 from tests.raft.cluster import Cluster
@@ -64,41 +56,3 @@ def test_the_limit_counts_the_memory_of_tiny_requests(monkeypatch: pytest.Monkey
     forwarded.retry(1.0)
     cluster.settle()
     assert 0 < len(cluster.agreed()) < 20
-
-
-def adding(learner: int) -> Message:
-    data = encode_conf_change(ConfChange(type=CONF_CHANGE_ADD_LEARNER_NODE, node_id=learner))
-    return Message(MSG_PROP, to=1, from_=2, entries=(Entry(0, 0, ENTRY_CONF_CHANGE, data),))
-
-
-def test_a_membership_change_waits_until_the_leader_has_synced_the_last_one() -> None:
-    cluster = Cluster(3)
-    cluster.campaign(1)
-    forwarded = ForwardedRequests(cluster[1].raft, MemoryBudget().forwarded, 2.0)
-    forwarded.receive(adding(4), 0.0)
-    while not cluster[2].machine.conf_state.learners:  # then its client has the response
-        for number in (1, 2, 3):
-            cluster.take(cluster[number])
-            if number != 1:
-                cluster.persist(cluster[number])
-        while cluster.wire:
-            cluster.deliver(cluster.wire.pop(0))
-    assert not cluster[1].machine.conf_state.learners
-    forwarded.receive(adding(5), 0.0)
-    cluster.settle()
-    forwarded.retry(0.1)
-    cluster.settle()
-    assert list(cluster[2].machine.conf_state.learners) == [4, 5]
-
-
-def test_a_membership_change_does_not_wait_for_one_that_its_sender_cannot_know() -> None:
-    """Its strict check has not seen the other change, and both together could end the quorum."""
-    cluster = Cluster(3)
-    cluster.campaign(1)
-    forwarded = ForwardedRequests(cluster[1].raft, MemoryBudget().forwarded, 2.0)
-    forwarded.receive(adding(4), 0.0)
-    forwarded.receive(adding(5), 0.0)
-    cluster.settle()
-    forwarded.retry(0.1)
-    cluster.settle()
-    assert list(cluster[2].machine.conf_state.learners) == [4]

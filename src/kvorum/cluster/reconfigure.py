@@ -7,8 +7,8 @@ is no longer valid by then is ignored by every member, and the call gets the rea
 
 Raft accepts one change at a time. The leader keeps the next change until Raft can accept it. Then it repeats
 the strict check, because two changes that are each safe may together end the quorum. A follower doesn't know
-whether another member's change is in progress. If it forwards a change before that one is committed, the
-leader appends an empty entry instead, and the call times out. (In etcd that also happens on the leader.)
+whether another member's change is in progress. If it forwards a change too early, the leader appends an empty
+entry instead, and the call times out. (In etcd that also happens on the leader.)
 
     proposed -- no leader, or another change in progress --> kept --> proposed again on the next tick
         \\-- applied --> checked --> raft, cluster, connections --> answered

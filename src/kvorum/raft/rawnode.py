@@ -515,12 +515,6 @@ class RawNode:
         return self.is_leader and (raft.pending_conf_index > raft.log.applied or raft.config.is_joint)
 
     @property
-    def pending_conf_change_is_committed(self) -> bool:
-        """Whether this member, as leader, has yet to apply a membership change that is already committed."""
-        raft = self._raft
-        return self.is_leader and raft.log.applied < raft.pending_conf_index <= raft.log.committed
-
-    @property
     def lead(self) -> int:
         """The ID of the leader that this member knows, or NONE."""
         return self._raft.lead

@@ -5,10 +5,6 @@ accepts none. etcd drops them, and the clients wait for the whole request timeou
 order, until they can be appended, or forwarded to the next leader. For Raft this is a slow network.
 
 They also wait while this member has too many entries to apply. The follower cannot see that.
-
-A membership change waits while the last one is committed, but not yet applied here. The leader applies it
-only after its own sync, so a follower with a faster disk may have responded to its client already. Raft
-would replace that client's next change by an empty entry, and the call would time out.
 """
 
 from collections import deque
@@ -17,7 +13,7 @@ from typing import Final, final
 
 from kvorum.raft.codec import entries_size
 from kvorum.raft.rawnode import RawNode
-from kvorum.raft.types import ENTRY_NORMAL, Message
+from kvorum.raft.types import Message
 from kvorum.runtime.memory import Pool
 
 _OBJECT_BYTES: Final = 128
@@ -58,7 +54,4 @@ class ForwardedRequests:
             self._pool.used -= size
 
     def _step(self, message: Message) -> bool:
-        raft = self._raft
-        if raft.pending_conf_change_is_committed and any(one.type != ENTRY_NORMAL for one in message.entries):
-            return False
-        return not self._is_full() and raft.step(message)
+        return not self._is_full() and self._raft.step(message)
