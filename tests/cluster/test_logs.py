@@ -33,12 +33,16 @@ def test_all_logs_are_equal(tmp_path: Path, leader: str) -> None:
             client = cluster.client(member)
             added = client.member_add(f"http://127.0.0.1:{free_port()}", learner=True).member.ID
             # A leader of etcd 3.5 answers a change before Raft accepts the next one, and ignores one that
-            # comes too soon. A put is answered later than that.
+            # comes too soon. A put is answered later than that. A leader of Kvorum ignores one too, until it
+            # has applied the last one, and a follower with a faster disk responds before that.
             client.put(b"a", b"added")
+            cluster.wait_level()
             client.member_update(added, f"http://127.0.0.1:{free_port()}")
             client.put(b"a", b"updated")
+            cluster.wait_level()
             client.member_remove(added)
             client.put(b"a", b"removed")
+            cluster.wait_level()
         cluster.wait_logged()
         for member in cluster.members:
             member.kill()

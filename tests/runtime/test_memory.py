@@ -123,7 +123,7 @@ def test_a_client_that_hangs_is_closed_before_those_that_read(start_member, conn
     with RawClient(member.client_port) as hanging:
         half = pb.RangeRequest(key=b"half")
         hanging.request("/etcdserverpb.KV/Range", prefixed(half.SerializeToString()))
-        wait_until(lambda: pool_metric(member.url, "used_bytes")["responses"])
+        wait_until(lambda: pool_metric(member.url, "used_bytes")["responses"] > 0)
         assert len(client.get(b"whole")) == 16_000_000
         assert '"pool":"responses"' in member.wait_log("--memory-budget-bytes is too small")
 

@@ -299,8 +299,11 @@ def test_other_calls_and_events_of_the_connection_do_not_wait_for_it(inside: Ins
             raw.pump()
         put = pb.PutRequest(key=b"w", value=b"an event").SerializeToString()
         write = raw.request("/etcdserverpb.KV/Put", prefixed(put))
-        # Nothing is read during the sync, which can take longer than the rest of the response.
-        wait_until(lambda: client.get(b"w"), "the write")
+        # A congested connection begins a call only as its client reads. But nothing is read during the
+        # sync, which can take longer than the rest of the response.
+        while client.get(b"w") is None:
+            if not inside.call(lambda: inside.node.proposer.proposals.has_unanswered):
+                raw.pump()
         assert raw.finish(write)["grpc-status"] == "0"
         while b"an event" not in raw.bodies[watch]:
             raw.pump()

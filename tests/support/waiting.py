@@ -22,7 +22,10 @@ def wait_until(
     deadline_seconds: float = WAIT_SECONDS,
     poll_seconds: float = POLL_SECONDS,
 ) -> T:
-    """Poll ``look`` until it returns something other than None and False. Raises WaitError."""
+    """Poll ``look`` until it returns something other than None and False. Raises WaitError.
+
+    Zero and empty values are results, such as an exit status. To wait for a count, compare it with zero.
+    """
     end = time.monotonic() + deadline_seconds
     while True:
         seen = look()

@@ -214,10 +214,12 @@ def test_files_that_others_can_read(directory: Path, tmp_path: Path) -> None:
             "ignoring client auto TLS since certs given",
             "starting with client TLS",
         ]
+        member.pause()  # so that it renames no file meanwhile
         made = [tmp_path / "deep", data.parent, data, *(path for path in data.rglob("*") if path.is_dir())]
         assert {path.stat().st_mode & 0o777 for path in made} == {0o700}
         files = [path for path in data.rglob("*") if path.is_file()]
         assert {path.stat().st_mode & 0o077 for path in files} == {0}
+        member.resume()
         member.stop()
         key.chmod(0o644)
         data.chmod(0o755)

@@ -116,7 +116,7 @@ def test_a_job_keeps_its_work_while_writes_fit_and_begins_again_with_space(insid
     fill(inside, client, 0.05)
     client.compact(2)  # it frees nothing, so that another compaction must follow
     fill(inside, client, 0.6)
-    wait_until(lambda: jobs.precedence._urgent_bytes)
+    wait_until(lambda: jobs.precedence._urgent_bytes > 0)
     for _ in range(15):
         client.put(b"hot", bytes(QUOTA // 50))
     wait_until(lambda: inside.call(lambda: jobs.precedence.is_urgent or len(shares) > 1))

@@ -84,6 +84,7 @@ def test_a_snapshot_is_sent_again_unless_its_directory_was_synced(tmp_path: Path
         (leader,) = cluster.members
         for number in range(50):
             cluster.client(leader).put(b"k", b"%d" % number)
+        leader.wait_log("saved snapshot")
         leader.restart()  # its log now begins after a snapshot
         late = cluster.announce(kvorum(), learner=True)
         late.env.update(

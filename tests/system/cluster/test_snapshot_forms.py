@@ -47,6 +47,7 @@ def test_a_new_member_gets_a_form_that_it_reads(tmp_path, sender, receiver, form
     with forming(tmp_path, [programs[sender]()], FLAGS) as cluster:
         (leader,) = cluster.members
         write(leader, b"sent")
+        leader.wait_log("saved snapshot")
         leader.restart()  # its log now begins after a snapshot
         member = cluster.announce(programs[receiver](), learner=receiver == "etcd")
         if receiver == "etcd":

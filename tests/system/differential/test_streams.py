@@ -283,9 +283,9 @@ def outlive_a_token(member: Member) -> dict:
         watches.append(begin(JsonStream, WATCH, watch(b"a/1")))
         renewals = begin(GrpcStream, KEEP_ALIVE, renew(OWN), stays_open=True)
         waiting = [begin(GrpcStream, LOCK, LockRequest(name=b"lock", lease=OWN), 0)]
-        wait_until(lambda: root.range(b"lock/1").count, "the key of the lock")
+        wait_until(lambda: root.range(b"lock/1").count > 0, "the key of the lock")
         waiting.append(begin(GrpcStream, CAMPAIGN, CampaignRequest(name=b"campaign", lease=OWN), 0))
-        wait_until(lambda: root.range(b"campaign/1").count, "the key of the campaign")
+        wait_until(lambda: root.range(b"campaign/1").count > 0, "the key of the campaign")
         snapshots = []
         for kind in kinds:
             login = users.log_in("root", "root").metadata

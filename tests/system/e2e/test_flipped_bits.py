@@ -205,6 +205,7 @@ def test_a_damaged_record_does_not_reach_another_member(tmp_path):
         (leader,) = cluster.members
         for number in range(30):
             cluster.client(leader).put(b"account", b"amount=%04d" % number)
+        leader.wait_log("saved snapshot")
         leader.restart()  # its log now begins after a snapshot
         overwrite(database_of(leader), b"amount=0005", b"amount=9005")
         learner = cluster.announce(process.kvorum(), learner=True).start(wait=False)

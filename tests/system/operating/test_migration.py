@@ -109,6 +109,7 @@ def test_snapshots_pass_between_the_formats_and_a_received_one_is_migrated(old, 
     with forming(tmp_path, [process.kvorum()], FLAGS) as cluster:
         (first,) = cluster.members
         write(first, b"sent")
+        first.wait_log("saved snapshot")
         first.restart()  # its log now begins after a snapshot
         second = cluster.announce(old, learner=True)
         assert not starts(second, "install_before_rename=kill")
@@ -127,6 +128,7 @@ def test_the_last_release_sends_a_snapshot(old, tmp_path):
     with forming(tmp_path, [old], FLAGS) as cluster:
         (first,) = cluster.members
         write(first, b"sent")
+        first.wait_log("saved snapshot")
         first.restart()
         second = cluster.join(process.kvorum())
         assert json.loads(first.wait_log("sent database snapshot"))["form"] == DIRECT_FORM
