@@ -221,7 +221,7 @@ def test_a_write_without_a_majority_does_not_delay_the_end() -> None:
         cluster.kill(*(member for member in cluster.members if member is not leader))
         with ThreadPoolExecutor(1) as pool, client:
             writing = pool.submit(client.put, "waits", "")
-            wait_until(lambda: metric(leader.endpoint, "etcd_server_proposals_pending"), "the proposal")
+            wait_until(lambda: metric(leader.endpoint, "etcd_server_proposals_pending") > 0, "the proposal")
             cluster.close()
             assert were_killed(cluster)
             assert isinstance(writing.exception(), EtcdError)
