@@ -285,9 +285,16 @@ def test_a_read_ends_when_its_call_is_cancelled(inside: Inside, monkeypatch: pyt
         for _ in range(5):
             with pytest.raises(Exception, match=r"(?i)deadline.exceeded"):
                 client.range(b"k", b"l", sort_target=TARGET.VALUE, sort_order=ORDER.DESCEND)
-    with Client(inside.endpoint) as client:
-        client.get(b"k")
-    assert not inside.call(lambda: inside.node.store.pinned_revisions)
+    pinned = []
+
+    def look() -> bool:
+        """Take turns with the steps of the reads. A cancelled read ends at its next one."""
+        pinned.append(bool(inside.node.store.pinned_revisions))
+        return pinned[-1]
+
+    inside.call(lambda: scheduler.scheduler_of(inside.loop).long.later(look, look))
+    wait_until(lambda: False in pinned, "the end of the reads")
+    assert len(pinned) < 10 < KEYS // STEP_KEYS
 
 
 @pytest.mark.interpreted
