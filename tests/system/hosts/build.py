@@ -77,6 +77,10 @@ def debian(target):
     _run("unshare", "--mount", "debootstrap", "--variant=minbase", "bookworm", target)
 
 
+def debian13(target):
+    _run("unshare", "--mount", "debootstrap", "--variant=minbase", "trixie", target)
+
+
 def guest(target):
     """The packages of all guests. One SSH key opens each of them."""
     _copy_root("debian", target)
@@ -106,9 +110,9 @@ def host(target):
     _pack(root)
 
 
-def bare(target):
+def bare(target, system="debian"):
     """Debian with only systemd. What the tests of the package may install is in apt's cache."""
-    _copy_root("debian", target)
+    _copy_root(system, target)
     script = """
         echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/quick
         echo 'APT::Install-Recommends "false";' >/etc/apt/apt.conf.d/bare
@@ -118,6 +122,10 @@ def bare(target):
         rm /etc/systemd/system/timers.target.wants/*
     """
     _inside(target, script)
+
+
+def bare13(target):
+    bare(target, "debian13")
 
 
 def installed(target):
@@ -192,9 +200,11 @@ def coredns(target):
 
 _INPUTS = {
     debian: ((), ()),
+    debian13: ((), ()),
     guest: ((debian,), ()),
     host: ((guest,), (*_SOURCE, *_PACKAGING, FILES, __file__)),
     bare: ((debian,), ()),
+    bare13: ((debian13, bare), ()),
     installed: ((bare,), (*_SOURCE, "deploy/systemd")),
     base: ((debian,), ("deploy/Dockerfile",)),
     image: ((base,), (*_SOURCE, ".dockerignore", "deploy/entrypoint.sh", "deploy/healthcheck")),
