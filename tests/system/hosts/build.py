@@ -128,13 +128,48 @@ def bare13(target):
     bare(target, "debian13")
 
 
-def installed(target):
+def builder(target, system="debian"):
+    """Debian with only the packages that the manual names for ``make deb``, and an unprivileged user."""
+    _copy_root(system, target)
+    script = """
+        echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/quick
+        apt-get update
+        apt-get install -y --no-install-recommends build-essential debhelper python3-dev python3-venv
+        apt-get clean
+        useradd --create-home builder
+    """
+    _inside(target, script)
+
+
+def builder13(target):
+    builder(target, "debian13")
+
+
+def deb(target, system="builder"):
+    """The package, built by an unprivileged user from a copy of the source without ``.git``."""
+    root = target / "root"
+    _copy_root(system, root)
+    _copy_source(root)
+    _inside(root, "mv ~/kvorum /srv; cd /srv/kvorum; chown -R builder: .; runuser -u builder make deb")
+    _run("mv", *root.glob("srv/kvorum/dist/*.deb"), target)
+    shutil.rmtree(root)
+
+
+def deb13(target):
+    deb(target, "builder13")
+
+
+def installed(target, system="bare"):
     """The bare Debian after ``make install``."""
-    _copy_root("bare", target)
+    _copy_root(system, target)
     _copy_source(target)
     _inside(target, "apt-get install -y make python3-venv")
     _copy_download_settings(target)  # ca-certificates has replaced one
     _inside(target, "cd ~/kvorum; make install INTO=/opt/kvorum")
+
+
+def installed13(target):
+    installed(target, "bare13")
 
 
 def base(target):
@@ -205,7 +240,12 @@ _INPUTS = {
     host: ((guest,), (*_SOURCE, *_PACKAGING, FILES, __file__)),
     bare: ((debian,), ()),
     bare13: ((debian13, bare), ()),
+    builder: ((debian,), ()),
+    builder13: ((debian13,), ()),
+    deb: ((builder,), (*_SOURCE, *_PACKAGING, __file__)),
+    deb13: ((builder13,), (*_SOURCE, *_PACKAGING, __file__)),
     installed: ((bare,), (*_SOURCE, "deploy/systemd")),
+    installed13: ((bare13,), (*_SOURCE, "deploy/systemd", __file__)),
     base: ((debian,), ("deploy/Dockerfile",)),
     image: ((base,), (*_SOURCE, ".dockerignore", "deploy/entrypoint.sh", "deploy/healthcheck")),
     node: ((guest, image), (FILES, __file__)),
@@ -231,3 +271,17 @@ def make(step):
         stamp.write_text(digest.hexdigest())
         sys.stderr.write(f"built {target} in {time.monotonic() - began:.0f} s\n")
     return digest.hexdigest()
+
+
+def package(release):
+    """Return the path of the package for Debian 12 or 13, and build it if it is outdated.
+
+    If ``KVORUM_TEST_PACKAGES`` names a directory, the package is taken from there instead.
+    """
+    if not (directory := os.environ.get("KVORUM_TEST_PACKAGES")):
+        step = {12: deb, 13: deb13}[release]
+        make(step)
+        directory = CACHE / step.__name__
+    found = list(Path(directory).resolve().glob(f"kvorum_*+debian{release}_*.deb"))
+    assert len(found) == 1, f"{directory} must have one package for Debian {release}, but has {len(found)}"
+    return found[0]
