@@ -8,19 +8,18 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
 import tempfile
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Final, cast, final
+from typing import Final, final
 
 from kvorum.member.process.fork_server import LENGTH_BYTES, NUMBER_BYTES
 from kvorum.runtime.system import interpreter
 
 _BEGIN: Final = """
 import sys
-sys.path[:] = [{standard!r}, *{path!r}]  # the program may have a secrets.py
+sys.path[:] = {path!r}
 from kvorum.member.process.fork_server import serve
 if serve({fd}, {data!r}):
     from kvorum.main import main
@@ -202,9 +201,8 @@ def _with_arguments(command: Sequence[str], descriptor: int, directory: str) -> 
     """Complete the command of the fork server. An interpreter gets this program's search path."""
     if interpreter.is_frozen():
         return [*command, str(descriptor), directory]
-    path = [entry for entry in cast("list[object]", sys.path) if isinstance(entry, str)]  # as imports do
-    begin = _BEGIN.format(standard=os.path.dirname(os.__file__), path=path, fd=descriptor, data=directory)
-    return [command[0], "-P", "-c", begin]
+    begin = _BEGIN.format(path=interpreter.search_path(), fd=descriptor, data=directory)
+    return [command[0], *interpreter.options(), "-c", begin]
 
 
 _starters: Final[dict[bool, Starter]] = {}

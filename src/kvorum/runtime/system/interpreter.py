@@ -9,11 +9,16 @@ import os
 import re
 import runpy
 import sys
-from typing import Final
+from typing import Final, cast
 
 _CHILD: Final = "--kvorum-child"
 """The first argument of a frozen program that must run a module of Kvorum."""
 _PYTHON: Final = re.compile(r"(platform-)?(python|pypy)[\d.]*[a-z]{0,2}(-dbg)?(\.exe)?", re.IGNORECASE)
+_RUN_WITH_PATH: Final = (
+    "import runpy, sys; sys.path[:] = {path!a}; del sys.argv[:2];"
+    " runpy.run_module(sys.argv[0], run_name='__main__', alter_sys=True)"
+)
+"""Runs the module that the arguments name after ``-m``, as Python would, but with a given search path."""
 _supported: Final[list[str]] = []
 """The frozen program, once it has called ``freeze_support``."""
 
@@ -49,14 +54,33 @@ def freeze_support() -> None:
         sys.exit(0)
 
 
+def options() -> list[str]:
+    """Return Python's options for a child process. With ``-P``, it does not search the working directory.
+
+    If this process ignores variables such as PYTHONPATH or the user's site directory, as the commands of the
+    Debian package do, so must the child. The variables stay set, because the user's programs may need them.
+    """
+    inherited = {"-E": sys.flags.ignore_environment, "-s": sys.flags.no_user_site}
+    return ["-P", *(option for option, is_set in inherited.items() if is_set)]
+
+
+def search_path() -> list[str]:
+    """Return ``sys.path`` for a child. The standard library comes first: a program may have a secrets.py."""
+    own = [entry for entry in cast("list[object]", sys.path) if isinstance(entry, str)]  # as imports do
+    return [os.path.dirname(os.__file__), *own]
+
+
 def module_command(module: str) -> list[str]:
-    """Return the command that runs a module. With ``-P``, Python imports nothing from the working directory.
+    """Return the command that runs a module.
 
     Raises:
         NoInterpreterError: There is no such command.
     """
     if not is_frozen():
-        return [python(), "-P", "-m", module]
+        command = [python(), *options()]
+        if sys.flags.ignore_environment:  # PYTHONPATH cannot tell the child where Kvorum is
+            command += ["-c", _RUN_WITH_PATH.format(path=search_path())]
+        return [*command, "-m", module]
     if not _supported or _CHILD in sys.argv:  # the second: a child has gone past the call
         raise NoInterpreterError(
             "this program is frozen, so Kvorum's child processes would start it again; call"

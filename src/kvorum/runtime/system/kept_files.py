@@ -256,16 +256,16 @@ def _stamp(status: os.stat_result) -> _Stamp:
 def python_command(module: str) -> tuple[list[str], list[int]]:
     """Return the command that runs a module of the running release, and the descriptors that it must inherit.
 
-    With ``-P``, Python imports nothing from the working directory. Raises OSError without an interpreter.
+    Raises OSError without an interpreter.
     """
-    if not _kept:
-        from kvorum.runtime.system.interpreter import module_command  # imported late, as above
+    from kvorum.runtime.system.interpreter import module_command, options  # imported late, as above
 
+    if not _kept:
         return module_command(module), []
     (release,) = _kept
     begin = _BEGIN.format(*release.state_place, name=__name__).strip().replace("\n", "; ")
     descriptors = {place[0] for place, _ in release.files.values()}
-    return [release.python, "-P", "-c", begin, "-m", module], sorted(descriptors)
+    return [release.python, *options(), "-c", begin, "-m", module], sorted(descriptors)
 
 
 def run_child(state: dict[str, Any], state_place: _Place) -> None:
