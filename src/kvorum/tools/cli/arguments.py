@@ -81,7 +81,7 @@ def find_command(
             rest += [word, *waiting]
         elif word.startswith("-") and len(word) > 1:
             rest.append(word)
-            if _takes_next(word, node):
+            if takes_next(word, node):
                 rest += [next_word for next_word in [next(waiting, None)] if next_word is not None]
         elif node.commands:
             child = _child(node, word)
@@ -210,7 +210,8 @@ def _next(waiting: Iterator[str], what: str) -> str:
     return value
 
 
-def _takes_next(word: str, command: CommandNode) -> bool:
+def takes_next(word: str, command: CommandNode) -> bool:
+    """Return whether a word is a flag of the command whose value is the next word."""
     if "=" in word or (len(word) > 2 and not word.startswith("--")):
         return False
     option = _option(command, word)

@@ -1,12 +1,13 @@
-"""Scripts that complete commands, flags and values in four shells.
+"""Scripts that complete commands, flags, values and file names in four shells.
 
-They call the program with ``__complete`` and the words of the line, and it prints what can follow.
+They call the program with ``__complete`` and the words of the line, and it prints what can follow. If it
+prints nothing, the shell completes file names.
 """
 
 from collections.abc import Sequence
 from typing import Final
 
-from kvorum.tools.cli.arguments import CommandNode, find_command
+from kvorum.tools.cli.arguments import CommandNode, find_command, takes_next
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 
 COMPLETE: Final = "__complete"
@@ -24,8 +25,18 @@ _VALUES: Final = {
 SCRIPTS: Final = {
     "bash": """\
 _PROGRAM() {
-    local IFS=$'\\n'
-    COMPREPLY=($(PROGRAM __complete "${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null | cut -f1))
+    local IFS=$'\\n' line=${COMP_LINE-} previous= word words=()
+    # bash splits words at =, : and @, so join the parts that no space separates.
+    for word in "${COMP_WORDS[@]:0:COMP_CWORD+1}"; do
+        if [[ $line != [[:space:]]* && ($word == [=:@]* || $previous == *[=:@]) ]]; then
+            words[${#words[@]}-1]+=$word
+        else
+            words+=("$word")
+        fi
+        line=${line#*"$word"} previous=$word
+    done
+    COMPREPLY=($(PROGRAM __complete "${words[@]:1}" 2>/dev/null | cut -f1))
+    if [[ $word != -*=* ]]; then COMPREPLY=("${COMPREPLY[@]#*=}"); fi
 }
 complete -o default -F _PROGRAM PROGRAM""",
     "zsh": """\
@@ -33,11 +44,19 @@ complete -o default -F _PROGRAM PROGRAM""",
 _PROGRAM() {
     local -a found
     found=("${(@f)$(PROGRAM __complete "${(@)words[2,CURRENT]}" 2>/dev/null | sed 's/:/\\\\:/g; s/\\t/:/')}")
-    [[ -n "$found" ]] && _describe PROGRAM found || _files
+    [[ -n "$found" ]] && _describe PROGRAM found && return
+    compset -P 1 '-*='
+    _files
 }
-compdef _PROGRAM PROGRAM""",
+compdef _PROGRAM PROGRAM
+# If zsh has loaded this file from fpath, the first completion is already under way.
+if [[ $funcstack[1] == _PROGRAM && $zsh_eval_context[-1] != file ]]; then _PROGRAM; fi""",
     "fish": """\
-complete -c PROGRAM -f -a '(PROGRAM __complete (commandline -opc)[2..] (commandline -ct) 2>/dev/null)'""",
+function __PROGRAM_find
+    set -g __PROGRAM_found (PROGRAM __complete (commandline -opc)[2..] (commandline -ct) 2>/dev/null)
+    set -q __PROGRAM_found[1]
+end
+complete -c PROGRAM -n __PROGRAM_find -f -a '$__PROGRAM_found'""",
     "powershell": """\
 Register-ArgumentCompleter -Native -CommandName PROGRAM -ScriptBlock {
     param($word, $line, $position)
@@ -55,11 +74,18 @@ def candidates(words: Sequence[str], root: CommandNode) -> list[str]:
     """Return what can stand in place of the last word, each with a tab and a description."""
     *before, last = words or [""]
     last = last.strip('"')  # PowerShell cannot pass an empty word
+    if "--" in before:
+        return []
+    flag, equals, begun = last.partition("=")
+    if equals:
+        return [f"{flag}={value}" for value in _VALUES.get(flag, ()) if value.startswith(begun)]
     if before and before[-1] in _VALUES:
         return [value for value in _VALUES[before[-1]] if value.startswith(last)]
     try:
         command, _, _ = find_command(before, root, "")
     except CtlError:
+        return []
+    if before and takes_next(before[-1], command):
         return []
     if last.startswith("-"):
         found = {f"--{option.name}": option.help for option in command.options}
