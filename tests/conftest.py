@@ -14,7 +14,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from kvorum.runtime import garbage
-from tests.support import peers, process
+from tests.support import peers, process, surroundings
 from tests.support.client import Client
 from tests.support.examples import examples
 from tests.support.process import Member, Program
@@ -68,6 +68,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--rewrite", action="store_true", help="write what happens now into the Raft transcripts"
     )
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_configure() -> None:
+    """Remove the user's settings, after pytest has read those for its own output."""
+    surroundings.standardize()
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:

@@ -2,13 +2,14 @@
 
 import asyncio
 import json
+import socket
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final
 
 import pytest
 
 from kvorum import ETCD_VERSION
-from kvorum.base.urls import parse_urls
+from kvorum.base.urls import join_host_port, parse_urls
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED
@@ -390,8 +391,10 @@ def test_join() -> None:
 
 def test_members_are_matched_by_address_and_not_by_host_name() -> None:
     async def scenario() -> None:
+        # As in etcd, the first address counts. The hosts file decides whether that is ::1 or 127.0.0.1.
+        first = join_host_port(*socket.getaddrinfo("localhost", 7, type=socket.SOCK_STREAM)[0][4][:2])
         local = [MemberInfo(1, ("http://localhost:7",), "a"), MemberInfo(2, ("http://127.0.0.1:8",), "b")]
-        existing = [MemberInfo(5, ("http://127.0.0.1:8",)), MemberInfo(6, ("http://127.0.0.1:7",))]
+        existing = [MemberInfo(5, ("http://127.0.0.1:8",)), MemberInfo(6, (f"http://{first}",))]
         matched = await joining.assign_ids(local, existing)
         assert [(one.id, one.name) for one in matched] == [(5, "b"), (6, "a")]
 

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.runtime.system import interpreter
+from tests.support.surroundings import PROXIES
 from tests.system.docs.pages import ROOT
 
 APPLICATION = """
@@ -84,7 +85,8 @@ def test_a_host_of_python_is_never_started(monkeypatch: pytest.MonkeyPatch, tmp_
 def pyinstaller(tmp_path_factory: pytest.TempPathFactory) -> Path:
     environment = tmp_path_factory.mktemp("pyinstaller")
     subprocess.run([sys.executable, "-m", "venv", environment], check=True)
-    subprocess.run([environment / "bin" / "pip", "install", "-q", "pyinstaller", ROOT], check=True)
+    install = [environment / "bin" / "pip", "install", "-q", "pyinstaller", ROOT]
+    subprocess.run(install, env=os.environ | PROXIES, check=True)
     return environment / "bin" / "pyinstaller"
 
 

@@ -15,6 +15,7 @@ import pytest
 from tests.conftest import StartMember
 from tests.support import peers, process
 from tests.support.process import Member
+from tests.support.surroundings import PROXIES
 from tests.system.docs import shell
 from tests.system.docs.pages import ROOT, Command, blocks, matches, page, page_commands
 
@@ -59,7 +60,13 @@ def installed(words: list[str], directory: Path) -> str | None:
     """Run an installer with the user's own settings. Return what it printed if it failed."""
     try:
         done = subprocess.run(
-            words, cwd=directory, capture_output=True, text=True, timeout=INSTALL_SECONDS, check=False
+            words,
+            cwd=directory,
+            env=os.environ | PROXIES,
+            capture_output=True,
+            text=True,
+            timeout=INSTALL_SECONDS,
+            check=False,
         )
     except subprocess.TimeoutExpired:
         return f"{words[0]} did not end in {INSTALL_SECONDS:g} s"

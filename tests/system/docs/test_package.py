@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import ETCD_VERSION
-from tests.support import peers
+from tests.support.checkout import copy_as_published
 from tests.support.process import clean_environment
 from tests.system.docs.pages import ROOT
 
@@ -48,9 +48,9 @@ def run(*words: str | Path, cwd: Path, **extra: str) -> str:
 
 @pytest.fixture(scope="module")
 def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a fresh clone of HEAD, without uncommitted files."""
+    """Return a fresh clone of HEAD, without uncommitted files, or a copy of a source archive."""
     folder = tmp_path_factory.mktemp("fresh")
-    run(peers.program("git"), "clone", "-q", "--no-hardlinks", ROOT, folder / "kvorum", cwd=folder)
+    copy_as_published(folder / "kvorum")
     return folder / "kvorum"
 
 
@@ -101,7 +101,7 @@ def test_a_clone_has_every_module_that_its_tests_import(clone: Path) -> None:
 
 
 def test_the_files_in_which_something_is_looked_up_are_in_the_clone(clone: Path) -> None:
-    tracked = set(run("git", "ls-files", cwd=clone).splitlines())
+    tracked = {str(path.relative_to(clone)) for path in clone.rglob("*")}
     assert tracked >= {
         "Makefile", "pyproject.toml", "requirements/run.lock", "requirements/dev.lock", "LICENSE", ".ci/run",
         "README.md", "CHANGELOG.md", "ARCHITECTURE.md", "src/kvorum/py.typed",

@@ -12,6 +12,7 @@ from typing import Final
 import pytest
 from bench import first_minute
 
+from tests.support.checkout import copy_as_published
 from tests.support.client import Client
 from tests.support.process import Member, Program, clean_environment
 from tests.system.docs.pages import ROOT
@@ -78,7 +79,7 @@ def test_both_packages_serve_and_pip_prefers_the_compiled_one(tmp_path: Path) ->
 
 def test_an_installation_succeeds_without_a_working_compiler(tmp_path: Path) -> None:
     clone = tmp_path / "clone"
-    run("git", "clone", "-q", "--no-hardlinks", ROOT, clone)
+    copy_as_published(clone)
     for path in clone.rglob("*"):
         os.utime(path, (0, 0))  # Make then sees that this environment is newer, and doesn't change it.
     (clone / ".venv").symlink_to(sys.prefix)

@@ -1,6 +1,7 @@
 """``cert renew`` on files as other tools have made them. OpenSSL judges the results."""
 
 import shutil
+import ssl
 from datetime import UTC, datetime, timedelta
 from itertools import product
 from pathlib import Path
@@ -38,6 +39,20 @@ def make(name, issuer="", *, extensions=CA, options="", key=EC, subject=""):
     openssl(f"x509 -req -in ../request -days 10 {signer} -out {name}.crt {options}")
 
 
+def end_before_beginning(name):
+    """Give a certificate the dates of ``x509 -days -1``, which OpenSSL 3.5 refuses.
+
+    Its CA needs an RSA key, so that the new signature is as long as the old one.
+    """
+    (link,) = read_chain(path := Path(f"{name}.crt"))
+    ends = link.parsed.not_valid_after_utc, link.parsed.not_valid_before_utc - timedelta(days=1)
+    old, new = (f"{end:%y%m%d%H%M%SZ}".encode() for end in ends)
+    Path("../body").write_bytes(link.parsed.tbs_certificate_bytes.replace(old, new))
+    openssl("dgst -sha256 -sign ca.key -out ../signature ../body")
+    signed = link.der.replace(old, new).replace(link.parsed.signature, Path("../signature").read_bytes())
+    path.write_text(ssl.DER_cert_to_PEM_cert(signed))
+
+
 def is_renewed(path):
     soon = datetime.now(UTC) + timedelta(days=50)
     return all(one.parsed.not_valid_after_utc > soon for one in read_chain(Path(path)))
@@ -57,7 +72,8 @@ def test_old_and_new_files_fit_in_any_combination(cert, kind):
 
 
 def test_a_root_that_ends_before_it_begins_is_extended(cert):
-    make("ca", options="-days -1 -set_serial 0", extensions=CA + NO_IDENTIFIERS)
+    make("ca", options="-set_serial 0", extensions=CA + NO_IDENTIFIERS, key="rsa:2048")
+    end_before_beginning("ca")
     make("app", "ca", extensions="")
     cert("renew", refused="renew --ca")
     cert("renew --ca")
@@ -150,8 +166,9 @@ def test_a_short_key_is_renewed_with_a_warning(cert, weak):
 
 
 def test_a_retired_ca_stays_expired_unless_it_is_named(cert):
-    make("ca")
-    make("retired", "ca", extensions=CA + "keyUsage=keyCertSign", options="-days -1")
+    make("ca", key="rsa:2048")
+    make("retired", "ca", extensions=CA + "keyUsage=keyCertSign")
+    end_before_beginning("retired")
     text = Path("retired.crt").read_text()
     Path("bundle.pem").write_text(Path("ca.crt").read_text() + text)
     for line in ("renew --ca", "renew --ca bundle.pem"):
