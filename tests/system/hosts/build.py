@@ -1,5 +1,6 @@
 """Builds the image and the guests' disks in ``dist/hosts``. A step runs again only if its inputs change."""
 
+import fcntl
 import hashlib
 import inspect
 import os
@@ -47,6 +48,12 @@ def _copy_root(name, target):
 def _copy_download_settings(target):
     for path in filter(os.path.exists, _FOR_DOWNLOADS):
         _run("install", "-Dm644", path, f"{target}{path}")
+
+
+def run_online(root, script):
+    """Run a script in a root directory, with this machine's network and its settings for downloads."""
+    _copy_download_settings(root)  # each time, because installing ca-certificates replaces one of them
+    _inside(root, script)
 
 
 def _copy_source(root):
@@ -164,8 +171,7 @@ def installed(target, system="bare"):
     _copy_root(system, target)
     _copy_source(target)
     _inside(target, "apt-get install -y make python3-venv")
-    _copy_download_settings(target)  # ca-certificates has replaced one
-    _inside(target, "cd ~/kvorum; make install INTO=/opt/kvorum")
+    run_online(target, "cd ~/kvorum; make install INTO=/opt/kvorum")
 
 
 def installed13(target):
@@ -252,25 +258,34 @@ _INPUTS = {
     coredns: ((), ()),
 }
 """For each step, the steps and the files of the project that it uses."""
+_CODE = {step: inspect.getsource(step) for step in _INPUTS}
+"""Read at once, because ``inspect`` returns the wrong lines if this file is edited during a build."""
 
 
 def make(step):
     """Bring a step's directory up to date. Returns the digest of its inputs."""
     steps, names = _INPUTS[step]
-    digest = hashlib.sha256("".join([inspect.getsource(step), *map(make, steps)]).encode())
+    digest = hashlib.sha256("".join([_CODE[step], *map(make, steps)]).encode())
     for name in _tracked(*names) if names else ():
         digest.update(name.encode() + (ROOT / name).read_bytes())
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with open(CACHE / f"{step.__name__}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # another run of the tests may be building the same step
+        _build_if_outdated(step, digest.hexdigest())
+    return digest.hexdigest()
+
+
+def _build_if_outdated(step, digest):
     target = CACHE / step.__name__
     stamp = target.with_suffix(".inputs")
-    if not (target.exists() and stamp.exists() and stamp.read_text() == digest.hexdigest()):
+    if not (target.exists() and stamp.exists() and stamp.read_text() == digest):
         began = time.monotonic()
         stamp.unlink(missing_ok=True)
         _run("rm", "-rf", "--one-file-system", target)
         target.mkdir(parents=True)
         step(target)
-        stamp.write_text(digest.hexdigest())
+        stamp.write_text(digest)
         sys.stderr.write(f"built {target} in {time.monotonic() - began:.0f} s\n")
-    return digest.hexdigest()
 
 
 def package(release):
