@@ -11,7 +11,7 @@ from tests.diagnosis.conftest import doctor as doctor
 from tests.support import process
 from tests.support.waiting import wait_until
 from tests.system.cluster.conftest import form as form
-from tests.system.operating.old_releases import FIRST_WITH_HASHES, LAST_RELEASE, release
+from tests.system.operating.old_releases import FIRST_WITH_HASHES, LAST_RELEASE, LAST_THAT_FOLLOWS, release
 from tests.system.repair.support import (
     FAST,
     JOIN,
@@ -33,7 +33,7 @@ FORCE = "ETCD_FORCE_NEW_CLUSTER"
 CHART = (*JOIN, "--auto-repair=true", "--auto-remove-after=300s", "--initial-cluster-token=kvorum-peers")
 
 
-@pytest.fixture(scope="module", params=[FIRST_WITH_HASHES, LAST_RELEASE])
+@pytest.fixture(scope="module", params=[FIRST_WITH_HASHES, LAST_THAT_FOLLOWS, LAST_RELEASE])
 def old_release(request):
     return release(request.param)
 
@@ -83,7 +83,7 @@ def test_the_runbook_with_self_repair(form, programs, doctor):
 @pytest.fixture(scope="module")
 def following_release():
     """The last release whose members follow a survivor, or serve beside it if they have a quorum."""
-    return release("5d9a5a87")
+    return release(LAST_THAT_FOLLOWS)
 
 
 def force_beside_a_quorum(form, first, other):

@@ -5,7 +5,13 @@ import pytest
 from tests.support import process
 from tests.support.clients.load import Load
 from tests.support.cluster import forming
-from tests.system.operating.old_releases import FIRST_WITH_HASHES, FORMAT_5, LAST_RELEASE, release
+from tests.system.operating.old_releases import (
+    FIRST_WITH_HASHES,
+    FORMAT_5,
+    LAST_RELEASE,
+    LAST_THAT_FOLLOWS,
+    release,
+)
 from tests.system.repair.support import REPAIR, flip, read, wait_replaced, wait_voters, wipe
 
 pytestmark = pytest.mark.long
@@ -17,7 +23,7 @@ def damage(member):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", [FORMAT_5, FIRST_WITH_HASHES, LAST_RELEASE])
+@pytest.mark.parametrize("commit", [FORMAT_5, FIRST_WITH_HASHES, LAST_THAT_FOLLOWS, LAST_RELEASE])
 def test_each_release_repairs_the_other_and_a_change_of_release_keeps_all_ids(commit, tmp_path):
     """The first member to change is the only one of its release, so the other release leads its repairs."""
     old = release(commit)

@@ -21,6 +21,7 @@ from tests.system.operating.old_releases import (
     FORMAT_5,
     LAST_OF_FORMAT_4,
     LAST_RELEASE,
+    LAST_THAT_FOLLOWS,
     LAYOUTS,
     read,
     release,
@@ -64,6 +65,7 @@ def contents(*folders):
         LAST_OF_FORMAT_4,
         slow(FORMAT_5),
         slow(FIRST_WITH_HASHES),
+        slow(LAST_THAT_FOLLOWS),
         LAST_RELEASE,
     ],
 )
