@@ -73,6 +73,7 @@ chromium chromium
 curl curl
 etcd etcd-server
 etcdctl etcd-client
+fish fish
 git git
 h2load nghttp2-client
 haproxy haproxy
@@ -85,6 +86,7 @@ npm npm
 promtool prometheus
 strace strace
 wrk wrk
+zsh zsh
 END
 ((${#missing[@]})) || exit 0
 if ! command -v apt-get >/dev/null || [ "$(id -u)" != 0 ]; then
