@@ -9,6 +9,7 @@
 | ``member/scrub`` | the scrubber's schedule, and whether it has found the member's data to be wrong |
 | ``set-aside`` and five small files in ``member`` | self-repair (``member/self_repair/records.py``) |
 | ``member/etcd-original`` | etcd's files at the time of a takeover; the member never reads them |
+| ``unfinished-command`` | the call of ``kvorumutl`` that creates ``member``, until it has done so |
 
 The type of the database says whose member it is. So one rename hands a member over, and etcd refuses to start
 on a member of Kvorum.
@@ -40,6 +41,7 @@ RETIRED_FILE: Final = "retired"
 V2_REPLACED_PREFIX: Final = "v2-replaced-"
 SET_ASIDE: Final = "set-aside"
 ETCD_ORIGINAL: Final = "etcd-original"
+UNFINISHED_COMMAND_FILE: Final = "unfinished-command"
 
 
 def database_file(snap: Path) -> Path:
@@ -56,6 +58,12 @@ def converted_folder(root: Path) -> Path:
 def unfinished(folder: Path) -> Path:
     """Return the name that a folder has until it is converted completely."""
     return folder.with_name(folder.name + UNFINISHED_SUFFIX)
+
+
+def is_vacant(root: Path) -> bool:
+    """Return whether a data directory is missing, empty, or has only the files of an unfinished command."""
+    own = {root / UNFINISHED_COMMAND_FILE, unfinished(root / MEMBER)}
+    return not root.exists() or (root.is_dir() and own.issuperset(root.iterdir()))
 
 
 def converted_wal_dir(wal_dir: str) -> str:

@@ -151,6 +151,22 @@ def test_an_interrupted_restoration_is_repeated(
             assert client.hash_kv().hash == backup[1]
 
 
+@pytest.mark.slow
+def test_a_repeated_restoration_keeps_another_log(backup, tmp_path, kvorumutl):
+    """The first call is that of kvorumctl, whose password must not be stored."""
+    data, log = tmp_path / "data", tmp_path / "log"
+    words = ["snapshot", "restore", str(backup[0]), f"--data-dir={data}"]
+    command = [str(Path(sys.executable).with_name("kvorumctl")), *words, "--user=root:secret"]
+    environment = clean_environment({"KVORUM_FAILPOINTS": "wal_create_after_rename=kill"})
+    assert subprocess.run(command, env=environment, check=False).returncode == -signal.SIGKILL
+    assert "secret" not in (data / "unfinished-command").read_text()
+    log.mkdir()
+    for number in range(2):
+        (log / f"{number}.wal").touch()
+        assert f'"{log}" exists' in kvorumutl(*words, f"--wal-dir={log}").stderr
+    assert len(list(log.iterdir())) == 2
+
+
 @pytest.mark.parametrize("lost", ["snapshot", "directory"])
 def test_a_restored_member_does_not_start_from_its_log(
     backup: tuple[Path, int], tmp_path: Path, kvorumutl: Run, lost: str

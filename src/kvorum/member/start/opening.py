@@ -16,6 +16,7 @@ from kvorum.member.self_repair.waiting import Waiting
 from kvorum.member.start.bootstrap import Bootstrap, JoinedCluster, MemberParts
 from kvorum.member.start.files import make_private
 from kvorum.member.start.joining import find_cluster
+from kvorum.member.start.leftovers import check_leftovers
 from kvorum.member.starting import StartingMember
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.tls.expiry.monitor import CLIENT_PORT, ExpiryMonitor
@@ -94,6 +95,7 @@ class Opening:
 
     async def _convert(self) -> None:
         config = self._config
+        check_leftovers(config)
         await asyncio.to_thread(
             import_etcd_member.convert_if_needed, config.data_dir, config.wal_dir, self._log
         )

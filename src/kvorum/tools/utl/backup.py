@@ -170,10 +170,7 @@ class Restore:
         """Check the flags and the directories, but not the source. Raises BackupError."""
         self._members()
         data = DataDir(self.data_dir, self.wal_dir)
-        unfinished = layout.unfinished(data.member)
-        if self.data_dir.exists() and (
-            not self.data_dir.is_dir() or {*self.data_dir.iterdir()} - {unfinished}
-        ):
+        if not layout.is_vacant(self.data_dir):
             raise BackupError(f'data-dir "{self.data_dir}" not empty or could not be read')
         if self.wal_dir and data.wal.exists():
             raise BackupError(f'wal-dir "{data.wal}" exists')
@@ -201,16 +198,16 @@ class Restore:
             raise BackupError(f'"{wal}" exists')
         _remove(wal, unfinished)
         try:
-            for folder in (data.root, unfinished, snap):
+            for folder in (data.root, unfinished, snap, wal):
                 OsDisk().make_dirs(str(folder))
             members, local = self._members(self._make_database(snap / layout.DATABASE_FILE))
             self._make_new_cluster(str(snap / layout.DATABASE_FILE), members)
             new_cluster.make_log(wal, snap, members, local)
-            unfinished.rename(data.member)
-            sync_path(data.root)
-            if not is_inside:  # without its log, a member does not start on the database
+            if not is_inside:  # the log comes first: the files are complete when the member's folder exists
                 wal.rename(data.wal)
                 sync_path(data.wal.parent)
+            unfinished.rename(data.member)
+            sync_path(data.root)
         except BaseException as error:
             _remove(data.wal, data.member, wal, unfinished)
             if isinstance(error, _DAMAGE) and isinstance(self.source, Path):

@@ -16,6 +16,7 @@ from kvorum.storage.damage import REMEDY
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
 from kvorum.storage.mvcc.lmdb.files import check_format
 from kvorum.storage.mvcc.store import Store
+from kvorum.storage.ownership import hand_over
 from kvorum.storage.snapshot.bbolt_reader import is_bbolt_file
 from kvorum.storage.snapshot.pending_install import awaits_install, received_path
 from kvorum.storage.wal.errors import WalError
@@ -96,14 +97,22 @@ class DataDir:
             aside = self.root / layout.SET_ASIDE
             hint = f"; each numbered folder in {aside} is a former data directory" if aside.is_dir() else ""
             raise DataDirError(f"{self.root} is not a data directory: {self.member} does not exist{hint}")
-        fresh = not (self.member / LOCK_NAME).exists()
+        path = self.member / LOCK_NAME
+        if path.is_symlink():  # root would overwrite the file that it names
+            raise DataDirError(f"{path} is a link to another file: remove it")
+        fresh = not path.exists()
+        if fresh and not layout.database_file(self.snap).exists():
+            yield  # a lock file that stayed would make the log of etcd 2 look like Kvorum's
+            return
         lock = wait_for_lock(str(self.member), self.wait_seconds)
         try:
+            if fresh:  # it stays if this process is killed
+                hand_over(path, self.member.stat())
             check_format(str(layout.database_file(self.snap)))
             yield
         finally:
             if fresh:
-                (self.member / LOCK_NAME).unlink(missing_ok=True)
+                path.unlink(missing_ok=True)
             lock.release()
 
     @contextmanager

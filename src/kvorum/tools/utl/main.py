@@ -4,6 +4,7 @@ import json
 import os
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
@@ -37,8 +38,9 @@ from kvorum.tools.utl.dump_keys import Selection, dump_history, dump_keys
 from kvorum.tools.utl.dump_wal import ENTRY_TYPES, Filter, dump_wal
 from kvorum.tools.utl.examples import EXAMPLES
 from kvorum.tools.utl.maintenance import check_migration, defragment, hash_file
-from kvorum.tools.utl.piped_backup import backup_file, backup_name
+from kvorum.tools.utl.piped_backup import backup_file, backup_name, is_piped
 from kvorum.tools.utl.repair.command import repair_options, run_repair
+from kvorum.tools.utl.reservation import describe, reserving
 from kvorum.tools.utl.status import read_status
 from kvorum.tools.utl.verify import verify_data_dir
 
@@ -73,7 +75,8 @@ def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int 
     try:
         if command.run in (_verify, _repair, _defrag, _convert, _backup, _restore, _archive_restore):
             require_64_bits()  # before they write anything; the others fail if they open a database
-        return command.run(line.words, params)
+        with _reservation(command, line, params):
+            return command.run(line.words, params)
     except CompactedError:
         raise CtlError(EXIT_ERROR, _COMPACTED) from None
     except FutureRevisionError:
@@ -85,6 +88,21 @@ def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int 
         raise CtlError(EXIT_ERROR, f"{name}{(error.strerror or str(error)).lower()}") from None
     finally:
         restore()
+
+
+def _reservation(command: Command, line: ParsedCommand, params: Params) -> AbstractContextManager[None]:
+    """Return the reservation of the data directory that a command creates, if it creates one."""
+    data_dir = wal_dir = ""
+    if command.run in (_restore, _archive_restore) and not params.get("snapshot_file"):
+        data_dir, wal_dir = str(_restored_dir(params)), params["wal_dir"]
+    if not data_dir:
+        return nullcontext()
+    reads_pipe = command.run is _restore and any(map(is_piped, line.words))
+    own = {flag.name for flag in (*command.options(), *_common_options())}  # not kvorumctl's --password
+    flags = [f"--{name}={text}" for name, text in line.flags if name in own]
+    words = ["-"] if reads_pipe else [f"./{word}" if word.startswith("-") else word for word in line.words]
+    arguments = [*command.name.split(), *words, *flags]
+    return reserving(describe(arguments, data_dir, wal_dir, reads_pipe=reads_pipe))
 
 
 def _common_options() -> list[Flag]:

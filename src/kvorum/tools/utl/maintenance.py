@@ -2,6 +2,7 @@
 
 import os
 import re
+import secrets
 import tempfile
 import time
 from pathlib import Path
@@ -15,6 +16,7 @@ from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.hash import HashKvResult
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.store import Store
+from kvorum.storage.ownership import hand_over
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.import_bbolt import import_database
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
@@ -60,13 +62,15 @@ def defragment(data: DataDir) -> tuple[int, int]:
     with data.locked():
         path = str(data.require_database())
         before = os.stat(path)
-        with tempfile.TemporaryDirectory(prefix=TEMPORARY_PREFIX, dir=data.snap) as folder:
-            copy = os.path.join(folder, "db")
+        # The member can remove a file that root leaves in its folder, but not a folder with contents.
+        copy = data.snap / f"{TEMPORARY_PREFIX}-defragmented-{secrets.token_hex(8)}"
+        try:
             with CommittedReader(path, INITIAL_MAP_BYTES, None) as view:
-                view.copy_to(copy)
-            if os.geteuid() == 0:  # otherwise the member's own user could not open the file
-                os.chown(copy, before.st_uid, before.st_gid)
-            os.rename(copy, path)
+                view.copy_to(str(copy))
+            hand_over(copy, before)
+            copy.rename(path)
+        finally:
+            copy.unlink(missing_ok=True)
         Path(lock_path(path)).unlink(missing_ok=True)
         sync_path(data.snap)
         return before.st_size, os.path.getsize(path)

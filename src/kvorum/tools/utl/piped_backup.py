@@ -20,6 +20,11 @@ _COMPRESSED: Final = {b"\x1f\x8b": "gzip", b"\x28\xb5\x2f\xfd": "zstd", b"\xfd7z
 """The first bytes of compressed files. A database begins with zeros."""
 
 
+def is_piped(word: str) -> bool:
+    """Return whether a command's argument names stdin or a pipe."""
+    return word in _STDIN or Path(word).is_fifo()
+
+
 def backup_name(word: str) -> str:
     """Return the name of a command's argument in messages."""
     return "stdin" if word in _STDIN else str(Path(word))
@@ -38,7 +43,7 @@ def backup_file(word: str, data_dir: Path | None = None, *, needs_checksum: bool
         BackupError: The pipe has ended too early, or the disk is full.
         OSError: The pipe cannot be opened.
     """
-    if word not in _STDIN and not Path(word).is_fifo():
+    if not is_piped(word):
         yield Path(word)
         return
     name = backup_name(word)
@@ -63,18 +68,6 @@ def backup_file(word: str, data_dir: Path | None = None, *, needs_checksum: bool
             yield path
         except BackupError as error:
             raise BackupError(str(error).replace(str(path), name)) from None
-        finally:
-            if data_dir:
-                _remove_empty(data_dir, folder)
-
-
-def _remove_empty(data_dir: Path, existing: Path) -> None:
-    """Remove the empty folders that a failed restore has created below ``existing``."""
-    path = Path(os.path.realpath(data_dir))
-    with suppress(OSError):
-        while path != existing:
-            path.rmdir()
-            path = path.parent
 
 
 def _nearest_folder(path: Path) -> Path:

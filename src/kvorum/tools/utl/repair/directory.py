@@ -4,7 +4,6 @@ Everything is built under the temporary names of ``creating``, also for a previe
 describes exactly the files that the user confirms, and a kill leaves nothing that a member would start from.
 """
 
-import os
 import shutil
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -31,6 +30,7 @@ from kvorum.storage.damage import RESTORE_REMEDY
 from kvorum.storage.mvcc.errors import NewerFormatError
 from kvorum.storage.mvcc.lmdb.files import check_format
 from kvorum.storage.mvcc.revision import MAX_MAIN
+from kvorum.storage.ownership import hand_over
 from kvorum.storage.snapshot.snap_file import Snapshotter
 from kvorum.storage.wal.expected import LogEnd
 from kvorum.storage.wal.record import WalSnapshot
@@ -344,10 +344,10 @@ class Repair:
     def _hand_to_owner(self, folders: MemberFolders) -> None:
         """Give the files to the member's user, if root runs the repair."""
         owner = self._data.member.stat()
-        if os.geteuid() == 0 and owner.st_uid != 0:
-            for top in (folders.member.parent, folders.wal):
-                for path in (top, *top.rglob("*")):
-                    os.chown(path, owner.st_uid, owner.st_gid)
+        wal_dir = self._options.out_wal_dir  # the paths of ``folders`` no longer show whose links led there
+        if wal_dir and (wal := Path(wal_dir).with_name(folders.wal.name)).exists():
+            hand_over(wal, owner)
+        hand_over(self._options.out, owner)
 
 
 def _configuration_of(log: SalvagedLog) -> ConfState:
