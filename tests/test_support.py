@@ -19,7 +19,8 @@ BOTH = pytest.mark.parametrize(
 
 @pytest.mark.parametrize(
     "program",
-    [process.etcd37(), process.kvorum()],  # a single member of etcd before 3.5.5 may lose the last write
+    # A single member of etcd before 3.5.5 may lose the last write.
+    [pytest.param(process.etcd37(), marks=pytest.mark.long), process.kvorum()],
     ids=lambda program: program.name,
 )
 def test_acknowledged_writes_survive_kill_and_restart(

@@ -19,7 +19,7 @@ from kvorum.runtime import failpoint
 from tests.support.client import Client
 from tests.support.clients.streams import KeepAliveCall
 from tests.support.inside import running_inside
-from tests.support.ports import free_port
+from tests.support.ports import OTHER_LOOPBACK, free_port
 from tests.support.process import Member, kvorum
 from tests.support.waiting import wait_until
 
@@ -165,7 +165,7 @@ def test_two_names_of_one_place_are_independent() -> None:
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE"])
-@pytest.mark.parametrize("host", ["127.0.0.1", "[::1]"])
+@pytest.mark.parametrize("host", ["127.0.0.1", OTHER_LOOPBACK])
 def test_a_web_page_cannot_change_a_failpoint(method: str, host: str, tmp_path: Path) -> None:
     address = f"{host}:{free_port()}"
     environment = {"GOFAIL_HTTP": address, "GOFAIL_FAILPOINTS": f"{APPLY}=sleep(1)"}

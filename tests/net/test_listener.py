@@ -16,11 +16,11 @@ from kvorum.net.grpc.server import GrpcServer, UnaryCall
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpResponse
 from kvorum.net.listener import Listener
-from kvorum.net.sockets import ListenError
+from kvorum.net.sockets import ListenError, listen_tcp
 from kvorum.telemetry.logging import Logger
 from tests.net.http1.serving import HOST, Serving, read_all, serving
 from tests.support.certificates import Authority
-from tests.support.ports import is_probed
+from tests.support.ports import HAS_IPV6, OTHER_LOOPBACK, is_probed
 from tests.support.waiting import wait_until
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -95,7 +95,11 @@ def test_an_http1_request_may_begin_like_the_preface(server: Serving, start: byt
     assert answer.startswith(b"HTTP/1.1 405" if start == b"P" else b"HTTP/1.1 400")
 
 
-def test_ipv6() -> None:
+def test_an_ipv6_address_is_served_or_else_named_in_the_error() -> None:
+    if not HAS_IPV6:
+        with pytest.raises(ListenError, match=r"listen tcp \[::1\]:0: (bind: cannot assign|socket: address)"):
+            listen_tcp("::1", "0")
+        return
     with serving(routes, url="http://[::1]:0", grpc=echo_server()) as server:
         assert str(server.urls[0]).startswith("http://[::1]:")
         with socket.create_connection(("::1", server.port), timeout=10) as client:
@@ -103,9 +107,9 @@ def test_ipv6() -> None:
         assert call(f"[::1]:{server.port}") == b"hello"
 
 
-def test_the_wildcard_serves_both_families() -> None:
+def test_the_wildcard_serves_each_family_that_the_machine_has() -> None:
     with serving(routes, url="http://[::]:0") as server:
-        for host in ("127.0.0.1", "::1"):
+        for host in ("127.0.0.1", OTHER_LOOPBACK.strip("[]")):
             with socket.create_connection((host, server.port), timeout=10) as client:
                 assert ask(client).endswith(b"ok")
 

@@ -13,6 +13,8 @@ from tests.support.peers import program
 from tests.support.waiting import wait_until
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.long  # a release needs Git, which the quick tests must not
+
 MAKEFILE = """
 good:
 \techo $(SEED) >>dist/runs
@@ -79,7 +81,6 @@ def test_a_stage_does_not_pass_if_the_files_change_meanwhile(root):
     assert run([Stage("editing")], root) == 1
 
 
-@pytest.mark.long
 def test_an_interrupted_run_prints_its_table_and_continues(root):
     script = (
         "import pathlib, signal, sys; from tests.release import runner, stages\n"

@@ -54,6 +54,20 @@ def free_port() -> int:
     raise RuntimeError("no free port")
 
 
+def _has_ipv6() -> bool:
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        return False
+    return True
+
+
+HAS_IPV6: Final = _has_ipv6()
+"""Many containers have no IPv6, and some administrators turn it off."""
+OTHER_LOOPBACK: Final = "[::1]" if HAS_IPV6 else "127.0.0.2"
+"""A loopback address other than 127.0.0.1, as a URL spells it."""
+
+
 def is_probed(end: socket.socket) -> bool:
     """Return whether the other end of a local connection uses TCP keepalive."""
     here, there = (f"0100007F:{port:04X}" for port in (end.getsockname()[1], end.getpeername()[1]))

@@ -41,6 +41,7 @@ def status(url: str) -> int:
         return error.code
 
 
+@pytest.mark.long
 def test_variables(start_member: StartMember) -> None:
     """The names and those of Raft's state are etcd's."""
     etcd, kvorum = start_member(process.etcd37()), start_member(process.kvorum())

@@ -114,6 +114,7 @@ def wait_for_storage_version(etcd: Member, port: int, version: str) -> None:
     wait_until(lambda: json.loads(ask(port, "/version")[2])["storage"] == version)
 
 
+@pytest.mark.long
 def test_answers_are_those_of_etcd(server: Serving, start_member: StartMember) -> None:
     etcd = start_member(process.etcd37())
     etcd_port = int(etcd.endpoint.rpartition(":")[2])
@@ -131,6 +132,7 @@ def test_answers_are_those_of_etcd(server: Serving, start_member: StartMember) -
         assert ours == theirs, (method, path)
 
 
+@pytest.mark.long
 def test_redirects_keep_the_method_like_those_of_etcd(server: Serving, tmp_path: Path) -> None:
     """After 301, which etcd sent before Go 1.26, many clients repeat a POST as a GET."""
     with Member(process.etcd37(), tmp_path / "etcd") as etcd:

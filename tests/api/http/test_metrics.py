@@ -73,6 +73,7 @@ def test_the_catalogue_is_that_of_the_facts() -> None:
 NOT_IN_3_7 = {f"etcd_debugging_{name}_total" for name in ("mvcc_range", "store_reads", "store_writes")}
 
 
+@pytest.mark.long
 def test_a_real_etcd_has_our_metrics(start_member) -> None:
     etcd = start_member(process.etcd37())
     client = Client(etcd.endpoint)

@@ -14,7 +14,7 @@ from kvorum.base.steps import finish
 from kvorum.proto.descriptors import message_class
 from kvorum.proto.pool import POOL
 from tests.api.json.test_gateway import ask, b64
-from tests.support.process import Member
+from tests.support.process import Member, kvorum
 
 SAMPLES = {
     ("string", "byte"): "YQ==", ("string", "int64"): "-5", ("string", "uint64"): "5", ("string", None): "a",
@@ -23,9 +23,15 @@ SAMPLES = {
 
 
 @pytest.fixture(scope="module")
-def described(members: list[Member]) -> Any:
+def member(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Member]:
+    with Member(kvorum(), tmp_path_factory.mktemp("openapi") / "data") as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def described(member: Member) -> Any:
     """The document that a member serves."""
-    connection = http.client.HTTPConnection(members[1].endpoint, timeout=20)
+    connection = http.client.HTTPConnection(member.endpoint, timeout=20)
     connection.request("GET", "/openapi.json")
     with connection.getresponse() as response:
         assert response.getheader("Content-Type") == "application/json"
@@ -107,8 +113,8 @@ def test_every_method_is_described_as_protobuf_defines_it(described: Any) -> Non
     )
 
 
-def test_answers_of_a_member_fit_the_description(members: list[Member], described: Any) -> None:
-    key, endpoint = b64(b"described"), members[1].endpoint
+def test_answers_of_a_member_fit_the_description(member: Member, described: Any) -> None:
+    key, endpoint = b64(b"described"), member.endpoint
     for path, request, status in (
         ("/v3/kv/put", {"key": key, "value": key}, 200),
         ("/v3/kv/txn", {"success": [{"request_range": {"key": key}}]}, 200),

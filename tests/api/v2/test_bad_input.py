@@ -242,11 +242,8 @@ def idle_polls() -> int:
     """Return the number of polls for which this process and the member have enough descriptors."""
     import resource
 
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = min(IDLE_POLLS + 500, hard)
-    if soft < wanted:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-    return min(IDLE_POLLS, min(soft, wanted) - 500) if soft < wanted else IDLE_POLLS
+    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return min(IDLE_POLLS, soft - 500)
 
 
 def watchers(client: Connection) -> int:

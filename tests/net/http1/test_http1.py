@@ -308,6 +308,7 @@ def test_hundreds_of_offered_upgrades_at_once_are_declined(server: Serving) -> N
             assert client.recv(65536).startswith(b"HTTP/1.0 404 Not Found\r\n")
 
 
+@pytest.mark.long
 def test_curl(server: Serving) -> None:
     curl = peers.program("curl")
     url = f"http://127.0.0.1:{server.port}/echo"

@@ -109,6 +109,7 @@ def test_a_full_member_has_about_as_many_watches_as_etcd_and_answers_probes(tmp_
             read_until(again, b"created")
 
 
+@pytest.mark.long
 def test_a_full_member_answers_probes_over_tls_only_with_a_certificate(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     pair = authority.issue("localhost")

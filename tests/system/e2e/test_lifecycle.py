@@ -21,7 +21,7 @@ from kvorum.proto import rpc_pb2 as pb
 from tests.conftest import StartMember
 from tests.support import peers, process
 from tests.support.client import Client, op_put
-from tests.support.ports import free_port
+from tests.support.ports import OTHER_LOOPBACK, free_port
 from tests.support.process import Member, Program
 from tests.support.waiting import wait_until
 from tests.system.e2e.conftest import Both
@@ -302,7 +302,7 @@ def test_every_kind_of_address(program: Program, tmp_path: Path) -> None:
     urls = [
         f"http://127.0.0.1:{ports[0]}",
         f"http://127.0.0.1:{ports[1]}",
-        f"http://[::1]:{ports[2]}",
+        f"http://{OTHER_LOOPBACK}:{ports[2]}",
         f"unix://localhost:{ports[3]}",
     ]
     member = Member(program, tmp_path / "m.etcd", flags=[f"--listen-client-urls={','.join(urls)}"])
@@ -321,7 +321,7 @@ def test_every_kind_of_address(program: Program, tmp_path: Path) -> None:
             for record in member.log_records()
             if record["msg"].startswith("serving client traffic")
         }
-        assert {f"127.0.0.1:{ports[0]}", f"127.0.0.1:{ports[1]}", f"[::1]:{ports[2]}"} <= addresses
+        assert set(targets[:3]) <= addresses
         member.restart()  # the socket's old file doesn't prevent it
         with Client(f"unix:{path}") as client:
             assert client.get(b"k") == b"v"

@@ -81,6 +81,7 @@ def test_every_request_is_logged_if_no_time_is_allowed(tmp_path: Path, serializa
         member.close()
 
 
+@pytest.mark.long
 def test_a_request_that_fails_is_logged_as_by_etcd(start_member: StartMember) -> None:
     found = []
     for program in (process.kvorum(), process.etcd37()):

@@ -138,6 +138,7 @@ def call(member: Member, path: str, request: Message, metadata: tuple[tuple[str,
             pass  # failed calls are traced, too
 
 
+@pytest.mark.long
 def test_the_spans_are_etcds(start_member: StartMember, collector: Collector) -> None:
     seen = []
     for program in (process.etcd37(), process.kvorum()):

@@ -31,7 +31,8 @@ main(["cert", "renew", "--ca"])
 
 
 def openssl(line):
-    done = subprocess.run([program("openssl"), *line.split()], capture_output=True, text=True, check=False)
+    command = [program("openssl"), *line.encode().split()]  # UTF-8 in any locale
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
 
 

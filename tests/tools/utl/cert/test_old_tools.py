@@ -8,11 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.net.tls.der import BIT_STRING, EXTENSIONS_TAG, SEQUENCE, fields, filled
 from kvorum.tools.utl.cert.files import read_chain
 from kvorum.tools.utl.cert.hierarchy import Hierarchy
 from tests.tools.utl.cert.conftest import contents, load
 from tests.tools.utl.cert.test_files import EC, openssl
 
+VERSION_TAG = 0xA0
 CA = "basicConstraints=CA:TRUE\n"
 NO_IDENTIFIERS = "subjectKeyIdentifier=none\nauthorityKeyIdentifier=none\n"
 BY_SERIAL = "authorityKeyIdentifier=keyid,issuer:always\n"
@@ -28,8 +30,8 @@ ROOTS = {
 }
 
 
-def make(name, issuer="", *, extensions=CA, options="", key=EC, subject=""):
-    """Write a certificate that expires in ten days, with the string types of OpenSSL 1.0."""
+def make(name, issuer="", *, extensions=CA, options="", key=EC, subject="", has_ended=False):
+    """Write a certificate that expires in ten days or ended yesterday, as OpenSSL 1.0 would."""
     Path("../config").write_text("[req]\ndistinguished_name=name\nstring_mask=default\n[name]\n")
     Path("../extensions").write_text(extensions)
     request = f"-config ../config -utf8 -subj {subject or '/CN=' + name} -out ../request"
@@ -37,20 +39,23 @@ def make(name, issuer="", *, extensions=CA, options="", key=EC, subject=""):
     signer = f"-CA {issuer}.crt -CAkey {issuer}.key -CAcreateserial" if issuer else f"-signkey {name}.key"
     options += " -extfile ../extensions" if extensions else ""
     openssl(f"x509 -req -in ../request -days 10 {signer} -out {name}.crt {options}")
+    if has_ended or not extensions:
+        digest = next((word for word in options.split() if word in ("-md5", "-sha1")), "-sha256")
+        as_old_openssl(Path(f"{name}.crt"), f"{digest} -sign {issuer or name}.key", extensions, has_ended)
 
 
-def end_before_beginning(name):
-    """Give a certificate the dates of ``x509 -days -1``, which OpenSSL 3.5 refuses.
-
-    Its CA needs an RSA key, so that the new signature is as long as the old one.
-    """
-    (link,) = read_chain(path := Path(f"{name}.crt"))
-    ends = link.parsed.not_valid_after_utc, link.parsed.not_valid_before_utc - timedelta(days=1)
-    old, new = (f"{end:%y%m%d%H%M%SZ}".encode() for end in ends)
-    Path("../body").write_bytes(link.parsed.tbs_certificate_bytes.replace(old, new))
-    openssl("dgst -sha256 -sign ca.key -out ../signature ../body")
-    signed = link.der.replace(old, new).replace(link.parsed.signature, Path("../signature").read_bytes())
-    path.write_text(ssl.DER_cert_to_PEM_cert(signed))
+def as_old_openssl(path, signer, extensions, has_ended):
+    """Sign a certificate again, because OpenSSL 3.5 always writes version 3 and refuses ``-days -1``."""
+    body, algorithm, _ = fields(ssl.PEM_cert_to_DER_cert(path.read_text()))
+    parts = [part for part in fields(body) if extensions or part[0] not in (VERSION_TAG, EXTENSIONS_TAG)]
+    if has_ended:
+        begin, end = fields(validity := parts[4 if extensions else 3])
+        yesterday = f"{datetime.now(UTC) - timedelta(days=1):%y%m%d%H%M%SZ}".encode()
+        parts[parts.index(validity)] = filled(validity, begin, filled(end, yesterday))
+    Path("../body").write_bytes(body := filled(body, *parts))
+    openssl(f"dgst {signer} -out ../signature ../body")
+    signature = filled(BIT_STRING, b"\0", Path("../signature").read_bytes())
+    path.write_text(ssl.DER_cert_to_PEM_cert(filled(SEQUENCE, body, algorithm, signature)))
 
 
 def is_renewed(path):
@@ -72,8 +77,7 @@ def test_old_and_new_files_fit_in_any_combination(cert, kind):
 
 
 def test_a_root_that_ends_before_it_begins_is_extended(cert):
-    make("ca", options="-set_serial 0", extensions=CA + NO_IDENTIFIERS, key="rsa:2048")
-    end_before_beginning("ca")
+    make("ca", options="-set_serial 0", extensions=CA + NO_IDENTIFIERS, has_ended=True)
     make("app", "ca", extensions="")
     cert("renew", refused="renew --ca")
     cert("renew --ca")
@@ -166,9 +170,8 @@ def test_a_short_key_is_renewed_with_a_warning(cert, weak):
 
 
 def test_a_retired_ca_stays_expired_unless_it_is_named(cert):
-    make("ca", key="rsa:2048")
-    make("retired", "ca", extensions=CA + "keyUsage=keyCertSign")
-    end_before_beginning("retired")
+    make("ca")
+    make("retired", "ca", extensions=CA + "keyUsage=keyCertSign", has_ended=True)
     text = Path("retired.crt").read_text()
     Path("bundle.pem").write_text(Path("ca.crt").read_text() + text)
     for line in ("renew --ca", "renew --ca bundle.pem"):
