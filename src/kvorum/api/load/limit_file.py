@@ -110,7 +110,7 @@ def _network_of(name: str) -> Network:
         raise ValueError(f"{_shown(name)} is not an IP address without a port, or a network") from None
     if int(interface.ip) != int(interface.network.network_address):
         raise ValueError(f"write {interface.ip} for the address, or {interface.network} for its network")
-    mapped = interface.ip.ipv4_mapped if interface.version == 6 else None
+    mapped = interface.ip.ipv4_mapped if isinstance(interface, ipaddress.IPv6Interface) else None
     if mapped is not None:  # members see such a client as IPv4
         return ipaddress.IPv4Network((mapped, interface.network.prefixlen - 96))
     return interface.network
