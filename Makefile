@@ -14,7 +14,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help run demo install deb wheels \
 	dev peers check docs reference proto lock screenshot clean \
 	test test-long test-release coverage mutations test-compiled test-guides test-portable test-lowest test-types test-browser \
-	test-arm64 test-deb test-debian test-newest test-pythons test-stress \
+	test-arm64 test-deb test-debian test-machines test-newest test-pythons test-stress \
 	slow sim differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-network test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
 
@@ -181,11 +181,15 @@ dist/debian/.dev: requirements/dev.lock $(VENV)/.run
 test-debian: dist/debian/.dev ## the system's Python (3.11.2 on Debian 12), with the oldest dependencies
 	dist/debian/bin/python -m pytest $(WORKERS) $(call again,libraries or pythons)
 
-# The last version among the classifiers. python-gil excludes the free-threaded build.
+# Install Python $(2) in the directory $(1). The name of the ABI excludes the free-threaded build.
+conda_python = version=$(2); micromamba create -q -y -p $(1) --override-channels -c conda-forge \
+	python=$$version "python_abi=$$version=*_cp$${version/./}"
+
+# The last version among the classifiers.
 dist/newest/.dev: RELEASE = $(lastword $(VERSIONS))
 dist/newest/.dev: requirements/dev.lock $(VENV)/.run
 	rm -rf dist/python
-	micromamba create -q -y -p $(CURDIR)/dist/python --override-channels -c conda-forge python=$(RELEASE) python-gil
+	$(call conda_python,$(CURDIR)/dist/python,$(RELEASE))
 	$(call environment,dist/python/bin/python)
 	touch $@
 
@@ -197,8 +201,7 @@ VERSIONS = $(shell sed -nE 's/.*Python :: (3\.[0-9]+).*/\1/p' pyproject.toml)
 test-pythons: ## the quick tests on each supported version of Python (needs micromamba)
 	for version in $(VERSIONS); do \
 		home=$(CURDIR)/dist/python-$$version; \
-		[[ -x $$home/bin/python ]] || micromamba create -q -y -p $$home --override-channels -c conda-forge \
-			python=$$version python-gil || exit; \
+		[[ -x $$home/bin/python ]] || { $(call conda_python,$$home,$$version); } || exit; \
 		make test PYTHON=$$home/bin/python VENV=dist/venv-$$version || exit; \
 	done
 
@@ -288,6 +291,9 @@ test-hosts: dist/kubernetes $(VENV)/.dev ## deploy/ under real systemd and a rea
 
 test-deb: deb $(VENV)/.dev ## install, upgrade and remove the package in containers (needs root on Debian 12, debootstrap and lintian)
 	$(BIN)/python -m pytest --timeout=3600 tests/system/hosts/test_package.py $(ARGS)
+
+test-machines: $(VENV)/.run $(VENV)/.dev ## make run and make test on bare Debian 12 and 13, with each Python and unusual settings (needs root, debootstrap and micromamba)
+	$(BIN)/python -m pytest --timeout=3600 tests/system/hosts/test_two_commands.py $(ARGS)
 
 test-network: $(VENV)/.run $(VENV)/.dev ## clusters with TLS in network namespaces, with slow links and dropped packets (needs make peers)
 	CI=true $(PYTEST) -n 2 -m network $(ARGS)

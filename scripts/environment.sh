@@ -5,6 +5,7 @@ set -euo pipefail
 python=$1 directory=$2
 own_python=$directory/bin/python
 unfinished=$directory/.unfinished-$(cksum <<<"${*:3}" | cut -d' ' -f1) # one mark for each installation
+log=$directory/install.log
 is_supported='import sys; sys.exit(sys.version_info < (3, 11))'
 
 fail() {
@@ -16,12 +17,33 @@ has_pip() {
   "$own_python" -c 'import pip._internal.commands.install' 2>/dev/null
 }
 
+# Debian and Ubuntu have ensurepip in a separate package, which only root can install. But any user can download
+# the package with the wheel of pip that ensurepip would use.
+add_debians_pip() (
+  downloads=$(mktemp -d) || exit
+  trap 'rm -rf "$downloads"' EXIT
+  # The system's lists of packages may be outdated, and container images have none.
+  own_lists=(-o "Dir::State::Lists=$downloads" -o "Dir::Cache=$downloads")
+  (
+    cd "$downloads" || exit
+    apt-get download python3-pip-whl ||
+      { apt-get "${own_lists[@]}" update && apt-get "${own_lists[@]}" download python3-pip-whl; }
+  ) && dpkg-deb --extract "$downloads"/*.deb "$downloads/files" || exit
+  wheel=$(echo "$downloads"/files/usr/share/python-wheels/pip-*.whl)
+  "$own_python" "$wheel/pip" --isolated install --no-index "$wheel"
+)
+
+add_pip() {
+  if "$own_python" -c 'import ensurepip'; then "$own_python" -m ensurepip --default-pip; else add_debians_pip; fi
+  has_pip
+} >/dev/null 2>&1
+
 # An environment that only lacks pip may be the user's own, so it keeps its packages.
 is_usable() {
   # After a move or a copy, its commands would run the files at the old path.
   [[ ! -s $directory/.path || $(<"$directory/.path") -ef $directory ]] || return 1
   "$own_python" -c "$is_supported" 2>/dev/null && [[ -e $directory/pyvenv.cfg ]] || return 1
-  has_pip || { "$own_python" -m ensurepip --default-pip >/dev/null 2>&1 && has_pip; }
+  has_pip || add_pip
 }
 
 create() {
@@ -32,10 +54,30 @@ create() {
   $python -c "$is_supported" || fail "Kvorum needs Python 3.11 or newer, but $python is $version: $remedy"
   $python -c 'import sys; sys.exit(sys.maxsize < 1 << 32)' ||
     fail "A member needs a 64-bit system, but $python has 32 bits. For kvorumctl and the client alone, use \`pip install .\`."
-  $python -c 'import ensurepip, venv' 2>/dev/null ||
-    fail "$python lacks venv: install it (on Debian and Ubuntu, \`apt install python$version-venv\`), and run make again."
   rm -rf "$directory"/{bin/python*,lib/python*,.run,.dev}
-  $python -m venv "$directory"
+  if $python -c 'import ensurepip, venv' 2>/dev/null; then
+    $python -m venv "$directory"
+  elif ! { $python -m venv --without-pip "$directory" 2>/dev/null && add_pip; }; then
+    fail "$python lacks venv: install it (on Debian and Ubuntu, \`apt install python$version-venv\`), and run make again."
+  fi
+}
+
+# A failed build prints hundreds of lines, and none of them says what to install.
+explain_failure() {
+  local packages version
+  if grep -q 'No space left on device' "$log" ||
+    ! grep -qE 'Failed building wheel|(wheel|metadata|egg_info).* did not run successfully' "$log"; then
+    fail "$errors"
+  fi
+  # A build can also fail while pip is collecting the package.
+  packages=$(sed -nE 's/.*Failed building wheel for //p' "$log" | sort -u | paste -sd ' ')
+  [[ $packages ]] || packages=$(sed -nE 's/^(Collecting|Processing) ([^ =]+).*/\2/p' "$log" | tail -n 1)
+  [[ $packages && $packages != kvorum ]] || fail "$errors"
+  version=$("$own_python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')
+  fail "There is no wheel of $packages for Python $version on this machine, and pip could not build one: see $log.
+Install a C compiler, patch and Python's header files (on Debian and Ubuntu, \`apt install build-essential python3-dev libffi-dev\`),
+and Rust if that log asks for it. Then run make again.
+Or remove $directory and name a Python that has wheels, as in \`make run PYTHON=python3.13\`."
 }
 
 is_usable || create
@@ -44,5 +86,9 @@ is_usable || create
 again=
 if [[ -e $unfinished ]]; then again=--ignore-installed; fi
 touch "$unfinished"
-"$own_python" -m pip -q --disable-pip-version-check install $again "${@:3}"
-rm -f "$unfinished"
+# The log gets all of pip's output. Its warnings and errors are also kept apart, to be shown.
+: >"$log"
+errors=$("$own_python" -m pip --disable-pip-version-check install --no-input $again "${@:3}" 2>&1 >>"$log" | tee -a "$log") ||
+  explain_failure
+[[ ! $errors ]] || echo "$errors" >&2
+rm -f "$unfinished" "$log"

@@ -47,6 +47,7 @@ STAGES = (
     Stage("damage"),
     Stage("test-arm64", needs=("qemu-aarch64", "apt-get")),
     Stage("test-deb", needs=("root", "cc", "debootstrap", "dh", "lintian")),
+    Stage("test-machines", needs=("root", "debootstrap", "ip", "micromamba")),
     Stage("test-network", needs=(*_PEERS, "nft", "tc")),
     Stage("test-kubernetes", needs=_CONDA),
     Stage("test-helm", needs=(*_CONDA, "root", peers.HELM)),

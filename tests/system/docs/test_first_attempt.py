@@ -1,5 +1,6 @@
 """``make run`` and ``make test`` with an unsuitable Python, and after a first attempt that has failed."""
 
+import os
 import shutil
 import subprocess
 import sys
@@ -7,6 +8,8 @@ import zipfile
 from pathlib import Path
 
 import pytest
+
+from tests.support.surroundings import PROXIES
 
 pytestmark = pytest.mark.long
 
@@ -36,6 +39,24 @@ def test_an_unsuitable_python_gets_one_line_with_the_remedy(tmp_path, target, de
     (line,) = (line for line in done.stderr.splitlines() if not line.startswith("make"))
     assert remedy in line
     assert not (tmp_path / ".venv").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("broken", ["cc", "patch"])
+def test_a_dependency_that_cannot_be_built_gets_a_few_lines_with_the_remedy(tmp_path, broken):
+    """lmdb runs ``patch`` while pip collects it, and the compiler later."""
+    for name in ("Makefile", "pyproject.toml", "requirements", "scripts", "src", "tests"):
+        (tmp_path / name).symlink_to(ROOT / name)
+    (tmp_path / broken).symlink_to(shutil.which("false"))
+    variables = os.environ | PROXIES | {"PIP_NO_BINARY": "lmdb", "PIP_NO_CACHE_DIR": "1", "CC": "cc"}
+    variables["PATH"] = f"{tmp_path}:{variables['PATH']}"
+    command = ["make", ".venv/.run", f"PYTHON={sys.executable}"]  # the first step of both commands
+    done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
+    assert done.returncode
+    assert len(done.stderr.splitlines()) <= 5
+    assert "no wheel of lmdb" in done.stderr
+    assert "apt install build-essential" in done.stderr
+    assert "did not run successfully" in (tmp_path / ".venv/install.log").read_text()
 
 
 @pytest.mark.slow
