@@ -29,6 +29,7 @@ with quick_imports():
     from kvorum.runtime import garbage
     from kvorum.runtime.system import kept_files
     from kvorum.runtime.system.build import build_kind
+    from kvorum.runtime.system.mounts import wait_for_mounts
     from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, AddressSpaceError, require_64_bits
     from kvorum.runtime.system.process_name import drop_interpreter_from_command_line
     from kvorum.runtime.system.signals import handle_signals_like_go
@@ -215,6 +216,10 @@ def _start(
     """Start a member. ``ready`` is called when it serves clients."""
     try:
         config = replace(_load(arguments, early), follows_peers=follows_peers)
+        if os.environ.get("KVORUM_WAIT_FOR_MOUNTS") == "true":
+            data = Path(config.data_dir)
+            wal = Path(config.wal_dir or data / "member/wal")
+            wait_for_mounts((data, data / "member/snap", wal), early.warn)
         if config.proxy == "off" and not os.path.isdir(Path(config.data_dir) / "proxy"):
             require_64_bits()
         log = config.open_log()

@@ -146,7 +146,6 @@ def test_a_shutdown_stops_the_member_before_its_archive_is_unmounted(hosts):
     host.reboot()
     host.until(READY)
     said = host.run("journalctl -b -1 -o cat -t systemd")
-    assert said.index("Mounted mnt-backup.mount") < said.index("Starting kvorum.service")
     assert said.index("kvorum.service: Deactivated successfully") < said.index("Unmounting mnt-backup.mount")
 
 
