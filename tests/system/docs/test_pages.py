@@ -10,7 +10,7 @@ import pytest
 from tests.support.ports import free_port
 from tests.support.process import clean_environment
 from tests.system.docs import shell
-from tests.system.docs.guides.reader import guides
+from tests.system.docs.guides.reader import ON_DEBIAN, guides
 from tests.system.docs.pages import (
     ELLIPSIS,
     ROOT,
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.long
 
 TOUR = frozenset({"A tour of two minutes"})
 PAGES = documents()
-GUIDES = guides()
+GUIDES = [*guides(), *ON_DEBIAN]
 
 
 RUN: Final = {
@@ -39,7 +39,7 @@ RUN: Final = {
     "docs/using/console.md": None,  # tests/console/test_command.py
     "docs/operating/kubernetes.md": None,  # tests/system/operating/test_kubernetes.py
     "docs/using/raft.md": None,
-    **dict.fromkeys(GUIDES),  # tests/system/operating/test_docs.py
+    **dict.fromkeys(GUIDES),  # tests/system/operating/test_docs.py and tests/system/hosts
 }
 """The documents whose commands tests run, with their headings (None: all of them)."""
 WITH_SCRIPTS = ("README.md", "CONTRIBUTING.md", "docs/reference/recovery.md", "docs/operating/install.md")

@@ -18,7 +18,8 @@ _BOOT = """
     mount -t sysfs -o ro sysfs sys; mount -t cgroup2 cgroup2 sys/fs/cgroup
     mount -t tmpfs -o mode=755 dev dev; cp -a /dev/null /dev/zero /dev/full /dev/*random /dev/tty dev
     mkdir dev/pts; mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts; ln -s pts/ptmx dev/ptmx
-    pivot_root . mnt; umount --lazy /mnt; mount --make-rshared /
+    if [ "$1" ]; then mkdir -p mnt/backup; mount --bind "$1" mnt/backup; fi
+    pivot_root . media; umount --lazy /media; mount --make-rshared /
     exec setpriv --bounding-set=-sys_time,-sys_module,-sys_rawio,-syslog,-audit_control /lib/systemd/systemd
 """
 
@@ -26,10 +27,14 @@ _BOOT = """
 class Container(ExitStack):
     """A running copy of ``template``, in the directory ``root``. Its processes end with it."""
 
-    def __init__(self, template, root):
+    def __init__(self, template, root, share="", linked=()):
+        """``share`` appears as /mnt/backup. The ``linked`` directories get hard links, which is faster."""
         super().__init__()
         self.root = root
-        subprocess.run(["cp", "-aT", template, root], check=True)
+        root.mkdir(exist_ok=True)
+        root.chmod(0o755)
+        for path in template.iterdir():
+            subprocess.run(["cp", "-al" if path.name in linked else "-a", path, root], check=True)
         (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
         mounts = subprocess.check_output(["findmnt", "-nlo", "TARGET", "-t", "cgroup2"], text=True)
         own = Path("/proc/self/cgroup").read_text().rpartition("0::")[2].strip()
@@ -38,7 +43,7 @@ class Container(ExitStack):
         self.callback(_remove_group, group)
         command = (
             "sh", "-ec", 'echo $$ >"$0/cgroup.procs"; exec "$@"', group, "unshare", "--cgroup", "--mount",
-            "--net", "--uts", "--ipc", "--pid", "--fork", "--kill-child", "sh", "-ec", _BOOT,
+            "--net", "--uts", "--ipc", "--pid", "--fork", "--kill-child", "sh", "-ec", _BOOT, "sh", share,
         )  # fmt: skip
         process = subprocess.Popen(command, cwd=root, env=_VARIABLES, stdin=subprocess.DEVNULL)
         self.callback(self.enter_context(process).kill)
@@ -53,6 +58,19 @@ class Container(ExitStack):
 
         self._pid = wait_until(systemd, "systemd")
         self.run("until systemctl is-active multi-user.target; do sleep 0.2; done")
+
+    @property
+    def pid(self):
+        """The ID that the container's systemd has on this machine."""
+        return self._pid
+
+    def shell(self):
+        """Start a shell with pipes for its input and output. It ends with the container."""
+        command = "nsenter", f"--target={self._pid}", "--all", "bash"
+        process = subprocess.Popen(command, env=_VARIABLES, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self.enter_context(process)
+        self.callback(self._process.kill)
+        return process
 
     def run(self, script):
         """Run commands that must succeed, with an empty standard input. Returns all that they print."""

@@ -7,6 +7,7 @@ system, and anyone may write there. The reader is root, and has one shell on eac
 
 ``systemctl``, ``journalctl``, ``ssh``, ``scp`` and ``apt-get`` are stand-ins (``commands.py``). If the
 tests run as root, a service really runs as its user, so a file that it needs must be readable by that user.
+``tests/system/hosts/debian_hosts.py`` has hosts with the real programs, for which it needs root.
 
 **Commands** are in ``console`` blocks, each followed by its output, in which ``...`` matches any text::
 
@@ -24,10 +25,8 @@ shows its output. Its standard input is empty.
     <!-- given cluster NAME=value ... --> starts Kvorum on host1 to host3 without TLS, with the settings in
                                           /etc/kvorum/kvorum.env, and sets ETCDCTL_ENDPOINTS in each shell
     <!-- given member NAME=value ... -->  the same on host1 alone
-    <!-- given etcd 3.4 NAME=value -->    as "cluster", with etcd 3.4, 3.6 or 3.7 as the unit and user etcd.
-                                          Settings are in /etc/default/etcd, data in /var/lib/etcd/data
     <!-- given guide PATH -->             follows another guide first
-    <!-- given load balancers -->         nginx and HAProxy as units on host4, with Debian's paths
+    <!-- given load balancers -->         installs nginx and HAProxy on host4, which needs Debian
     <!-- given minio -->                  S3 at http://host4:9000 with the bucket backups. The AWS_ variables
                                           are set in each shell, and for services that start later
     <!-- given etcdctl -->                runs etcd's tool wherever later commands say "kvorumctl"

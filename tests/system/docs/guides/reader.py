@@ -15,28 +15,14 @@ from tests.system.docs.pages import ELLIPSIS, ROOT, Block, blocks, commands, doc
 COMMAND_SECONDS = 180.0
 RETRY_SECONDS = 120.0
 _COMMENT = re.compile(r"^ *<!-- (given|file|append|run|until|let|retry)\b\s*(.*?)\s*-->", re.M | re.DOTALL)
+ON_DEBIAN = tuple(f"docs/operating/{name}.md" for name in ("load-balancers", "migrate"))
+"""These guides depend on the files and units of Debian's packages, so only ``make test-deb`` runs them."""
 _THREE = ("host1", "host2", "host3")
-_ETCD = {"3.4": "etcd", "3.6": peers.ETCD_3_6, "3.7": peers.ETCD_3_7}
-_ETCD_UNIT = """[Service]
-Type=notify
-User=etcd
-StateDirectory=etcd
-Environment=ETCD_NAME=%H ETCD_DATA_DIR=/var/lib/etcd/data
-EnvironmentFile=/etc/default/etcd
-ExecStart={}
-Restart=on-failure
-RestartSec=5s
-"""
 _MINIO_UNIT = """[Service]
 Environment=MINIO_ROOT_USER=kvorum MINIO_ROOT_PASSWORD=only-for-tests HOME=/srv
 Environment=MINIO_UPDATE=off MINIO_BROWSER=off MINIO_CI_CD=on
 ExecStart={} server --quiet --address :9000 /srv/minio
 """
-_LOAD_BALANCERS = {"nginx": '-g "daemon off;"', "haproxy": "-db -f /etc/haproxy/haproxy.cfg"}
-_LOAD_BALANCER_FILES = {
-    "/etc/nginx/nginx.conf": "user nginx; events {} http { include conf.d/*.conf; }",
-    "/etc/haproxy/haproxy.cfg": "defaults\n mode http\n timeout client 50s\n timeout server 50s\n",
-}
 _S3 = "AWS_ENDPOINT_URL=http://host4:9000 AWS_ACCESS_KEY_ID=kvorum AWS_SECRET_ACCESS_KEY=only-for-tests"
 _FLAGS = {
     "--command-timeout": "ETCDCTL_COMMAND_TIMEOUT",
@@ -45,8 +31,9 @@ _FLAGS = {
 
 
 def guides():
-    """Return the names of the documents that have a ``given`` comment."""
-    return [name for name in documents() if "given" in dict(_COMMENT.findall(page(name)))]
+    """Return the names of the documents that have a ``given`` comment, and that ``follow`` can run."""
+    found = (name for name in documents() if "given" in dict(_COMMENT.findall(page(name))))
+    return [name for name in found if name not in ON_DEBIAN]
 
 
 @cache
@@ -125,11 +112,7 @@ class _Reader:
 
     def _given(self, what, *settings):
         if what in ("cluster", "member"):
-            self._start("kvorum", "/etc/kvorum/kvorum.env", _THREE[: 3 if what == "cluster" else 1], settings)
-        elif what == "etcd":
-            for host in self.hosts.values():
-                host.install("etcd", _ETCD_UNIT.format(peers.program(_ETCD[settings[0]])))
-            self._start("etcd", "/etc/default/etcd", _THREE, settings[1:])
+            self._start(_THREE[: 3 if what == "cluster" else 1], settings)
         elif what == "minio":
             self.hosts["host4"].install("minio", _MINIO_UNIT.format(peers.program(peers.MINIO)))
             self._run("host4", "mkdir -p /srv/minio/backups && systemctl start minio")
@@ -140,17 +123,13 @@ class _Reader:
         elif what == "guide":
             follow_on(self.hosts, settings[0], page(settings[0]))
         elif (what, *settings) == ("load", "balancers"):
-            for name, flags in _LOAD_BALANCERS.items():
-                self.hosts["host4"].install(name, f"[Service]\nExecStart={peers.program(name)} {flags}\n")
-            for path, text in _LOAD_BALANCER_FILES.items():
-                self.hosts["host4"].write(path, text)
-            self._run("host4", "mkdir /var/lib/nginx /var/log/nginx")
+            self._run("host4", "apt-get install -y nginx haproxy")
         elif what == "etcdctl":
             self._tool = what
         else:
             assert (what, *settings) in (("hosts",), ("bare", "hosts")), f"unknown: given {what}"
 
-    def _start(self, unit, path, names, settings):
+    def _start(self, names, settings):
         for name in names:
             lines = (
                 "ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379",
@@ -160,8 +139,8 @@ class _Reader:
                 "ETCD_INITIAL_CLUSTER=" + ",".join(f"{one}=http://{one}:2380" for one in names),
                 *settings,
             )
-            self.hosts[name].write(path, "".join(f"{line}\n" for line in lines))
-        self._run(",".join(names), f"systemctl enable --now {unit}")
+            self.hosts[name].write("/etc/kvorum/kvorum.env", "".join(f"{line}\n" for line in lines))
+        self._run(",".join(names), "systemctl enable --now kvorum")
         self._export("ETCDCTL_ENDPOINTS=" + ",".join(f"http://{name}:2379" for name in names))
 
     def _export(self, variables):
