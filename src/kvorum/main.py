@@ -259,6 +259,8 @@ def _refused(log: Logger, arguments: list[str], error: Exception) -> int:
 
 
 def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Config], None] | None) -> int:
+    from kvorum.member.start.leftovers import LeftoverError, check_leftovers  # Windows cannot import it
+
     if config.is_given("config-file"):
         log.info(
             "loaded server configuration, other configuration command line flags and environment variables"
@@ -271,7 +273,13 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
     if not config.value("data-dir"):
         log.warn("'data-dir' was empty; using default", data_dir=config.data_dir)
     try:
+        if config.proxy == "off":
+            check_leftovers(config, may_wait=config.manages_membership)
         is_member, is_proxy = config.member_path.is_dir(), (Path(config.data_dir) / "proxy").is_dir()
+    except LeftoverError as left:
+        fields = {"data-dir": config.data_dir, "error": left.problem, "advice": left.advice}
+        log.fatal("cannot access data directory", fields)
+        return EXIT_FAILURE
     except PermissionError as error:
         advice = "give the directory and its files to the user that runs this member, with chown -R"
         log.fatal("cannot access data directory", {"data-dir": config.data_dir}, error=error, advice=advice)

@@ -21,6 +21,7 @@ from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Snapshot, SnapshotMetadata
 from kvorum.runtime.system.file_sync import sync_file
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
+from kvorum.storage.ownership import hand_over
 from kvorum.storage.snapshot.export_bbolt import export
 from kvorum.storage.snapshot.schema import META, own_position
 from kvorum.storage.snapshot.snap_file import Snapshotter
@@ -94,9 +95,9 @@ def _replace_database(folders: MemberFolders, log: MemberLog) -> None:
                 finish_step(folders.snap)
                 wal.save_snapshot(WalSnapshot(new.index, new.term, new.conf_state))
         finally:
-            if os.geteuid() == 0:  # otherwise the member's own user could not open the new files
-                for path in (database, *folders.snap.glob("*.snap"), *folders.segments()):
-                    os.chown(path, owner.st_uid, owner.st_gid)
+            of_log = (*folders.wal.glob("*.wal*"), *folders.wal.glob("[0-9].tmp"))
+            for path in (database, *folders.snap.glob("*.snap"), *of_log):
+                hand_over(path, owner)
     for path in sorted(folders.snap.glob("*.snap"))[:-1]:
         path.unlink()  # etcd must not fall back on a snapshot without the v2 tree
 

@@ -95,7 +95,7 @@ def new_directory(root: Path, wal_dir: str) -> Iterator[MemberFolders]:
         TakeoverError: The directory has other content than that of an interrupted call.
     """
     target = MemberFolders.of(Path(os.path.realpath(root)), wal_dir and os.path.realpath(wal_dir))
-    if root.exists() and (not root.is_dir() or {*os.listdir(root)} - {layout.unfinished(target.member).name}):
+    if not layout.is_vacant(root):
         raise TakeoverError(f"{root} exists and is not empty")
     if target.wal.exists():
         raise TakeoverError(f"{target.wal} exists")

@@ -95,6 +95,10 @@ def _reservation(command: Command, line: ParsedCommand, params: Params) -> Abstr
     data_dir = wal_dir = ""
     if command.run in (_restore, _archive_restore) and not params.get("snapshot_file"):
         data_dir, wal_dir = str(_restored_dir(params)), params["wal_dir"]
+    elif command.run in (_repair, _convert):
+        data_dir, wal_dir = params["out"], params["out_wal_dir"]
+    elif command.run is _backup:
+        data_dir, wal_dir = params["backup_dir"], params["backup_wal_dir"]
     if not data_dir:
         return nullcontext()
     reads_pipe = command.run is _restore and any(map(is_piped, line.words))

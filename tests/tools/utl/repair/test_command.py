@@ -80,7 +80,7 @@ def test_a_full_disk_and_a_kill_leave_no_member_and_the_command_can_be_repeated(
         " failpoint.configure('takeover_before_rename=kill'); main(sys.argv[1:])"
     )
     killed = subprocess.run([sys.executable, "-c", code, "repair", whole, "--out", out])
-    assert (killed.returncode, os.listdir(out)) == (-signal.SIGKILL, ["member.tmp"])
+    assert (killed.returncode, {*os.listdir(out)}) == (-signal.SIGKILL, {"member.tmp", "unfinished-command"})
     assert repair(whole)["result"] == "complete"
     assert contents(out) == sample.contents
 
