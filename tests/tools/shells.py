@@ -26,7 +26,7 @@ def typing(shell, setup, lines):
         return join(["fish", "-c", "\n".join([setup, *asked])])
     start, prepare = {
         "bash": ("bash --norc", "set -o emacs"),
-        "zsh": ("zsh -f +o nomatch", "bindkey -e; autoload compinit; compinit -uD"),
+        "zsh": ("zsh -f +o nomatch", "bindkey -e; autoload compinit; compinit -u -D"),
     }[shell]
     typed = (f"{line}\t\x01last " for line in lines)  # Ctrl-A moves to the beginning of the line
     keys = [prepare, setup, 'last() { echo "${@: -1}" >>.words; }', *typed, "exit"]
