@@ -47,6 +47,8 @@ def read_yaml(data: bytes) -> Node:
     except yaml.YAMLError as error:
         mark = getattr(error, "problem_mark", None)
         problem = getattr(error, "problem", None) or str(error).splitlines()[0]
+        if "maximum nesting depth" in problem:  # newer releases of libyaml stop before Python's limit
+            raise ValueError("exceeded max depth") from None
         if mark is None:
             raise ValueError(f"{problem}; save the file as UTF-8") from None
         line = min(mark.line, data.count(b"\n")) + 1  # libyaml puts the end after the last line
