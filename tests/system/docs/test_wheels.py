@@ -12,7 +12,7 @@ from typing import Final
 import pytest
 from bench import first_minute
 
-from tests.support.checkout import copy_as_published
+from tests.release.checkout import copy_as_published
 from tests.support.client import Client
 from tests.support.process import Member, Program, clean_environment
 from tests.system.docs.pages import ROOT

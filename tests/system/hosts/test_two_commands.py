@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.support.checkout import copy_source
+from tests.release.checkout import copy_source
 from tests.support.surroundings import PROXIES
 from tests.system.hosts import build
 
