@@ -44,7 +44,7 @@ def test_the_production_cluster_with_prometheus_cron_haproxy_and_nginx(hosts, te
 
     last.run("systemctl reload prometheus")
     drill = "/usr/bin/kvorumutl archive verify --restore /mnt/backup/kvorum"
-    first.write("/etc/cron.d/drill", f"* * * * * root {drill} >>/root/drill 2>&1; echo $? >>/root/statuses\n")
+    first.write("/etc/cron.d/drill", f"* * * * * root {drill} >>~/drill 2>&1; echo $? >>~/statuses\n")
     first.run("apt-get install -y cron")
     first.until("test -s ~/statuses")
     assert first.run("head -1 ~/statuses") == "0", first.run("cat ~/drill")
