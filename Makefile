@@ -289,8 +289,8 @@ test-helm: dist/kubernetes $(VENV)/.dev ## the Helm chart with a real API server
 test-hosts: dist/kubernetes $(VENV)/.dev ## deploy/ under real systemd and a real kubelet, in a QEMU guest (needs root on Debian, micromamba and make peers)
 	PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m tests.system.hosts $(ARGS)
 
-test-deb: deb $(VENV)/.dev ## install, upgrade and remove the package in containers (needs root on Debian 12, debootstrap and lintian)
-	$(BIN)/python -m pytest --timeout=3600 tests/system/hosts/test_package.py $(ARGS)
+test-deb: $(VENV)/.run $(VENV)/.dev ## the package, its unit and the guides with real packages, in containers with Debian 12 and 13 (needs root and debootstrap)
+	$(BIN)/python -m pytest --timeout=3600 $(patsubst %,tests/system/hosts/test_%.py,package mounts migration guides) $(ARGS)
 
 test-machines: $(VENV)/.run $(VENV)/.dev ## make run and make test on bare Debian 12 and 13, with each Python and unusual settings (needs root, debootstrap and micromamba)
 	$(BIN)/python -m pytest --timeout=3600 tests/system/hosts/test_two_commands.py $(ARGS)

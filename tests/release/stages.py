@@ -46,7 +46,7 @@ STAGES = (
     Stage("power-cuts", needs=("root", "/dev/fuse", "/dev/loop-control", "mkfs.ext4")),
     Stage("damage"),
     Stage("test-arm64", needs=("qemu-aarch64", "apt-get")),
-    Stage("test-deb", needs=("root", "cc", "debootstrap", "dh", "lintian")),
+    Stage("test-deb", needs=("root", "debootstrap", "ip")),
     Stage("test-machines", needs=("root", "debootstrap", "ip", "micromamba")),
     Stage("test-network", needs=(*_PEERS, "nft", "tc")),
     Stage("test-kubernetes", needs=_CONDA),

@@ -459,7 +459,7 @@ class Config:
                 except UnicodeEncodeError as error:
                     raise ConfigError(
                         f"--{name} {quote(path)} cannot be a file name in the locale's encoding,"
-                        f" {error.encoding}; set PYTHONUTF8=1, or use a UTF-8 locale"
+                        f" {error.encoding}; use a UTF-8 locale"
                     ) from None
 
     def _validate_cluster(self) -> None:

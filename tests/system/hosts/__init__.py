@@ -4,7 +4,7 @@
 network, mount and process namespaces of their own, so the guests reach nothing else, and end with the tests.
 QEMU emulates the CPU, which makes a guest about twenty times slower than this machine.
 
-``make test-deb`` runs ``test_package.py``, which needs only containers.
+``make test-deb`` and ``make test-machines`` run the files of this folder that need only containers.
 
 ``--only`` chooses among these parts:
 

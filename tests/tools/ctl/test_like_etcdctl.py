@@ -12,7 +12,7 @@ from kvorum import ETCD_VERSION
 from kvorum.tools.ctl.main import TOOL
 from tests.conftest import StartMember
 from tests.support import peers, process
-from tests.support.cobra import commands_and_flags, flags_of
+from tests.support.clients.cobra import commands_and_flags, flags_of
 from tests.support.process import Member, clean_environment, distro_binary
 from tests.tools.ctl.conftest import Done, Run, said
 

@@ -26,7 +26,7 @@ from kvorum.tools.utl.dump_wal import entry_line, entry_types
 from kvorum.tools.utl.main import TOOL
 from tests.support import peers, process
 from tests.support.client import Client
-from tests.support.cobra import commands_and_flags, flags_of
+from tests.support.clients.cobra import commands_and_flags, flags_of
 from tests.support.process import Member
 from tests.tools.utl.conftest import Run, Stopped
 

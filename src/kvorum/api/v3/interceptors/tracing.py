@@ -99,7 +99,8 @@ def open_traces(address: str, service_name: str, instance_id: str, sampled_share
         from opentelemetry.sdk.trace.sampling import ALWAYS_OFF, ParentBased, TraceIdRatioBased
     except ImportError as error:
         raise ImportError(
-            f'--enable-distributed-tracing needs more packages: pip install ".[tracing]" in a clone ({error})'
+            '--enable-distributed-tracing needs more packages: pip install ".[tracing]" in a clone, or see'
+            f" docs/operating/install.md for the Debian package ({error})"
         ) from None
     names = {"service.name": service_name, "service.instance.id": instance_id}
     provider = TracerProvider(
