@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Final, final
 
 from kvorum.api.load.limit_file import read_rules
@@ -61,18 +62,40 @@ def run(load: Callable[[Logger], Config]) -> int:
         checks.append(partial(check_audit_flags, config))
     if config.rate_limits:
         checks.append(partial(read_rules, config.rate_limits))
-    code = 0
+    errors: list[Exception] = []
     for check in checks:
         try:
             check()
         except _REFUSALS as error:
-            _say("error", str(error))
-            code = 1
+            errors.append(error)
+    if advice := _advice_on_files(config):
+        # Alone it is a warning, because the member may run as another user than this check.
+        _say("error" if errors else "warning", advice)
+    for refusal in errors:
+        if not (advice and _is_denied_data(refusal, config)):
+            _say("error", str(refusal))
+    code = 1 if errors else 0
     if not code:
         for text in _self_repair(config, log):
             _say("note", text)
         sys.stderr.write("the configuration is valid\n")
     return code
+
+
+def _advice_on_files(config: Config) -> str:
+    """Return why a member of this user would refuse its files and what to do, or an empty string."""
+    if sys.platform != "win32" and config.proxy == "off":
+        from kvorum.member.start.leftovers import check_leftovers  # Windows cannot import it
+
+        try:
+            check_leftovers(config, may_wait=config.manages_membership, read_only=True)
+        except OSError as error:
+            return str(error)
+    return ""
+
+
+def _is_denied_data(error: Exception, config: Config) -> bool:
+    return isinstance(error, PermissionError) and Path(error.filename or "").is_relative_to(config.data_dir)
 
 
 def _settings(config: Config) -> Iterator[str]:

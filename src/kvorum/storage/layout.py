@@ -42,6 +42,8 @@ V2_REPLACED_PREFIX: Final = "v2-replaced-"
 SET_ASIDE: Final = "set-aside"
 ETCD_ORIGINAL: Final = "etcd-original"
 UNFINISHED_COMMAND_FILE: Final = "unfinished-command"
+LOST_AND_FOUND: Final = "lost+found"
+"""A new file system has this folder, so a directory with nothing else counts as empty."""
 
 
 def database_file(snap: Path) -> Path:
@@ -62,7 +64,7 @@ def unfinished(folder: Path) -> Path:
 
 def is_vacant(root: Path) -> bool:
     """Return whether a data directory is missing, empty, or has only the files of an unfinished command."""
-    own = {root / UNFINISHED_COMMAND_FILE, unfinished(root / MEMBER)}
+    own = {root / UNFINISHED_COMMAND_FILE, unfinished(root / MEMBER), root / LOST_AND_FOUND}
     return not root.exists() or (root.is_dir() and own.issuperset(root.iterdir()))
 
 

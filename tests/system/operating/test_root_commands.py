@@ -174,6 +174,82 @@ def test_a_restore_through_a_broken_connection_leaves_no_empty_store(service, so
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("end", ["SIGTERM", "SIGINT", "cut"])
+def test_only_ctrl_c_gives_up_a_restore_whose_output_is_open(service, end):
+    command = ["env", "--default-signal", UTL, "snapshot", "restore", "-", f"--data-dir={service.data_dir}"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE) as restore:
+        restore.stdin.write(bytes(2 << 20))
+        restore.stdin.flush()
+        if end != "cut":
+            restore.send_signal(signal.Signals[end])
+    if end == "SIGINT":
+        assert not service.data_dir.exists()
+    else:
+        assert "was interrupted" in refusal(service)
+
+
+def refusal(service):
+    assert service.start(wait=False).wait_exit() == 1
+    return "{error}; {advice}".format_map(service.log_records()[-1])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flag", ["--data-dir={}", "--data-dir={}/default", "--wal-dir={}"])
+def test_the_advice_spares_the_directory_of_another_program(service, flag):
+    (other := service.data_dir.with_name("other")).mkdir(0o700)
+    (other / "default").mkdir()
+    service.flags += (flag.format(other),)
+    assert "check first" in refusal(service)
+    os.chown(other, USER + 1, USER + 1)
+    text = refusal(service)
+    assert f"belongs to the user {USER + 1}" in text
+    assert "stop the program" in text
+    assert not {"chown", "chmod"} & {*text.split()}
+
+
+@pytest.mark.slow
+def test_a_new_disk_counts_as_empty(service, sources):
+    (service.data_dir / "lost+found").mkdir(0o700, parents=True)
+    service.data_dir.chmod(0o755)
+    assert "run as root: chown" in refusal(service)
+    restore_as_root(service, sources)
+    (service.data_dir / "lost+found").rmdir()
+    assert start_by_advice(service).startswith("chown")
+
+
+def restore_as_root(service, sources):
+    subprocess.run(
+        [UTL, "snapshot", "restore", sources / "backup", "--data-dir", service.data_dir], check=True
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flag", ["--data-dir", "--wal-dir"])
+def test_a_read_only_directory_under_systemd_names_the_setting(sources, tmp_path, flag):
+    (disk := tmp_path / "disk").mkdir()
+    script = 'mount -t tmpfs -o ro none "$0" && INVOCATION_ID=1 exec "$@"'
+    command = ("unshare", "-m", "sh", "-c", script, str(disk), *process.kvorum().command)
+    program = process.Program("sandboxed", command)
+    with closing(Member(program, tmp_path / "data", flags=(f"{flag}={disk}/new",))) as member:
+        text = refusal(member)
+    assert text.startswith(f"{disk}/new: Read-only file system")
+    assert "ReadWritePaths=" in text
+
+
+@pytest.mark.slow
+def test_check_config_gives_the_members_advice_and_changes_nothing(service, sources):
+    restore_as_root(service, sources)
+    (note := service.data_dir / "unfinished-command").touch()
+    command = [*service.program.command, f"--data-dir={service.data_dir}", "--check-config"]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert refusal(service) in done.stderr
+    assert "Errno" not in done.stderr
+    give_to_user(service.data_dir)
+    subprocess.run(command, check=True)
+    assert note.exists()
+
+
+@pytest.mark.slow
 def test_the_advice_for_new_certificates_leaves_out_the_key_of_the_ca(service, sources):
     subprocess.run(["cp", "-a", sources / "kvorum", service.data_dir], check=True)
     certs = service.data_dir.parent.with_name("certs")
@@ -183,6 +259,11 @@ def test_the_advice_for_new_certificates_leaves_out_the_key_of_the_ca(service, s
         f"--peer-cert-file={certs}/localhost/peer.crt",
         f"--peer-key-file={certs}/localhost/peer.key",
     )
+    text = refusal(service)
+    assert "into a directory of its own" in text
+    assert not {"chown", "chmod"} & {*text.split()}
+    for folder in (certs, certs / "localhost"):
+        folder.chmod(0o755)
     assert f"{certs}/localhost/peer.key" in shlex.split(start_by_advice(service))
     assert (certs / "peer-ca.key").stat().st_uid == 0
     subprocess.run([UTL, "cert", "renew", f"--certs-dir={certs}"], check=True)

@@ -3,6 +3,7 @@
 import gzip
 import json
 import os
+import shutil
 import sys
 import threading
 
@@ -27,6 +28,7 @@ def test_a_backup_passes_through_pipes(kvorumctl, tmp_path):
     )
 
     disk.mkdir()
+    note = disk / "a/b/unfinished-command"
     for data, text in [
         (b"", "stdin is empty"),
         (backup[:-32], "the backup is incomplete: stdin ends"),
@@ -35,7 +37,7 @@ def test_a_backup_passes_through_pipes(kvorumctl, tmp_path):
         (gzip.compress(backup), "gzip -d"),
     ]:
         done = kvorumctl("snapshot", "restore", "-", "--data-dir", str(disk / "a" / "b"), stdin=data)
-        assert (done.status, text in done.error[0], [*disk.iterdir()]) == (1, True, []), done
+        assert (done.status, text in done.error[0], [*note.parent.iterdir()]) == (1, True, [note]), done
     unchecked = (
         "snapshot",
         "restore",
@@ -44,8 +46,14 @@ def test_a_backup_passes_through_pipes(kvorumctl, tmp_path):
         "--data-dir",
         str(disk / "a" / "b"),
     )
+    note.unlink()
     cut = kvorumctl(*unchecked, stdin=backup[:8192])
-    assert (cut.status, cut.error[0].startswith("Error: stdin"), [*disk.iterdir()]) == (1, True, [])
+    assert (cut.status, cut.error[0].startswith("Error: stdin"), [*note.parent.iterdir()]) == (
+        1,
+        True,
+        [note],
+    )
+    shutil.rmtree(disk / "a")
 
     os.mkfifo(fifo := tmp_path / "fifo")
     writer = threading.Thread(target=fifo.write_bytes, args=(backup,), daemon=True)

@@ -2,6 +2,8 @@
 
 That is a data directory that is not finished, or files that belong to another user, usually root. Some of
 these files would fail only at a later snapshot, so the member checks them before it changes anything.
+
+A wrong setting may name the files of another program, so the advice has a command only for those of root.
 """
 
 import os
@@ -31,29 +33,96 @@ class LeftoverError(OSError):
         self.advice: Final = advice
 
 
-def check_leftovers(config: Config, *, may_wait: bool = False) -> None:
+def check_leftovers(config: Config, *, may_wait: bool = False, read_only: bool = False) -> None:
     """Raise LeftoverError if an operator must act first.
 
     A member that ``may_wait`` for its cluster checks again before it opens its files. Until then it ignores
     an unfinished command of its own user, because in a container that can be repeated only while it runs.
+    Unless ``read_only`` is set, this removes the reservation of a command that has done all its work.
     """
     root = Path(os.path.realpath(config.data_dir))
     note = root / layout.UNFINISHED_COMMAND_FILE
-    denied = [*_denied_data(root, config.wal_dir), *_denied_tls_files(config)]
+    data, tls = list(_denied_data(root, config.wal_dir)), list(_denied_tls_files(config))
+    _check_other_owners(data)
+    _check_shared_tls_files(tls)
+    _check_sandbox(root, config.wal_dir)
+    denied = [*data, *tls]
     if os.path.isfile(note) and _is_missing(root / layout.MEMBER / "snap"):
         with suppress(FileNotFoundError, PermissionError), note.open("rb") as file:
             if _is_foreign(note) or not may_wait:
                 if is_running(file):
                     raise LeftoverError(f"`kvorumutl` is still writing to {root}", "wait until it has ended")
                 raise _interrupted(note, read_command(file), denied)
-    elif os.path.isfile(note) and not denied:  # the command was ended after its last rename
+    elif os.path.isfile(note) and not (denied or read_only):  # the command ended after its last rename
         with suppress(OSError):
             note.unlink()
     if denied:
         problem = f"{denied[0]}: permission denied, because it belongs to another user"
         if root in denied and _is_missing(root / layout.MEMBER):
             problem += "; it has no data, so repeat any restore that was meant to fill it"
-        raise LeftoverError(problem, f"run as root: {' && '.join(_commands_for(denied))}")
+        line = " && ".join(_commands_for(denied))
+        raise LeftoverError(problem, f"{_caution(data)}run as root: {line}")
+
+
+def _check_other_owners(denied: Iterable[Path]) -> None:
+    """Refuse the data of a user other than root, whose program would fail after a chown."""
+    for path in map(_obstacle, denied):
+        if _is_foreign(path) and path.stat().st_uid != 0:
+            raise LeftoverError(
+                f"{path}: permission denied, because it belongs to the user {_owner(path)}",
+                "check --data-dir and --wal-dir, and the user that runs this command; if they are right, stop"
+                " the program that uses these files first, and then copy them or change their owner",
+            )
+
+
+def _check_shared_tls_files(denied: Iterable[Path]) -> None:
+    """Refuse TLS files of another program, and those in a closed folder, which may protect other keys."""
+    for path in denied:
+        if (obstacle := _obstacle(path)) != path or path.stat().st_uid != 0:
+            raise LeftoverError(
+                f"{path}: permission denied, because {obstacle} belongs to the user {_owner(obstacle)}",
+                "copy the member's key and certificates into a directory of its own, give the copies to its"
+                " user, and name them in the settings; copy them again after each renewal",
+            )
+
+
+def _check_sandbox(root: Path, wal_dir: str) -> None:
+    """Refuse a read-only folder under systemd, where the usual cause is ``ProtectSystem=``."""
+    if "INVOCATION_ID" not in os.environ or os.path.isdir(layout.converted_folder(root)):
+        return
+    blocked = []
+    for name, folder in ((str(root), root / layout.MEMBER), (wal_dir, Path(os.path.realpath(wal_dir)))):
+        nearest = next(path for path in (folder, *folder.parents) if os.path.exists(path))
+        if name and os.statvfs(nearest).f_flag & os.ST_RDONLY:
+            blocked.append(os.path.realpath(name))
+    if blocked:
+        raise LeftoverError(
+            f"{' and '.join(blocked)}: Read-only file system",
+            "unless the disk itself is mounted read-only, create the directory if it is missing, and add it"
+            " to ReadWritePaths= of the systemd unit with `systemctl edit`",
+        )
+
+
+def _caution(denied: Iterable[Path]) -> str:
+    """Return the words that precede a command for folders whose contents this user cannot see."""
+    unseen = {path for path in denied if not _may(path, os.R_OK | os.X_OK) and not os.path.isfile(path)}
+    names = " and ".join(sorted(str(path) for path in unseen if unseen.isdisjoint(path.parents)))
+    return names and (
+        f"the member cannot look into {names}, so check first that the files there are this member's and"
+        " that no other program uses them; only then "
+    )
+
+
+def _obstacle(path: Path) -> Path:
+    """Return the first closed folder above a path, or else the path."""
+    return next(iter(_closed_parents(path)), path)
+
+
+def _owner(path: Path) -> str:
+    user = path.stat().st_uid
+    with suppress(KeyError):
+        return pwd.getpwuid(user).pw_name
+    return str(user)
 
 
 def _interrupted(note: Path, command: UnfinishedCommand, denied: Sequence[Path]) -> LeftoverError:
@@ -65,7 +134,8 @@ def _interrupted(note: Path, command: UnfinishedCommand, denied: Sequence[Path])
     # The owner of the file does not tell who will repeat the command, because systemd may have changed it.
     line = " && ".join([command.shell_line, *_commands_for([*created, *denied])])
     pipe = "with the backup on its stdin, " if command.reads_pipe else ""
-    return LeftoverError(problem, f"{advice}; {pipe}run as root: {f'({line})' if pipe else line}")
+    caution = _caution(path for path in denied if not any(map(path.is_relative_to, created)))
+    return LeftoverError(problem, f"{advice}; {caution}{pipe}run as root: {f'({line})' if pipe else line}")
 
 
 def _denied_data(root: Path, wal_dir: str) -> Iterator[Path]:
@@ -136,7 +206,7 @@ def _is_missing(path: Path) -> bool:
 
 def _entries(folder: Path) -> list[Path]:
     with suppress(OSError):
-        return sorted(folder.iterdir())
+        return sorted(path for path in folder.iterdir() if path.name != layout.LOST_AND_FOUND)
     return []
 
 

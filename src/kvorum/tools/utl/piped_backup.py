@@ -20,6 +20,10 @@ _COMPRESSED: Final = {b"\x1f\x8b": "gzip", b"\x28\xb5\x2f\xfd": "zstd", b"\xfd7z
 """The first bytes of compressed files. A database begins with zeros."""
 
 
+class PipeError(BackupError):
+    """The backup has not arrived intact, for example because an SSH connection broke."""
+
+
 def is_piped(word: str) -> bool:
     """Return whether a command's argument names stdin or a pipe."""
     return word in _STDIN or Path(word).is_fifo()
@@ -40,7 +44,8 @@ def backup_file(word: str, data_dir: Path | None = None, *, needs_checksum: bool
         needs_checksum: Whether a pipe must end with a checksum.
 
     Raises:
-        BackupError: The pipe has ended too early, or the disk is full.
+        PipeError: The pipe has ended too early, its backup is damaged, or the disk is full.
+        BackupError: The input is a terminal, or is compressed.
         OSError: The pipe cannot be opened.
     """
     if not is_piped(word):
@@ -59,15 +64,15 @@ def backup_file(word: str, data_dir: Path | None = None, *, needs_checksum: bool
         except OSError as error:
             with suppress(OSError):
                 file.close()  # it tries to write its buffer again
-            raise BackupError(f"cannot copy {name} to {folder}: {(error.strerror or '').lower()}") from None
+            raise PipeError(f"cannot copy {name} to {folder}: {(error.strerror or '').lower()}") from None
         if not size:
-            raise BackupError(f"{name} is empty: the command that writes the backup may have failed")
+            raise PipeError(f"{name} is empty: the command that writes the backup may have failed")
         if size % _SECTOR_BYTES not in ((_DIGEST_BYTES,) if needs_checksum else (0, _DIGEST_BYTES)):
-            raise BackupError(f"the backup is incomplete: {name} ends after {size} bytes, without a checksum")
+            raise PipeError(f"the backup is incomplete: {name} ends after {size} bytes, without a checksum")
         try:
             yield path
-        except BackupError as error:
-            raise BackupError(str(error).replace(str(path), name)) from None
+        except BackupError as error:  # a backup that was cut between two pages looks damaged
+            raise PipeError(str(error).replace(str(path), name)) from None
 
 
 def _nearest_folder(path: Path) -> Path:

@@ -1,7 +1,8 @@
 """Reserves the data directory that a command will create, before the command reads its source.
 
 The reservation (``storage/unfinished_command.py``) ends when the command succeeds, or fails in front of its
-operator. After any other end, a member refuses the directory and names the command, which can be repeated.
+operator. After any other end, which includes SIGTERM and a pipe that was cut, a member refuses the directory
+and names the command, which can be repeated.
 """
 
 import os
@@ -20,6 +21,7 @@ from kvorum.storage import layout
 from kvorum.storage.unfinished_command import PASSABLE_MODE, UnfinishedCommand, is_running, read_command
 from kvorum.storage.wal.disk import PRIVATE_DIR_MODE
 from kvorum.tools.utl.datadir import DataDirError
+from kvorum.tools.utl.piped_backup import PipeError
 
 
 def describe(arguments: Sequence[str], data_dir: str, wal_dir: str, *, reads_pipe: bool) -> UnfinishedCommand:
@@ -59,8 +61,12 @@ def reserving(command: UnfinishedCommand) -> Iterator[None]:
                 _write(file, command)
             yield
             is_reported = True
-        except (Exception, KeyboardInterrupt):
-            is_reported = not _is_output_closed()
+        except PipeError as error:
+            raise PipeError(f"{error}; repeat the restore, or delete {path} to give it up") from None
+        except (Exception, KeyboardInterrupt) as error:
+            # SIGTERM raises a subclass of KeyboardInterrupt. Nobody watches a reboot or a timeout.
+            is_watched = isinstance(error, Exception) or type(error) is KeyboardInterrupt
+            is_reported = is_watched and not _is_output_closed()
             raise
         finally:
             if (root / layout.MEMBER).exists() or (is_reported and not is_repeated):
