@@ -2,11 +2,9 @@
 
 import base64
 import hashlib
-import re
 import secrets
 import signal
 import socket
-from pathlib import Path
 
 import pytest
 
@@ -220,10 +218,3 @@ def test_a_folder_that_is_gone_is_not_a_missing_file_and_errors_name_no_single_f
     store.put("timeline/changes/hour/a", b"")
     store.delete(["timeline/changes/hour/a", "file"])
     assert list((tmp_path / "archive").iterdir()) == []
-
-
-def test_the_systemd_unit_lets_a_member_write_to_a_mounted_disk():
-    unit = (Path(__file__).parents[2] / "deploy" / "systemd" / "kvorum.service").read_text()
-    (paths,) = re.findall(r"^ReadWritePaths=(.*)", unit, re.MULTILINE)
-    assert {"-/mnt", "-/var/backups"} <= set(paths.split())
-    assert all(path.startswith("-/") for path in paths.split()), "a missing folder must not prevent the start"

@@ -83,8 +83,8 @@ class Container(ExitStack):
 
     def install(self, package):
         """Install a file of this machine with apt. Returns the output."""
-        shutil.copy(package, self.root / "tmp/kvorum.deb")
-        return self.run("apt-get install -y /tmp/kvorum.deb")
+        shutil.copy(package, self.root / "var/tmp/kvorum.deb")
+        return self.run("apt-get install -y /var/tmp/kvorum.deb")
 
 
 def _remove_group(group):

@@ -10,7 +10,7 @@ SETTINGS = "/etc/kvorum/kvorum.env"
 CTL = "kvorumctl --dial-timeout=120s --command-timeout=120s"
 PLACES = (
     ("/var/lib/kvorum/data", "true"),
-    ("/srv", f"echo ETCD_DATA_DIR=/srv/data >{SETTINGS}"),  # which the sandbox makes a mount point, too
+    ("/data", f"echo ETCD_DATA_DIR=/data/kvorum >{SETTINGS}"),
     ("/mnt/wal", f"echo ETCD_WAL_DIR=/mnt/wal/wal >{SETTINGS}"),
     ("/mnt/linked", "ln -s /mnt/linked /var/lib/kvorum/data"),
     ("/mnt/yaml", f"echo 'data-dir: /mnt/yaml' >/etc/k.yml; echo ETCD_CONFIG_FILE=/etc/k.yml >{SETTINGS}"),
@@ -61,6 +61,23 @@ def test_a_waiting_member_can_be_stopped_and_its_advice_works(host):
     host.run("systemctl start --no-block kvorum")
     wait_for_status(host, "waiting until")
     assert host.run(f": >/etc/fstab; systemctl daemon-reload; systemctl start kvorum; {CTL} put a b") == "OK"
+
+
+def test_a_member_does_not_start_while_its_settings_are_a_link_to_a_missing_file(host):
+    host.run(f"ln -sf /mnt/settings {SETTINGS}; ! systemctl start kvorum")
+    host.run("echo ETCD_NAME=late >/mnt/settings; systemctl start kvorum")
+    assert ", late, " in host.run(f"{CTL} member list")
+
+
+def test_a_share_that_hangs_does_not_delay_the_start(host):
+    """The share is a FUSE mount whose server never answers."""
+    script = f"""
+        mknod /dev/fuse c 10 229; exec 7<>/dev/fuse; mkdir /backup
+        mount -i -t fuse -o fd=7,rootmode=40000,user_id=0,group_id=0,allow_other hang /backup
+        echo ETCD_ARCHIVE_URL=file:///backup/kvorum >{SETTINGS}
+        timeout 120 systemctl start kvorum; {CTL} put a b
+    """
+    assert host.run(script) == "OK"
 
 
 def test_a_missing_share_does_not_delay_the_start_and_gets_the_last_changes_at_a_shutdown(host):
