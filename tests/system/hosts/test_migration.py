@@ -95,10 +95,10 @@ def test_three_members_with_variables_flags_and_a_file(hosts, template):
     options = {}
     for configure, own, chosen in (
         (as_variables, {}, ()),
-        (as_flags, {"name": "two", "data-dir": "/var/lib/etcd", "wal-dir": "/mnt/disk/wal"}, (WAL,)),
+        (as_flags, {"name": "two", "data-dir": "/var/lib/etcd", "wal-dir": "/srv/etcd/wal"}, (WAL,)),
         (
             as_file,
-            {"name": "three", "data-dir": "/mnt/disk/data", "wal-dir": "/var/lib/etcd/wal"},
+            {"name": "three", "data-dir": "/mnt/data", "wal-dir": "/srv/etcd/wal"},
             (WAL, FILE),
         ),
     ):
@@ -113,7 +113,7 @@ def test_three_members_with_variables_flags_and_a_file(hosts, template):
             "election-timeout": 3000,
         }
         configure(host, settings | own)
-        host.run("mkdir /mnt/disk && mount -t tmpfs disk /mnt/disk")
+        host.run("mount -t tmpfs disk /srv && install -d -o etcd /srv/etcd /mnt/data")
         options[host] = chosen
     for host in options:
         host.run("systemctl daemon-reload && systemctl enable --now --no-block etcd")
@@ -155,4 +155,52 @@ def test_a_key_that_only_etcd_can_read_is_noticed_while_etcd_serves(hosts, templ
         convert(hosts, start(host))
     host.run("install -m 600 -o kvorum /etc/etcd/localhost/server.* /etc/kvorum/tls")
     host.run("sed -i 's|/etc/etcd/localhost|/etc/kvorum/tls|' $SETTINGS")
-    follow(hosts, host, "Check the settings and record the state", MOVE, COMPARE, BACK)
+    follow(hosts, host, "Check the settings and record the state", "Check the disks", MOVE, COMPARE, BACK)
+
+
+@pytest.mark.parametrize("configure", [as_variables, as_file])
+def test_a_forced_start_of_etcd_is_not_repeated(hosts, template, configure):
+    host = hosts.add(template)
+    configure(host, {"data-dir": "/var/lib/etcd/default", "force-new-cluster": "true"})
+    start(host).until("etcdctl member add two --learner --peer-urls http://localhost:22380")
+    convert(hosts, host, *([FILE] if configure is as_file else []))
+    host.run("etcdctl member remove $(etcdctl member list | grep :22380 | cut -d, -f1)")
+    with pytest.raises(AssertionError, match=r"< .*unstarted"):
+        follow(hosts, host, COMPARE)
+
+
+def test_another_file_system_and_a_full_disk_are_noticed_while_etcd_serves(hosts, template):
+    host = hosts.add(template)
+    host.run("mount -t tmpfs -o size=150m disk /srv")
+    as_variables(host, {"data-dir": "/srv/etcd"})
+    with pytest.raises(AssertionError, match="Invalid cross-device link"):
+        convert(hosts, start(host))
+    host.run("NEW_DATA=/srv/kvorum NEW_WAL=/srv/kvorum/member/wal")
+    with pytest.raises(AssertionError, match=r"needs \d+ MiB"):
+        follow(hosts, host, "Copy the settings", "Check the disks")
+    host.run("systemctl is-active etcd && mount -o remount,size=500m /srv")
+    follow(hosts, host, "Check the disks", MOVE, COMPARE)
+    host.run("DATA=/var/lib/etcd; WAL=$DATA/member/wal; declare -p DATA WAL >>/etc/kvorum/migration")
+    with pytest.raises(AssertionError, match="Invalid cross-device link"):
+        roll_back(hosts, host)
+    host.run("systemctl is-active kvorum")
+
+
+def test_credentials_are_needed_at_once_and_a_stopped_member_keeps_its_record(hosts, template):
+    host = start(hosts.add(template))
+    host.run("etcdctl user add root:secret && etcdctl auth enable")
+    with pytest.raises(AssertionError, match=r"(?s)user list.*user name"):
+        convert(hosts, host)
+    host.run("systemctl is-active etcd && export ETCDCTL_USER=root:secret")
+    convert(hosts, host)
+    host.run("systemctl stop kvorum && unset ETCDCTL_COMMAND_TIMEOUT ETCDCTL_DIAL_TIMEOUT")
+    follow(hosts, host, BACK)
+
+
+def test_the_backup_guide_restores_a_converted_member(hosts, template):
+    host, guide = start(hosts.add(template)), "docs/operating/backups.md"
+    convert(hosts, host)
+    host.run("etcdctl put /app/colour green && etcdctl snapshot save backup.db && etcdctl del /app/colour")
+    steps = sections(guide)["Restore a snapshot file"]
+    hosts.follow(guide, steps.replace("[all]#", "[host1]#").replace("# scp ", "# true "))
+    assert host.run("etcdctl get greeting --print-value-only") == "hello"
