@@ -74,7 +74,7 @@ def test_a_share_that_hangs_does_not_delay_the_start(host):
     script = f"""
         mknod /dev/fuse c 10 229; exec 7<>/dev/fuse; mkdir /backup
         mount -i -t fuse -o fd=7,rootmode=40000,user_id=0,group_id=0,allow_other hang /backup
-        echo ETCD_ARCHIVE_URL=file:///backup/kvorum >{SETTINGS}
+        echo ETCD_ARCHIVE_URL=/backup/kvorum >{SETTINGS}
         timeout 120 systemctl start kvorum; {CTL} put a b
     """
     assert host.run(script) == "OK"

@@ -64,7 +64,7 @@ def reserving(command: UnfinishedCommand) -> Iterator[None]:
         except PipeError as error:
             raise PipeError(f"{error}; repeat the restore, or delete {path} to give it up") from None
         except (Exception, KeyboardInterrupt) as error:
-            # SIGTERM raises a subclass of KeyboardInterrupt. Nobody watches a reboot or a timeout.
+            # SIGTERM raises a subclass of KeyboardInterrupt. No operator watches a reboot or a timeout.
             is_watched = isinstance(error, Exception) or type(error) is KeyboardInterrupt
             is_reported = is_watched and not _is_output_closed()
             raise
