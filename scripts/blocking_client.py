@@ -31,10 +31,9 @@ _RENAMED: Final = {
     "__aiter__": "__iter__",
     "__anext__": "__next__",
 }
-_LEFT_OUT: Final = frozenset({"__del__"})
 _GIVING_BACK: Final = frozenset({"release", "resign", "revoke"})
 """Methods that an interruption must not prevent."""
-_UNDONE_BY: Final = {"__anext__": "_unread", "batch": "_unread_batch"}
+_UNDONE_BY: Final = {"__anext__": "_unread", "batch": "_unread_batch", "get": "_unget"}
 """Methods that take something, and those that put it back if an interruption has come too late."""
 _GIVEN_BACK_BY: Final = {"acquire": "release", "campaign": "resign"}
 """The same for what only another call gives back."""
@@ -71,6 +70,13 @@ _TRANSACTIONS: Final = {
     "AsyncTransaction.rollback": "self._inner.rollback()",
 }
 """The body of a transaction runs in the caller's thread, and its warnings name the caller's lines."""
+_TAKING: Final = {
+    "AsyncCached.open": "self._portal.enter(self._inner)\n        return self",
+    "AsyncLease.grant": "self._portal.take(self._inner._grant_unless_alive(), self._inner.revoke)",
+    "AsyncQueue.get_json": """getting = self._inner._get_parsed(default, wait_seconds)
+        return self._portal.run(getting, lambda taken: self._inner._unget(taken[0]))[1]""",
+}
+"""Methods whose result does not tell what to give back after an interruption."""
 _LEAVING: Final = {"AsyncJob": "self._portal.leave(self._inner, error, *_[:1])"}
 """A job records the exception itself, whereas other blocks need only its type."""
 _WORDS: Final = (
@@ -176,7 +182,7 @@ def method(
         body = _ON_CHANGE
     if "close" in names and not owner and name in ("close", "__exit__"):
         body = f"with suppress(EtcdError):  # the client is closed already\n            {body}"
-    body = _TRANSACTIONS.get(f"{class_name}.{function.name}", body)
+    body = (_TRANSACTIONS | _TAKING).get(f"{class_name}.{function.name}", body)
     return head + warnings(function) + f"        {body}\n"
 
 
@@ -234,17 +240,21 @@ def module(name: str) -> str:
     if name == "asynchronous":
         text.append("from kvorum.client.watch import begun")
         text.append("from kvorum.client.recipes.transaction import transact_blocking")
+    text.append("from kvorum.client.interruptions.blocks import guarded, guarded_by")
     text.append("from kvorum.client.portal import Blocking, Portal\n")
     for found in classes:
         source_module, base, by_hand = _BY_HAND.get(found.name, ("", "", ()))
         if base:
             text.insert(1, f"from kvorum.client.{source_module} import {base}")
-        text.append(f"\n@final\nclass {blocking(found.name)}({bases(found, others)}{base and ', '}{base}):")
-        text.append(docstring(found, source))
         owner = found.name == CLIENT
-        names = {item.name for item in found.body if isinstance(item, ast.FunctionDef)}
+        names = {item.name for item in found.body if isinstance(item, ast.FunctionDef | ast.AsyncFunctionDef)}
+        text.append("\n@final")
+        if "__aexit__" in names:
+            text.append('@guarded_by("close")' if owner else "@guarded")
+        text.append(f"class {blocking(found.name)}({bases(found, others)}{base and ', '}{base}):")
+        text.append(docstring(found, source))
         for item in (*found.body, *inherited_repr(found, tree)):
-            if not isinstance(item, ast.FunctionDef | ast.AsyncFunctionDef) or item.name in _LEFT_OUT:
+            if not isinstance(item, ast.FunctionDef | ast.AsyncFunctionDef):
                 continue
             is_private = item.name.startswith("_") and not item.name.endswith("__")
             if not is_private and item.name not in by_hand and (owner or item.name != "__init__"):

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Final, Literal, SupportsIndex, TypeAlias, fina
 from kvorum.client import limits
 from kvorum.client.errors import AuthenticationError, EtcdError, UnavailableError, error_of
 from kvorum.client.expiry import Ttl, grant
+from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.keys import Keys, key_range
-from kvorum.client.mistakes import Unfinished, warn, warn_of_all_keys, warn_of_single_key
+from kvorum.client.mistakes import warn, warn_of_all_keys, warn_of_single_key
 from kvorum.client.operations import one_of
 from kvorum.client.transport.deadlines import retry_seconds
 from kvorum.client.transport.ends import is_from_learner
@@ -242,11 +243,11 @@ class AsyncMaintenance(_Service):
 
     def snapshot(self, endpoint: str | None = None) -> AsyncIterator[bytes]:
         """Yield the pieces of a backup. ``kvorumutl snapshot restore`` restores it."""
-        unread = Unfinished("no backup was made: iterate over snapshot(), and write its pieces to a file")
-        return self._snapshot(endpoint, unread)
+        text = "no backup was made: iterate over snapshot(), and write its pieces to a file"
+        return self._snapshot(endpoint, Finalizer(lambda: warn(text)))
 
-    async def _snapshot(self, endpoint: str | None, unread: Unfinished) -> AsyncIterator[bytes]:
-        unread.text = ""
+    async def _snapshot(self, endpoint: str | None, unread: Finalizer) -> AsyncIterator[bytes]:
+        unread.cancel()
         logs_in = self._session.forget_login()  # the token may have expired
         for retries in range(limits.RETRIES + 1):
             call = await self._session.stream("Maintenance/Snapshot", self._timeout, endpoint=endpoint)

@@ -13,6 +13,7 @@ from kvorum.client import limits
 from kvorum.client.address import parse_endpoints
 from kvorum.client.admin import AsyncLeases, AsyncMaintenance, AsyncMembers, AsyncRoles, AsyncUsers
 from kvorum.client.expiry import Ttl, put_expiring
+from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
 from kvorum.client.lease import AsyncLease
 from kvorum.client.lower_bounds import execute
@@ -56,6 +57,7 @@ T = TypeVar("T")
 
 
 @final
+@guarded_async
 class AsyncClient:
     """A client of an etcd or Kvorum cluster.
 
@@ -457,7 +459,9 @@ class AsyncClient:
 
     # -- recipes -------------------------------------------------------------------------------------------
 
-    def lock(self, name: Text, *, ttl: int = 10, value: Text = "") -> AsyncLock:
+    def lock(
+        self, name: Text, *, ttl: int = 10, value: Text = "", wait_seconds: float | None = None
+    ) -> AsyncLock:
         """Return a lock, which one client at a time can hold.
 
         Args:
@@ -465,8 +469,10 @@ class AsyncClient:
                 a lock ``a/b``.
             ttl: After how many seconds the lock is free if its owner dies.
             value: What ``contenders`` shows of this client, such as its host name.
+            wait_seconds: How long the beginning of the block waits for other owners before it raises
+                ``WaitTimeoutError``. 0 only tries, and None means no limit.
         """
-        return AsyncLock(self, name, ttl, value)
+        return AsyncLock(self, name, ttl, value, wait_seconds)
 
     def semaphore(self, name: Text, count: int, *, ttl: int = 10) -> AsyncSemaphore:
         """Return a semaphore, which ``count`` clients at a time can hold. ``ttl`` is as in ``lock``."""
@@ -508,8 +514,8 @@ class AsyncClient:
             start: What the keys begin with, such as ``config/``.
             decode: Converts each stored value: ``json.loads``, or ``bytes`` to keep
                 them. The default returns text.
-            wait_seconds: How long the beginning of the block waits during an outage before it raises an
-                EtcdError. None means no limit.
+            wait_seconds: How long ``open`` or the beginning of the block waits during an outage before it
+                raises an EtcdError. None means no limit.
         """
         return AsyncCached(self, start, decode, wait_seconds)
 

@@ -12,9 +12,10 @@ another program, such as those of ``subprocess`` with ``preexec_fn``.
 import _socket
 import os
 import threading
+import weakref
 from contextlib import closing, suppress
+from functools import partial
 from typing import Final, Protocol, final
-from weakref import WeakValueDictionary
 
 
 class Inheritable(Protocol):
@@ -23,7 +24,8 @@ class Inheritable(Protocol):
     def _after_fork(self) -> None: ...
 
 
-_registered: Final[WeakValueDictionary[int, Inheritable]] = WeakValueDictionary()
+_registered: Final[dict[int, "weakref.ref[Inheritable]"]] = {}
+"""A WeakValueDictionary would run Python code when an object is freed, which can swallow an interruption."""
 _kept: Final[list[object]] = []
 _locks: Final["dict[int, threading.RLock]"] = {}
 """One lock for each process ID, because a thread of the parent may have held its lock during the fork."""
@@ -47,7 +49,7 @@ def generation() -> int:
 def register(inheritable: Inheritable) -> None:
     """Call the object's ``_after_fork`` in each child process, for as long as the object exists."""
     generation()
-    _registered[id(inheritable)] = inheritable
+    _registered[id(inheritable)] = weakref.ref(inheritable, partial(_registered.pop, id(inheritable)))
 
 
 def keep(*inherited: object) -> None:
@@ -64,7 +66,7 @@ def _begin_child() -> None:
     global _begun, _generation, _process
     _begun = os.getpid()
     _generation += 1
-    for reference in _registered.valuerefs():
+    for reference in _registered.copy().values():
         if (inheritable := reference()) is not None:
             inheritable._after_fork()
     _process = _begun

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final, final
 from kvorum.client import limits
 from kvorum.client.errors import LeaseNotFoundError, cleanup_errors, error_of
 from kvorum.client.expiry import Ttl, ttl_seconds
+from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.mistakes import NOT_GRANTED, warn
 from kvorum.client.renewals import Grant, clock
 from kvorum.errors import DEADLINE_EXCEEDED
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 
 
 @final
+@guarded_async
 class AsyncLease:
     """A lease, which the client renews until it is revoked.
 
@@ -92,8 +94,12 @@ class AsyncLease:
         Raises:
             EtcdError: The members refuse it, or none has responded in time.
         """
+        await self._grant_unless_alive()
+
+    async def _grant_unless_alive(self) -> bool:
+        """Return whether this call has granted the lease."""
         if self._grant is not None and not self._grant.lost:
-            return
+            return False
         request = pb.LeaseGrantRequest(TTL=self._wanted_ttl)
         for _ in range(limits.GRANTS):
             sent = clock()
@@ -106,15 +112,19 @@ class AsyncLease:
         else:
             raise error_of(DEADLINE_EXCEEDED, "the members take longer to grant the lease than it lives")
         if self.remaining:
-            return  # a concurrent call was faster. This second lease expires, too.
+            return False  # a concurrent call was faster. This second lease expires, too.
         self._grant = Grant(answer.ID)
         self._grant.renewed(sent, answer.TTL)
         self._session.renewals.add(self._grant)
+        return True
 
     async def revoke(self) -> None:
         """Revoke the lease, and delete its keys. If it has expired already, this does nothing.
 
         After a fork, the lease stays the parent's. In the child, it is ``lost``, and this does nothing.
+
+        An exception from a signal handler can come before this call has begun, even in a ``finally`` clause.
+        The client then keeps renewing the lease, so use ``with`` in a program that survives such exceptions.
 
         Raises:
             EtcdError: No member has responded in time. The lease then expires by itself.

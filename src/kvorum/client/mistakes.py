@@ -59,17 +59,3 @@ def warn_of_all_keys(keys: Keys, action: str) -> None:
 def warn_not_granted() -> None:
     """Warn of a put with the ID ``NOT_GRANTED``."""
     warn("the lease is not granted yet, so its ID is 0 and the key will not expire. Use `with` or `grant`")
-
-
-@final
-class Unfinished:
-    """Warns when it is freed, unless ``text`` was cleared by then."""
-
-    __slots__ = ("text",)
-
-    def __init__(self, text: str) -> None:
-        self.text = text
-
-    def __del__(self) -> None:
-        if self.text and not sys.is_finalizing():
-            warn(self.text)

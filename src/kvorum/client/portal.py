@@ -23,7 +23,7 @@ T = TypeVar("T")
 Undo: TypeAlias = Callable[[T], Coroutine[Any, Any, Any] | None]
 """Takes a result back that an interrupted call could not return. It runs in the loop's thread."""
 TAKING_THREAD: Final[ContextVar[threading.Thread | None]] = ContextVar("taking_thread", default=None)
-"""The thread for which a task takes a lock. The task inherits the variable from that thread."""
+"""The thread for which a task takes a lock."""
 
 
 @final
@@ -34,7 +34,7 @@ class _Outcome(Generic[T]):
     KeyboardInterrupt that is raised there.
     """
 
-    __slots__ = ("_begun", "_coroutine", "_done", "_error", "_loop", "_result", "_task", "_undo")
+    __slots__ = ("_begun", "_coroutine", "_done", "_error", "_loop", "_result", "_task", "_undo", "taker")
 
     _result: T
 
@@ -47,6 +47,7 @@ class _Outcome(Generic[T]):
         self._begun = False
         self._task: asyncio.Task[T] | None = None
         self._error: BaseException | None = None
+        self.taker: threading.Thread | None = None
 
     def begin(self, loop: asyncio.AbstractEventLoop) -> None:
         """Hand the coroutine over to the loop's thread."""
@@ -86,6 +87,8 @@ class _Outcome(Generic[T]):
         assert self._loop is not None
         if not self._begun:
             self._begun = True
+            if self.taker is not None:
+                TAKING_THREAD.set(self.taker)
             self._task = self._loop.create_task(self._coroutine)
             self._task.add_done_callback(self._end)
 
@@ -180,6 +183,7 @@ class Portal:
                 outcome.begin(self._running_loop())
                 if self._thread is None:
                     outcome.run_loop()
+            # Between here and the program, no caller may call anything, since a signal could interrupt that.
             return outcome.wait()
         except BaseException:  # also KeyboardInterrupt
             interrupt(outcome)
@@ -221,11 +225,12 @@ class Portal:
 
         The result False means that the coroutine has taken nothing.
         """
-        before = TAKING_THREAD.set(threading.current_thread())
+        outcome = _Outcome(coroutine, lambda taken: None if taken is False else give_back())
+        outcome.taker = threading.current_thread()
         try:
-            return self.run(coroutine, lambda taken: None if taken is False else give_back())
+            return self._result(outcome, _Outcome.cancel)
         finally:
-            TAKING_THREAD.reset(before)
+            del outcome  # as in ``_result``
 
     def iterate(self, generator: AsyncIterator[T]) -> Iterator[T]:
         """Yield what a generator yields. Items that come quickly cross the threads together."""
@@ -255,9 +260,10 @@ class Portal:
             forks.generation()
             with self._lock:
                 self._closed = True
-                loop, self._loop = self._loop, None
-                if loop is not None:
-                    _Outcome(_finish(loop, last)).begin(loop)
+                if (loop := self._loop) is not None:
+                    with suppress(RuntimeError):  # an interrupted call has closed the loop already
+                        _Outcome(_finish(loop, last)).begin(loop)
+                self._loop = None
         if loop is None:
             if last is not None:
                 last.close()

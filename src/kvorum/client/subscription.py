@@ -19,6 +19,8 @@ from typing import TYPE_CHECKING, Final, Self, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError
+from kvorum.client.interruptions.blocks import guarded_async, guarded_by
+from kvorum.client.interruptions.signals import Latch
 from kvorum.client.watch import AsyncWatch, Event
 from kvorum.errors import CANCELLED
 
@@ -125,6 +127,7 @@ class _Subscription:
 
 
 @final
+@guarded_async
 class AsyncSubscription(_Subscription):
     """A watch that calls a function for each change, from ``AsyncClient.on_change``.
 
@@ -240,6 +243,7 @@ async def _outcome(function: Callable[..., object], argument: object) -> BaseExc
 
 
 @final
+@guarded_by("cancel")
 class Subscription(_Subscription):
     """A watch that calls a function for each change, from ``Client.on_change``.
 
@@ -250,7 +254,7 @@ class Subscription(_Subscription):
 
     _watch: "Watch"
     _thread: threading.Thread
-    _done: threading.Event
+    _done: Latch
 
     @classmethod
     def _begin(
@@ -260,7 +264,7 @@ class Subscription(_Subscription):
         on_error: Callable[[Exception], object] | None,
     ) -> Self:
         made = cls(watch._inner, callback, on_error)
-        made._watch, made._done = watch, threading.Event()
+        made._watch, made._done = watch, Latch()
         run = contextvars.copy_context().run
         made._thread = threading.Thread(target=run, args=(made._run,), name="kvorum-on-change", daemon=True)
         try:

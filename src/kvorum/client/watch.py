@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import forks, limits
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
+from kvorum.client.interruptions.blocks import guarded_async
+from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.keys import Keys, key_range, prefix
 from kvorum.client.results import KeyValue, key_value
 from kvorum.client.transport.calls import ClientStream, second_reader, wait_readable
@@ -91,6 +93,7 @@ class _Answer:
 
 
 @final
+@guarded_async
 class AsyncWatch:
     """The changes of a key or a range, as an asynchronous iterator.
 
@@ -144,6 +147,7 @@ class AsyncWatch:
         self._call: ClientStream | None = None
         """The stream on which a member has responded."""
         self._attempts = WatchAttempts(patience_seconds(timeout_seconds))
+        self._finalizer = Finalizer(self._attempts.abandon)
         self._session: Final = session
         self._timeout_seconds: Final = timeout_seconds
         self._max_bytes: Final = max_bytes
@@ -278,11 +282,7 @@ class AsyncWatch:
         for task in (self._work, self._resuming):
             if task is not None:
                 task.cancel()
-
-    def __del__(self) -> None:
-        for call in (self._call, *self._attempts.streams.values()):
-            if call is not None and not call.closed:
-                call.abandon()
+        self._finalizer.cancel()
 
     # -- within --------------------------------------------------------------------------------------------
 
@@ -357,6 +357,8 @@ class AsyncWatch:
             forks.keep(self._call, self._attempts, self._work, self._resuming)
             self._call = self._work = self._resuming = None
         self._attempts = WatchAttempts(patience_seconds(self._timeout_seconds))
+        self._finalizer.cancel()
+        self._finalizer = Finalizer(self._attempts.abandon)
         self._is_awaited = False
 
     def _note_revision(self, revision: int) -> None:

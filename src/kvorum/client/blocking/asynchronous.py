@@ -37,12 +37,14 @@ from kvorum.client.watching.current import watch_for_callback
 if TYPE_CHECKING:
     from opentelemetry.trace import Tracer
 from kvorum.client.asynchronous import AsyncClient, R, T
+from kvorum.client.interruptions.blocks import guarded_by
 from kvorum.client.portal import Blocking, Portal
 from kvorum.client.recipes.transaction import transact_blocking
 from kvorum.client.watch import begun
 
 
 @final
+@guarded_by("close")
 class Client(Blocking[AsyncClient]):
     """A client of an etcd or Kvorum cluster.
 
@@ -393,7 +395,7 @@ class Client(Blocking[AsyncClient]):
         """
         return Lease.wrap(self._portal, self._inner.lease(ttl))
 
-    def lock(self, name: Text, *, ttl: int = 10, value: Text = "") -> Lock:
+    def lock(self, name: Text, *, ttl: int = 10, value: Text = "", wait_seconds: float | None = None) -> Lock:
         """Return a lock, which one client at a time can hold.
 
         Args:
@@ -401,8 +403,12 @@ class Client(Blocking[AsyncClient]):
                 a lock ``a/b``.
             ttl: After how many seconds the lock is free if its owner dies.
             value: What ``contenders`` shows of this client, such as its host name.
+            wait_seconds: How long the beginning of the block waits for other owners before it raises
+                ``WaitTimeoutError``. 0 only tries, and None means no limit.
         """
-        return Lock.wrap(self._portal, self._inner.lock(name, ttl=ttl, value=value))
+        return Lock.wrap(
+            self._portal, self._inner.lock(name, ttl=ttl, value=value, wait_seconds=wait_seconds)
+        )
 
     def semaphore(self, name: Text, count: int, *, ttl: int = 10) -> Semaphore:
         """Return a semaphore, which ``count`` clients at a time can hold. ``ttl`` is as in ``lock``."""
@@ -446,8 +452,8 @@ class Client(Blocking[AsyncClient]):
             start: What the keys begin with, such as ``config/``.
             decode: Converts each stored value: ``json.loads``, or ``bytes`` to keep
                 them. The default returns text.
-            wait_seconds: How long the beginning of the block waits during an outage before it raises an
-                EtcdError. None means no limit.
+            wait_seconds: How long ``open`` or the beginning of the block waits during an outage before it
+                raises an EtcdError. None means no limit.
         """
         return Cached.wrap(self._portal, self._inner.cached(start, decode, wait_seconds=wait_seconds))
 

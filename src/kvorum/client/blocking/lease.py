@@ -2,12 +2,14 @@
 
 from typing import final
 
+from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.lease import AsyncLease
 from kvorum.client.mistakes import warn
 from kvorum.client.portal import Blocking
 
 
 @final
+@guarded
 class Lease(Blocking[AsyncLease]):
     """A lease, which the client renews until it is revoked.
 
@@ -64,12 +66,15 @@ class Lease(Blocking[AsyncLease]):
         Raises:
             EtcdError: The members refuse it, or none has responded in time.
         """
-        self._portal.run(self._inner.grant())
+        self._portal.take(self._inner._grant_unless_alive(), self._inner.revoke)
 
     def revoke(self) -> None:
         """Revoke the lease, and delete its keys. If it has expired already, this does nothing.
 
         After a fork, the lease stays the parent's. In the child, it is ``lost``, and this does nothing.
+
+        An exception from a signal handler can come before this call has begun, even in a ``finally`` clause.
+        The client then keeps renewing the lease, so use ``with`` in a program that survives such exceptions.
 
         Raises:
             EtcdError: No member has responded in time. The lease then expires by itself.

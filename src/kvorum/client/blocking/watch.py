@@ -6,11 +6,13 @@ from contextlib import suppress
 from typing import final
 
 from kvorum.client.errors import EtcdError
+from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.portal import Blocking
 from kvorum.client.watch import AsyncWatch, Event
 
 
 @final
+@guarded
 class Watch(Blocking[AsyncWatch]):
     """The changes of a key or a range, as an iterator.
 

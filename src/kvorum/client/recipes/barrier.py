@@ -31,7 +31,10 @@ class AsyncBarrier:
         return f"<AsyncBarrier {shown(self._name)}>"
 
     async def hold(self) -> bool:
-        """Make clients wait from now on. Return False if another call has done so already."""
+        """Make clients wait from now on. Return False if another call has done so already.
+
+        Like any write, a call that is interrupted may have taken effect. Unlike a barrier, a lock expires.
+        """
         return bool(await self._client.txn(when=[missing(self._name)], then=[Put(self._name, "")]))
 
     async def release(self) -> None:

@@ -4,6 +4,7 @@ from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from typing import TYPE_CHECKING, Any, Final, TypeVar, final
 
 from kvorum.client import limits
+from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text
 from kvorum.client.recipes.mirror import Mirror
 from kvorum.client.recipes.waiting import Wait, now
@@ -16,6 +17,7 @@ T = TypeVar("T")
 
 
 @final
+@guarded_async
 class AsyncCached(Mapping[str, T]):
     """The keys under a prefix, as a mapping in memory that follows the store.
 
@@ -70,9 +72,7 @@ class AsyncCached(Mapping[str, T]):
         return self._mirror.revision
 
     async def __aenter__(self) -> "AsyncCached[T]":
-        wait = Wait(self._client, self._mirror.subject, self._wait_seconds)
-        await wait.outlast(self._mirror.start)
-        return self
+        return await self.open()
 
     async def __aexit__(self, *_: object) -> None:
         self.close()
@@ -88,6 +88,18 @@ class AsyncCached(Mapping[str, T]):
 
     def __len__(self) -> int:
         return self._mirror.read(len)
+
+    async def open(self) -> "AsyncCached[T]":
+        """Read the keys, follow them until ``close``, and return this mapping, without a ``with`` block.
+
+            config = await client.cached("config/").open()
+
+        Raises:
+            EtcdError: The user may not read the keys, or no member responds at the end of ``wait_seconds``.
+        """
+        wait = Wait(self._client, self._mirror.subject, self._wait_seconds)
+        await wait.outlast(self._mirror.start)
+        return self
 
     def copy(self) -> dict[str, T]:
         """Return all names and values, as of one revision."""

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final, TypeVar, final
 
 from kvorum.client import forks
 from kvorum.client.errors import CompactedError, FutureRevisionError
+from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison, Get, Put
 from kvorum.client.recipes.leading import Run, run_task
@@ -24,6 +25,7 @@ T = TypeVar("T")
 
 
 @final
+@guarded_async
 class AsyncElection:
     """An election. Its leader has a value that all clients can read, such as an address.
 
@@ -183,6 +185,9 @@ class AsyncElection:
 
         A ``campaign`` that still waits continues, also after the end of the block. If it returns True, its
         caller must resign. Under ``run_as_leader``, the function must stop, and a new campaign follows.
+
+        An exception from a signal handler can come before this call has begun, even in a ``finally`` clause.
+        The client then keeps renewing the lease, so use ``with`` in a program that survives such exceptions.
         """
         if self._run is not None:
             self._run.step_down()
@@ -225,10 +230,8 @@ class AsyncElection:
     async def _leave(self, seconds: float | None = None) -> None:
         place, self._place, self._inherited = self._place, None, False
         if place is not None:
-            try:
-                await place.leave(seconds)
-            finally:
-                self._campaigns = False
+            self._campaigns = False  # an interrupted caller does not wait, and may campaign again at once
+            await place.leave(seconds)
         elif self._campaigns:
             text = "a campaign for %s continues after `resign`; cancel it, or resign once it has won"
             log_once(self._client, text, self._subject)

@@ -17,15 +17,17 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, NoSpaceError
+from kvorum.client.interruptions.blocks import guarded
+from kvorum.client.interruptions.signals import Latch, is_from_handler
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
+from kvorum.client.portal import Blocking, Portal
 from kvorum.client.recipes.line import Place
 from kvorum.client.renewals import clock
 from kvorum.errors import DATA_LOSS
 from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
-    from kvorum.client.portal import Portal
     from kvorum.client.recipes.election import AsyncElection
 
 T = TypeVar("T")
@@ -45,7 +47,7 @@ class Leadership:
 
     def __init__(self, place: Place) -> None:
         self._place: Final = place
-        self._ended: Final = threading.Event()
+        self._ended: Final = Latch()
 
     def __repr__(self) -> str:
         return (
@@ -92,6 +94,7 @@ class Run:
         self._supervisor: asyncio.Task[None] | None = None
         self._failures = 0
         self._began = 0.0
+        self._is_ending = False
         self.leadership: Leadership | None = None
         self.cancel: Callable[[], object] = lambda: None
         """Cancels the function, if that is possible."""
@@ -103,6 +106,8 @@ class Run:
     async def begin(self) -> Leadership | None:
         """Campaign. Return None after ``stop``."""
         election = self._election
+        if (former := election._run) is not None and former._is_ending:  # its caller was interrupted
+            await former.ended.wait()
         election._register(self)
         campaign = self._campaign = asyncio.create_task(self._pause_and_campaign())
         try:
@@ -130,6 +135,7 @@ class Run:
         """Give the leadership up, after the function has ended."""
         if self._supervisor is not None:
             self._supervisor.cancel()
+        self._supervisor = self._campaign = None  # so that the loop's thread frees the tasks
         if self.leadership is not None and (place := self.leadership._place).in_doubt and not place.has_ended:
             _LOGGER.warning(
                 "this process no longer leads %s: the renewal of its lease is late", place.subject
@@ -138,8 +144,12 @@ class Run:
         self.leadership = None
         await self._election._leave(limits.WAIT_OVERRUN_SECONDS)
 
-    async def end(self) -> None:
+    async def __aenter__(self) -> "Run":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
         """Resign, and let those continue who wait for the end of the run."""
+        self._is_ending = True
         try:
             if self._election._run is self:
                 await self.resign()
@@ -204,8 +214,7 @@ class Run:
 async def run_task(election: "AsyncElection", function: Callable[[], Awaitable[T]], value: Text) -> T | None:
     """Do the work of ``AsyncElection.run_as_leader``."""
     _check_arguments(function, (), "an async function without arguments")
-    run = Run(election, value)
-    try:
+    async with Run(election, value) as run:
         while (leadership := await run.begin()) is not None:
             task = _LeadingTask(function, leadership)
             run.cancel, run.caller = task.cancel_once, task.task
@@ -220,6 +229,8 @@ async def run_task(election: "AsyncElection", function: Callable[[], Awaitable[T
             except _WrongKindError:
                 raise
             except (Exception, asyncio.CancelledError) as error:
+                if is_from_handler(error):
+                    raise
                 if not (task.task.cancelled() and task.is_told):
                     run.failed(error)
             else:
@@ -227,8 +238,6 @@ async def run_task(election: "AsyncElection", function: Callable[[], Awaitable[T
                     return result
             await run.resign()
         return None
-    finally:
-        await run.end()
 
 
 class _WrongKindError(TypeError):
@@ -322,10 +331,21 @@ def _check_arguments(function: Callable[..., object], arguments: tuple[object, .
 # -- without asyncio ---------------------------------------------------------------------------------------
 
 
+@final
+@guarded
+class _BlockingRun(Blocking[Run]):
+    def __enter__(self) -> None:
+        self._portal.enter(self._inner)
+
+    def __exit__(self, error: type[BaseException] | None, *_: object) -> None:
+        with suppress(EtcdError):  # the client is closed already
+            self._portal.leave(self._inner, error)
+
+
 class BlockingLeading:
     """The methods of the blocking ``Election`` that differ from those for asyncio."""
 
-    _portal: "Portal"
+    _portal: Portal
     _inner: "AsyncElection"
 
     def run_as_leader(self, function: Callable[[Leadership], T], value: Text = "") -> T | None:
@@ -345,7 +365,8 @@ class BlockingLeading:
         its calls a timeout well below ``ttl``, at most that fifth: ``etcd.with_timeout(1.5)``.
 
         - If the function returns while the process leads, the process resigns and the call returns.
-        - If it raises an exception, that is logged. The process resigns, pauses, and campaigns again.
+        - If it raises an exception, that is logged. The process resigns, pauses, and campaigns again. But an
+          exception from a signal handler, such as Celery's soft time limit, ends the call.
         - If it does not return, an error is logged after ``ttl`` seconds. The next campaign waits for it.
 
         Args:
@@ -365,7 +386,7 @@ class BlockingLeading:
             raise TypeError(f"run_as_leader needs {wanted}; AsyncClient runs async ones")
         run = Run(self._inner, value)
         run.caller = threading.current_thread()
-        try:
+        with _BlockingRun.wrap(self._portal, run):
             while (leadership := self._portal.run(run.begin())) is not None:
                 try:
                     if not leadership.lost:
@@ -375,12 +396,11 @@ class BlockingLeading:
                 except _WrongKindError:
                     raise
                 except Exception as error:
+                    if is_from_handler(error):
+                        raise
                     run.failed(error)
                 self._portal.finish(run.resign())
             return None
-        finally:
-            with suppress(EtcdError):  # the client is closed already
-                self._portal.finish(run.end())
 
     def stop(self) -> None:
         """End ``run_as_leader`` permanently: tell its function, wait until that has returned, and resign.

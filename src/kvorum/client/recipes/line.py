@@ -168,6 +168,7 @@ class Place:
         self._ended.set()
         if self._guard is not None:
             self._guard.cancel()
+            self._guard = None  # in a cycle, the garbage collector would free it in the program's thread
 
     async def _wait_ended(self, seconds: float) -> None:
         with suppress(TimeoutError):

@@ -5,14 +5,16 @@ import weakref
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import forks, limits
-from kvorum.client.errors import cleanup_errors
+from kvorum.client.errors import WaitTimeoutError, cleanup_errors
+from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison
 from kvorum.client.recipes.leases import lost
 from kvorum.client.recipes.line import Place
-from kvorum.client.recipes.misuse import Unused, caller, log_once
+from kvorum.client.recipes.misuse import caller, log_once, warn_if_unused
 from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.results import KeyValues
+from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
@@ -23,6 +25,7 @@ _OWNED: Final["weakref.WeakValueDictionary[tuple[int, bytes], AsyncLock]"] = wea
 
 
 @final
+@guarded_async
 class AsyncLock:
     """A lock that one client at a time can hold.
 
@@ -43,14 +46,20 @@ class AsyncLock:
     - ``release`` and the end of the block raise ``LeaseNotFoundError`` if the lock may have been lost. If the
       block ends with an exception, that exception is raised instead.
 
+    A ``with`` statement releases the lock wherever it is interrupted. ``ExitStack`` and ``contextmanager``
+    cannot promise that, because a signal can interrupt their own code.
+
     The lock also excludes ``etcdctl lock``, the Lock service, and ``concurrency.Mutex`` of etcd's Go client.
     """
 
-    def __init__(self, client: "AsyncClient", name: Text, ttl: int, value: Text = "") -> None:
+    def __init__(
+        self, client: "AsyncClient", name: Text, ttl: int, value: Text = "", wait_seconds: float | None = None
+    ) -> None:
         self._client: Final = client
         self._name: Final = name
         self._ttl: Final = ttl
         self._value: Final = encode(value)
+        self._wait_seconds: Final = wait_seconds
         self._sharing = asyncio.Lock()
         """Makes the users of this object wait for each other, so that ``_place`` belongs to one of them."""
         self._place: Place | None = None
@@ -58,7 +67,7 @@ class AsyncLock:
         """Whether a parent process held the lock when it forked."""
         self._owner: object = None
         """The task or thread that has acquired the lock."""
-        self._unused: Final = Unused(
+        self._unused: Final = warn_if_unused(
             client, "the lock %s was never acquired: use `with` or `acquire`", shown(name)
         )
         forks.register(self)
@@ -84,7 +93,9 @@ class AsyncLock:
         return self._inherited if self._place is None else self._place.lost
 
     async def __aenter__(self) -> "AsyncLock":
-        await self.acquire()
+        if not await self.acquire():
+            text = f"the lock {shown(self._name)} was not free within {self._wait_seconds} s"
+            raise WaitTimeoutError(DEADLINE_EXCEEDED, text)
         return self
 
     async def __aexit__(self, error: type[BaseException] | None = None, *_: object) -> None:
@@ -95,7 +106,8 @@ class AsyncLock:
         """Acquire the lock.
 
         Args:
-            wait_seconds: How long to wait for other owners. 0 only tries, and None waits without a limit.
+            wait_seconds: How long to wait for other owners. 0 only tries. None means the limit that ``lock``
+                was given, which by default is none.
 
         Returns:
             Whether the client has the lock.
@@ -103,10 +115,11 @@ class AsyncLock:
         Raises:
             EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``.
         """
-        self._unused.used = True
+        self._unused.cancel()
+        wait_seconds = self._wait_seconds if wait_seconds is None else wait_seconds
         place = Place(self._client, self._name, self._ttl)
         wait = Wait(self._client, place.subject, wait_seconds)
-        name = id(self._client._session), encode(self._name)
+        name = self._owned_name
         if wait_seconds is None and (owned := _OWNED.get(name)) is not None and owned._owner is caller():
             text = "a task or thread that has %s asks for it again; the lock is not reentrant, so it waits"
             log_once(self._client, text, place.subject)
@@ -129,6 +142,9 @@ class AsyncLock:
     async def release(self) -> None:
         """Release the lock. During an outage, the client logs a warning and retries in the background.
 
+        An exception from a signal handler can come before this call has begun, even in a ``finally`` clause.
+        The client then keeps renewing the lock, so use ``with`` in a program that survives such exceptions.
+
         Raises:
             LeaseNotFoundError: The lock may have been lost before. Another client may have had it.
         """
@@ -136,6 +152,8 @@ class AsyncLock:
             self._inherited = False  # the lock stays the parent's
             return
         place, self._place, self._owner = self._owned(), None, None
+        if _OWNED.get(self._owned_name) is self:
+            del _OWNED[self._owned_name]
         try:
             is_lost = await place.leave_checked()
         finally:
@@ -152,7 +170,7 @@ class AsyncLock:
         Each has the ``value`` that its client has given to ``lock``. Its ``create_revision`` is the fencing
         token. The result is empty if the lock is free. Users of one lock object appear one at a time.
         """
-        self._unused.used = True
+        self._unused.cancel()
         return await self._client.range(prefix(encode(self._name) + b"/"), sort_by="create_revision")
 
     async def wait_lost(self) -> None:
@@ -164,6 +182,10 @@ class AsyncLock:
         forks.keep(self._sharing, self._place)
         self._inherited = self._inherited or self._place is not None
         self._sharing, self._place, self._owner = asyncio.Lock(), None, None
+
+    @property
+    def _owned_name(self) -> tuple[int, bytes]:
+        return id(self._client._session), encode(self._name)
 
     def _owned(self) -> Place:
         if self._place is None:

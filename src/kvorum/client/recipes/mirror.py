@@ -210,7 +210,9 @@ class Mirror(Generic[T]):
     def _check_following(self) -> None:
         forks.generation()
         if not self._started:
-            raise RuntimeError("the keys are not read yet: use `with` first")
+            raise RuntimeError(
+                "the keys are not read yet: use `with` first, or `open` for the mapping of `cached`"
+            )
         if self._error is not None:
             raise self._error.with_traceback(None)  # each raise would add its frames to those before
         if not self.closed and self._client.closed:

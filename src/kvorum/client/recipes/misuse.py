@@ -6,10 +6,10 @@ those of ``mistakes.py``, they arise in the event loop or the garbage collector,
 
 import asyncio
 import logging
-import sys
 import weakref
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Final
 
+from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.portal import TAKING_THREAD
 
 if TYPE_CHECKING:
@@ -28,27 +28,12 @@ def log_once(client: "AsyncClient", text: str, *arguments: object) -> None:
         _LOGGER.warning(text, *arguments)
 
 
-@final
-class Unused:
-    """Logs a warning if it is freed before ``used`` is set, as Python does for a coroutine.
+def warn_if_unused(client: "AsyncClient", text: str, subject: str) -> Finalizer:
+    """Return what logs a warning if it is freed before its recipe is used, as Python does for a coroutine.
 
-    Args:
-        client: The client.
-        text: The warning, with ``%s`` for the subject.
-        subject: The recipe that owns this object.
+    ``text`` has ``%s`` for the subject.
     """
-
-    __slots__ = ("_client", "_subject", "_text", "used")
-
-    def __init__(self, client: "AsyncClient", text: str, subject: str) -> None:
-        self._client: Final = client
-        self._text: Final = text
-        self._subject: Final = subject
-        self.used = False
-
-    def __del__(self) -> None:
-        if not self.used and not sys.is_finalizing() and not self._client.closed:
-            log_once(self._client, self._text, self._subject)
+    return Finalizer(lambda: None if client.closed else log_once(client, text, subject))
 
 
 def caller() -> object:

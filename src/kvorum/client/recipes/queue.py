@@ -6,6 +6,7 @@ import logging
 import math
 import traceback
 from collections.abc import Awaitable, Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import forks, limits
@@ -17,12 +18,13 @@ from kvorum.client.errors import (
     WaitTimeoutError,
 )
 from kvorum.client.expiry import write_expiring
+from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text, prefix
 from kvorum.client.operations import Comparison, Get, Put, Txn, lease_of, version
 from kvorum.client.recipes.idle import IdleWorker
 from kvorum.client.recipes.items import Items
 from kvorum.client.recipes.leases import lost, lost_at_once, revoke, revoke_now
-from kvorum.client.recipes.waiting import Wait, shown
+from kvorum.client.recipes.waiting import Wait, now, shown
 from kvorum.client.results import KeyValue, key_value
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.proto import rpc_pb2 as pb
@@ -55,7 +57,8 @@ class AsyncQueue:
       that have not failed, whatever their priority.
     - ``get`` returns each item **at most once**. It deletes the item with one write, which also works while
       the store is out of space. The item is lost if the worker dies then, or the response does not arrive. A
-      call that is cancelled puts its item back.
+      call that is cancelled or interrupted puts its item back, but only ``job`` protects it from an
+      interruption that comes just after the call has returned.
 
     A worker that was paused can lose its job without noticing it. ``AsyncJob`` says how to protect its
     writes.
@@ -125,8 +128,11 @@ class AsyncQueue:
         Raises:
             ValueError: The item is not JSON. It is deleted nevertheless; ``job`` would keep it.
         """
+        return (await self._get_parsed(default, wait_seconds))[1]
+
+    async def _get_parsed(self, default: Any, wait_seconds: float | None) -> tuple[KeyValue | None, Any]:
         item = await self.get(wait_seconds=wait_seconds)
-        return default if item is None else item.json()
+        return item, default if item is None else item.json()
 
     def job(
         self,
@@ -192,9 +198,16 @@ class AsyncQueue:
             await asyncio.wait([deleting])
         except asyncio.CancelledError:
             putting = self._client._session.renewals.spawn(self._put_back(deleting))
-            await asyncio.wait([putting], timeout=limits.WAIT_OVERRUN_SECONDS)
+            until = now() + limits.WAIT_OVERRUN_SECONDS
+            while not putting.done() and now() < until:  # the program may close the client next
+                with suppress(asyncio.CancelledError):  # anyio repeats its cancellation
+                    await asyncio.wait([putting], timeout=until - now())
             raise
         return deleting.result()
+
+    async def _unget(self, item: KeyValue | None) -> None:
+        """Put back an item that an interrupted call could not return."""
+        await self._put_back(asyncio.sleep(0, item))
 
     async def _put_back(self, deleting: Awaitable[KeyValue | None]) -> None:
         """Undo a deletion. The put is not retried, because a repetition could add the item twice."""
@@ -206,6 +219,7 @@ class AsyncQueue:
 
 
 @final
+@guarded_async
 class AsyncJob:
     """An item of a queue, which this worker has from the beginning of the block to its end.
 

@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError
+from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.recipes.cached import AsyncCached
 from kvorum.client.recipes.leases import lost_at_once, revoke, revoke_now
-from kvorum.client.recipes.misuse import Unused
+from kvorum.client.recipes.misuse import warn_if_unused
 from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.watch import Event
 from kvorum.runtime import timeouts
@@ -93,6 +94,7 @@ class AsyncRegistry:
 
 
 @final
+@guarded_async
 class AsyncRegistration:
     """An instance of a service, registered from the beginning of the block to its end."""
 
@@ -108,7 +110,7 @@ class AsyncRegistration:
         self._lease = client.lease(ttl)
         self._is_listed = False
         self._task: asyncio.Task[None] | None = None
-        self._unused: Final = Unused(client, "%s never began: use `with`", self._subject)
+        self._unused: Final = warn_if_unused(client, "%s never began: use `with`", self._subject)
 
     def __repr__(self) -> str:
         return f"<AsyncRegistration {shown(self._key)}, {'not registered' if self.lost else 'registered'}>"
@@ -119,7 +121,7 @@ class AsyncRegistration:
         return self._lease.lost or not self._is_listed
 
     async def __aenter__(self) -> "AsyncRegistration":
-        self._unused.used = True
+        self._unused.cancel()
         if self._task is not None and not self._lease._inherited:
             self._task.cancel()
         wait = Wait(self._client, self._subject, self._wait_seconds)
@@ -134,12 +136,10 @@ class AsyncRegistration:
     async def __aexit__(self, *_: object) -> None:
         if self._lease._inherited:
             return  # the registration and its task stay the parent's
-        try:
-            if self._task is not None:
-                self._task.cancel()
-                await asyncio.wait([self._task])
-        finally:
-            await revoke(self._client, self._lease, limits.WAIT_OVERRUN_SECONDS)
+        if self._task is not None:
+            self._task.cancel()
+            self._task = None
+        await revoke(self._client, self._lease, limits.WAIT_OVERRUN_SECONDS)
 
     async def _register(self, client: "AsyncClient") -> None:
         """Put the key. A lost lease is revoked afterwards, so that a key which still exists stays listed."""
@@ -211,6 +211,7 @@ class AsyncRegistration:
 
 
 @final
+@guarded_async
 class AsyncInstances:
     """The instances of a service, as an asynchronous iterator that returns all of them after each change.
 

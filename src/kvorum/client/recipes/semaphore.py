@@ -4,9 +4,10 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import forks, limits
+from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text
 from kvorum.client.recipes.line import Place
-from kvorum.client.recipes.misuse import Unused
+from kvorum.client.recipes.misuse import warn_if_unused
 from kvorum.client.recipes.waiting import Wait, shown
 
 if TYPE_CHECKING:
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
 
 
 @final
+@guarded_async
 class AsyncSemaphore:
     """A lock that a fixed number of clients can hold at the same time.
 
@@ -43,7 +45,7 @@ class AsyncSemaphore:
         self._inherited = 0
         """How many places a parent process had when it forked."""
         forks.register(self)
-        self._unused: Final = Unused(
+        self._unused: Final = warn_if_unused(
             client, "the semaphore %s was never acquired: use `with` or `acquire`", shown(name)
         )
 
@@ -76,7 +78,7 @@ class AsyncSemaphore:
         Raises:
             EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``.
         """
-        self._unused.used = True
+        self._unused.cancel()
         place = Place(self._client, self._name, self._ttl, turns=self._count, kind="semaphore")
         taken = await place.take(Wait(self._client, place.subject, wait_seconds))
         if taken:
@@ -85,7 +87,11 @@ class AsyncSemaphore:
         return taken
 
     async def release(self) -> None:
-        """Release a place. A lost one comes first, so that the other users of this object keep theirs."""
+        """Release a place. A lost one comes first, so that the other users of this object keep theirs.
+
+        An exception from a signal handler can come before this call has begun, even in a ``finally`` clause.
+        The client then keeps renewing the place, so use ``with`` in a program that survives such exceptions.
+        """
         if not self._places and self._inherited:
             self._inherited -= 1  # the place stays the parent's
             return

@@ -8,6 +8,7 @@ import sys
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from itertools import count
 from opcode import opname
 from operator import index
@@ -25,6 +26,7 @@ from kvorum.client.errors import (
     UnavailableError,
 )
 from kvorum.client.expiry import Ttl, is_oversized, ttl_seconds, write_expiring
+from kvorum.client.interruptions.signals import Finalizer, is_from_handler
 from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
 from kvorum.client.mistakes import UNSPECIFIED, warn, warn_of_single_key
 from kvorum.client.operations import Comparison, Delete, Put, Txn
@@ -254,8 +256,8 @@ class AsyncTransaction:
         self._attempt = attempt
         try:
             yield
-        except Exception:
-            if self._outdated is None:
+        except Exception as error:
+            if self._outdated is None or is_from_handler(error):
                 raise
         finally:
             self._attempt = 0
@@ -390,26 +392,30 @@ class _Loop(Generic[T]):
     def __init__(self, txn: AsyncTransaction, advance: Callable[[], T]) -> None:
         self._txn: Final = txn
         self._advance: Final = advance
-        self._begun = False
+        self._finalizer: Finalizer | None = None
         txn._attempt = 0
 
     def _next(self) -> T:
-        self._begun = True
-        return self._advance()
+        self._finalizer = self._finalizer or Finalizer(partial(_note_loop_left, self._txn))
+        try:
+            return self._advance()
+        except StopIteration:
+            self._finalizer.cancel()
+            raise
 
-    def __del__(self) -> None:
-        txn = self._txn
-        if not self._begun or not txn._attempt:
-            return
-        txn._left = True
-        level = _level_of_jump(sys._getframe().f_back) if txn._writes else 0
-        if level:
-            warnings.warn(
-                "`return` or `break` has left the loop of a transaction, so its writes were not committed."
-                " Use transact(function) to commit and return a result, or call rollback() to discard them",
-                RuntimeWarning,
-                stacklevel=level + 1,
-            )
+
+def _note_loop_left(txn: AsyncTransaction) -> None:
+    if not txn._attempt:
+        return
+    txn._left = True
+    level = _level_of_jump(sys._getframe(1).f_back) if txn._writes else 0
+    if level:
+        warnings.warn(
+            "`return` or `break` has left the loop of a transaction, so its writes were not committed."
+            " Use transact(function) to commit and return a result, or call rollback() to discard them",
+            RuntimeWarning,
+            stacklevel=level + 2,
+        )
 
 
 @final

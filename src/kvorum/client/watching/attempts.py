@@ -22,6 +22,7 @@ class WatchAttempts:
     def __init__(self, patience_seconds: float) -> None:
         self._patience_seconds: Final = max(patience_seconds, limits.FIRST_CALL_RETRY_SECONDS)
         self.streams: Final[dict[MemberConnection, ClientStream]] = {}
+        self._taken: ClientStream | None = None
         self._patient_until: float | None = None
         """When to check whether the members are silent. None if the next attempt is due."""
 
@@ -64,7 +65,8 @@ class WatchAttempts:
             else:
                 self._patient_until = now + self._patience_seconds
         self._patient_until = None
-        return self.streams.pop(stream.connection)
+        self._taken = self.streams.pop(stream.connection)
+        return self._taken
 
     def avoid_members(self, pool: MemberPool) -> None:
         """Let the pool prefer other members to those that have not answered."""
@@ -76,6 +78,12 @@ class WatchAttempts:
         self._patient_until = None
         while self.streams:
             self.streams.popitem()[1].cancel()
+
+    def abandon(self) -> None:
+        """End all streams, also the one that the watch has taken, because nothing refers to the watch."""
+        for stream in (self._taken, *self.streams.values()):
+            if stream is not None and not stream.closed:
+                stream.abandon()
 
     def _answered(self) -> ClientStream | None:
         return next((stream for stream in self.streams.values() if stream.is_readable), None)

@@ -23,7 +23,10 @@ class Barrier(Blocking[AsyncBarrier]):
         return repr(self._inner).replace("Async", "", 1)
 
     def hold(self) -> bool:
-        """Make clients wait from now on. Return False if another call has done so already."""
+        """Make clients wait from now on. Return False if another call has done so already.
+
+        Like any write, a call that is interrupted may have taken effect. Unlike a barrier, a lock expires.
+        """
         return self._portal.run(self._inner.hold())
 
     def release(self) -> None:

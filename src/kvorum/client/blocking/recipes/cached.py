@@ -5,11 +5,13 @@ from contextlib import suppress
 from typing import final
 
 from kvorum.client.errors import EtcdError
+from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.portal import Blocking
 from kvorum.client.recipes.cached import AsyncCached, AsyncChanges, T
 
 
 @final
+@guarded
 class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
     """The keys under a prefix, as a mapping in memory that follows the store.
 
@@ -71,6 +73,17 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
 
     def __len__(self) -> int:
         return self._inner.__len__()
+
+    def open(self) -> "Cached[T]":
+        """Read the keys, follow them until ``close``, and return this mapping, without a ``with`` block.
+
+            config = client.cached("config/").open()
+
+        Raises:
+            EtcdError: The user may not read the keys, or no member responds at the end of ``wait_seconds``.
+        """
+        self._portal.enter(self._inner)
+        return self
 
     def copy(self) -> dict[str, T]:
         """Return all names and values, as of one revision."""

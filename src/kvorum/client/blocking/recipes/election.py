@@ -4,6 +4,7 @@ from contextlib import suppress
 from typing import final
 
 from kvorum.client.errors import EtcdError
+from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
 from kvorum.client.portal import Blocking
@@ -13,6 +14,7 @@ from kvorum.client.results import KeyValue
 
 
 @final
+@guarded
 class Election(Blocking[AsyncElection], BlockingLeading):
     """An election. Its leader has a value that all clients can read, such as an address.
 
@@ -99,6 +101,9 @@ class Election(Blocking[AsyncElection], BlockingLeading):
 
         A ``campaign`` that still waits continues, also after the end of the block. If it returns True, its
         caller must resign. Under ``run_as_leader``, the function must stop, and a new campaign follows.
+
+        An exception from a signal handler can come before this call has begun, even in a ``finally`` clause.
+        The client then keeps renewing the lease, so use ``with`` in a program that survives such exceptions.
         """
         self._portal.finish(self._inner.resign())
 
@@ -116,6 +121,7 @@ class Election(Blocking[AsyncElection], BlockingLeading):
 
 
 @final
+@guarded
 class Leaders(Blocking[AsyncLeaders]):
     """The leaders of an election, as an iterator.
 

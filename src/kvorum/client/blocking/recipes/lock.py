@@ -2,6 +2,7 @@
 
 from typing import final
 
+from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.operations import Comparison
 from kvorum.client.portal import Blocking
 from kvorum.client.recipes.lock import AsyncLock
@@ -9,6 +10,7 @@ from kvorum.client.results import KeyValues
 
 
 @final
+@guarded
 class Lock(Blocking[AsyncLock]):
     """A lock that one client at a time can hold.
 
@@ -28,6 +30,9 @@ class Lock(Blocking[AsyncLock]):
     - ``token`` grows from each owner to the next. Other systems can refuse a token smaller than the last one.
     - ``release`` and the end of the block raise ``LeaseNotFoundError`` if the lock may have been lost. If the
       block ends with an exception, that exception is raised instead.
+
+    A ``with`` statement releases the lock wherever it is interrupted. ``ExitStack`` and ``contextmanager``
+    cannot promise that, because a signal can interrupt their own code.
 
     The lock also excludes ``etcdctl lock``, the Lock service, and ``concurrency.Mutex`` of etcd's Go client.
     """
@@ -61,7 +66,8 @@ class Lock(Blocking[AsyncLock]):
         """Acquire the lock.
 
         Args:
-            wait_seconds: How long to wait for other owners. 0 only tries, and None waits without a limit.
+            wait_seconds: How long to wait for other owners. 0 only tries. None means the limit that ``lock``
+                was given, which by default is none.
 
         Returns:
             Whether the client has the lock.
@@ -73,6 +79,9 @@ class Lock(Blocking[AsyncLock]):
 
     def release(self) -> None:
         """Release the lock. During an outage, the client logs a warning and retries in the background.
+
+        An exception from a signal handler can come before this call has begun, even in a ``finally`` clause.
+        The client then keeps renewing the lock, so use ``with`` in a program that survives such exceptions.
 
         Raises:
             LeaseNotFoundError: The lock may have been lost before. Another client may have had it.

@@ -2,6 +2,7 @@
 
 from typing import Any, final
 
+from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
 from kvorum.client.portal import Blocking
@@ -30,7 +31,8 @@ class Queue(Blocking[AsyncQueue]):
       that have not failed, whatever their priority.
     - ``get`` returns each item **at most once**. It deletes the item with one write, which also works while
       the store is out of space. The item is lost if the worker dies then, or the response does not arrive. A
-      call that is cancelled puts its item back.
+      call that is cancelled or interrupted puts its item back, but only ``job`` protects it from an
+      interruption that comes just after the call has returned.
 
     A worker that was paused can lose its job without noticing it. ``Job`` says how to protect its
     writes.
@@ -73,7 +75,7 @@ class Queue(Blocking[AsyncQueue]):
             UnavailableError, DeadlineExceededError: The member has failed during the deletion, so an item
                 may be lost. Other outages only prolong the wait.
         """
-        return self._portal.run(self._inner.get(wait_seconds=wait_seconds))
+        return self._portal.run(self._inner.get(wait_seconds=wait_seconds), self._inner._unget)
 
     def get_json(self, default: Any = None, *, wait_seconds: float | None = None) -> Any:
         """Take an item like ``get``, and return it parsed as JSON, or ``default`` if there was none in time.
@@ -81,7 +83,8 @@ class Queue(Blocking[AsyncQueue]):
         Raises:
             ValueError: The item is not JSON. It is deleted nevertheless; ``job`` would keep it.
         """
-        return self._portal.run(self._inner.get_json(default, wait_seconds=wait_seconds))
+        getting = self._inner._get_parsed(default, wait_seconds)
+        return self._portal.run(getting, lambda taken: self._inner._unget(taken[0]))[1]
 
     def job(
         self,
@@ -134,6 +137,7 @@ class Queue(Blocking[AsyncQueue]):
 
 
 @final
+@guarded
 class Job(Blocking[AsyncJob]):
     """An item of a queue, which this worker has from the beginning of the block to its end.
 

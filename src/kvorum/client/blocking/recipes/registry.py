@@ -5,6 +5,7 @@ from contextlib import suppress
 from typing import Any, final
 
 from kvorum.client.errors import EtcdError
+from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.portal import Blocking
 from kvorum.client.recipes.registry import AsyncInstances, AsyncRegistration, AsyncRegistry, Instance
 
@@ -63,6 +64,7 @@ class Registry(Blocking[AsyncRegistry]):
 
 
 @final
+@guarded
 class Registration(Blocking[AsyncRegistration]):
     """An instance of a service, registered from the beginning of the block to its end."""
 
@@ -83,6 +85,7 @@ class Registration(Blocking[AsyncRegistration]):
 
 
 @final
+@guarded
 class Instances(Blocking[AsyncInstances]):
     """The instances of a service, as an iterator that returns all of them after each change.
 

@@ -2,11 +2,13 @@
 
 from typing import final
 
+from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.portal import Blocking
 from kvorum.client.recipes.semaphore import AsyncSemaphore
 
 
 @final
+@guarded
 class Semaphore(Blocking[AsyncSemaphore]):
     """A lock that a fixed number of clients can hold at the same time.
 
@@ -55,5 +57,9 @@ class Semaphore(Blocking[AsyncSemaphore]):
         return self._portal.take(self._inner.acquire(wait_seconds=wait_seconds), self._inner.release)
 
     def release(self) -> None:
-        """Release a place. A lost one comes first, so that the other users of this object keep theirs."""
+        """Release a place. A lost one comes first, so that the other users of this object keep theirs.
+
+        An exception from a signal handler can come before this call has begun, even in a ``finally`` clause.
+        The client then keeps renewing the place, so use ``with`` in a program that survives such exceptions.
+        """
         self._portal.finish(self._inner.release())

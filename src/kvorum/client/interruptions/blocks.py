@@ -1,0 +1,175 @@
+"""Ends a ``with`` block whose ``__exit__`` was interrupted, even before its first instruction.
+
+A ``with`` statement looks up ``__exit__`` before it calls ``__enter__``, and keeps the result on the frame's
+value stack. An exception unwinds that stack even if a traceback keeps the frame and its variables. So each
+statement gets a callable of its own, to which nothing else refers, and a weak reference to that callable
+tells exactly when the statement has ended. It does not matter whether the program still refers to the recipe.
+
+Any other lookup gets the plain method, because a program that calls ``__enter__`` itself, or through an
+``ExitStack``, may keep what it has taken for as long as it likes.
+"""
+
+import asyncio
+import os
+import sys
+import weakref
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial, wraps
+from opcode import opname
+from types import FrameType, MethodType
+from typing import Any, Final, TypeVar, final
+
+C = TypeVar("C")
+_WITH_INSTRUCTIONS: Final = ("BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")
+_beginning: Final[dict[int, "weakref.ref[_Block]"]] = {}
+"""The blocks between the lookup of ``__exit__`` and the call of ``__enter__``, by the ID of their frame."""
+_leaving: Final[set["asyncio.Future[Any]"]] = set()
+
+
+@final
+class _Block:
+    """One execution of a ``with`` statement. It wraps the context for asyncio, and leaves that only once."""
+
+    __slots__ = ("__weakref__", "_alarm", "_has_left", "context", "statement")
+
+    statement: "weakref.ref[partial[Any]]"
+    """The callable that only the statement refers to."""
+
+    def __init__(self, context: Any) -> None:
+        self.context: Final = context
+        self._alarm: object = None
+        self._has_left = False
+
+    async def __aenter__(self) -> None:
+        await self.context.__aenter__()
+        self.guard_in_loop()
+
+    async def __aexit__(self, *error: object) -> None:
+        if not self._has_left:
+            self._has_left, self._alarm = True, None
+            await self.context.__aexit__(*error)
+
+    def guard_in_loop(self) -> None:
+        """Let the running loop leave the context if the statement does not, before any later call begins."""
+        self.guard(partial(asyncio.get_running_loop().call_soon_threadsafe, self._leave))
+
+    def guard(self, cleanup: Callable[[], object]) -> None:
+        """Call a function if the statement ends without having left the context."""
+        if (statement := self.statement()) is None:
+            cleanup()
+        else:
+            self._alarm = weakref.ref(statement, partial(_clean_up, cleanup, os.getpid()))
+
+    def call_exit(self, method: Callable[..., object], *error: object) -> object:
+        """Call ``__exit__`` or ``__aexit__`` in this thread."""
+        result = method(self.context, *error)
+        self._alarm = None
+        return result
+
+    def _leave(self) -> None:
+        # No one waits for the result, and what cannot be given back expires.
+        left = asyncio.gather(self.__aexit__(asyncio.CancelledError, None, None), return_exceptions=True)
+        _leaving.add(left)
+        left.add_done_callback(_leaving.discard)
+
+
+def _clean_up(cleanup: Callable[[], object], process: int, _: object) -> None:
+    if process == os.getpid() and not sys.is_finalizing():  # a fork frees the frames of the other threads
+        with suppress(RuntimeError):  # the loop is closed, and renews no lease any more
+            cleanup()
+
+
+@final
+class _ExitMethod:
+    """A method that ``bind`` replaces when a ``with`` statement looks it up."""
+
+    def __init__(self, method: Callable[..., Any], bind: Callable[[Any, FrameType], "partial[Any]"]) -> None:
+        self._method: Final = method
+        self._bind: Final = bind
+
+    def __get__(self, context: object, _: object = None) -> Callable[..., Any]:
+        if context is None:
+            return self._method
+        frame = sys._getframe().f_back
+        if frame is None or opname[frame.f_code.co_code[frame.f_lasti]] not in _WITH_INSTRUCTIONS:
+            return MethodType(self._method, context)
+        return self._bind(context, frame)
+
+
+def _begin(block: _Block, frame: FrameType, statement: "partial[Any]") -> "partial[Any]":
+    """Keep a block for ``__enter__``. Unlike a bound method, a ``partial`` lives until its call returns."""
+    block.statement = weakref.ref(statement)
+    _beginning[id(frame)] = weakref.ref(block)
+    return statement
+
+
+def _begun_by(frame: FrameType | None, context: object) -> _Block | None:
+    """Return the block of the statement that enters a context, or None for a call without a statement."""
+    reference = _beginning.pop(id(frame), None)
+    block = None if reference is None else reference()
+    return block if block is not None and block.context is context and block.statement() else None
+
+
+def guarded(cls: type[C]) -> type[C]:
+    """Guard the ``with`` blocks of a ``Blocking`` class, whose methods get the block as their context."""
+    kind: Any = cls
+    enter, leave = kind.__enter__, kind.__exit__
+
+    def bind(self: Any, frame: FrameType) -> "partial[Any]":
+        block = _Block(self._inner)
+        return _begin(block, frame, partial(leave, kind.wrap(self._portal, block)))
+
+    @wraps(enter)
+    def guarded_enter(self: Any) -> object:
+        block = _begun_by(sys._getframe().f_back, self._inner)
+        enter(self if block is None else kind.wrap(self._portal, block))
+        return self
+
+    kind.__enter__, kind.__exit__ = guarded_enter, _ExitMethod(leave, bind)
+    return cls
+
+
+def guarded_async(cls: type[C]) -> type[C]:
+    """Guard the ``async with`` blocks of a class."""
+    kind: Any = cls
+    enter, leave = kind.__aenter__, kind.__aexit__
+
+    def bind(self: object, frame: FrameType) -> "partial[Any]":
+        block = _Block(self)
+        return _begin(block, frame, partial(block.call_exit, leave))
+
+    @wraps(enter)
+    async def guarded_enter(self: object) -> object:
+        block = _begun_by(sys._getframe().f_back, self)
+        await enter(self)
+        if block is not None:
+            block.guard_in_loop()
+        return self
+
+    kind.__aenter__, kind.__aexit__ = guarded_enter, _ExitMethod(leave, bind)
+    return cls
+
+
+def guarded_by(name: str) -> Callable[[type[C]], type[C]]:
+    """Guard the blocks of a class that is open before ``__enter__``. The named method may be called twice."""
+
+    def decorate(cls: type[C]) -> type[C]:
+        kind: Any = cls
+        leave = kind.__exit__
+
+        def bind(self: object, _: FrameType) -> "partial[Any]":
+            block = _Block(self)
+            try:
+                statement = partial(block.call_exit, leave)
+                block.statement = weakref.ref(statement)
+                block.guard(getattr(self, name))
+            except BaseException:  # the traceback would keep the variable
+                getattr(self, name)()
+                raise
+            return statement
+
+        kind.__exit__ = _ExitMethod(leave, bind)
+        return cls
+
+    return decorate

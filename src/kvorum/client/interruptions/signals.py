@@ -1,0 +1,75 @@
+"""Finalizers, events and error handling that neither drop the exception of a signal handler nor hang."""
+
+import signal
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from traceback import walk_tb
+from typing import Final, final
+
+
+def is_from_handler(error: BaseException) -> bool:
+    """Return whether one of the installed signal handlers has raised an exception.
+
+    Such an exception is meant for the whole task. A function that sets a time limit of its own has usually
+    removed that handler again when its caller asks.
+    """
+    handlers = {_code_of(signal.getsignal(number)) for number in signal.valid_signals()}
+    return any(frame.f_code in handlers for frame, _ in walk_tb(error.__traceback__))
+
+
+def _code_of(handler: object) -> object:
+    while isinstance(handler, partial):
+        handler = handler.func
+    return getattr(handler, "__code__", None) or getattr(type(handler).__call__, "__code__", None)
+
+
+class _Cancellable:
+    __slots__ = ("_function",)
+
+    def __init__(self, function: Callable[[], object]) -> None:
+        self._function = function
+
+    def cancel(self) -> None:
+        """Run no code at all when this object is freed, not even a ``__del__`` that returns at once."""
+        self.__class__ = _Cancellable
+        self._function = object
+
+
+@final
+class Finalizer(_Cancellable):
+    """Calls a function when it is freed together with its owner, unless it was cancelled."""
+
+    __slots__ = ()
+
+    def __del__(self) -> None:
+        if hasattr(self, "_function") and not sys.is_finalizing():  # ``__init__`` may have been interrupted
+            self._function()
+
+
+@final
+class Latch:
+    """An event that is set once. An interrupted ``threading.Event`` can keep its lock, and block ``set``."""
+
+    def __init__(self) -> None:
+        self._is_set = False
+        self._closed: Final = threading.Lock()
+        self._closed.acquire()
+
+    def is_set(self) -> bool:
+        """Return whether ``set`` was called."""
+        return self._is_set
+
+    def set(self) -> None:
+        """Wake the threads that wait."""
+        self._is_set = True
+        with suppress(RuntimeError):  # it is open already
+            self._closed.release()
+
+    def wait(self, seconds: float) -> bool:
+        """Wait, and return ``is_set``. If another waiter is interrupted, this may take the whole time."""
+        if not self._is_set and self._closed.acquire(timeout=max(seconds, 0)):
+            self.set()
+        return self._is_set
