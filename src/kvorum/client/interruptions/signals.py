@@ -1,5 +1,6 @@
 """Finalizers, events and error handling that neither drop the exception of a signal handler nor hang."""
 
+import asyncio
 import signal
 import sys
 import threading
@@ -24,6 +25,21 @@ def _code_of(handler: object) -> object:
     while isinstance(handler, partial):
         handler = handler.func
     return getattr(handler, "__code__", None) or getattr(type(handler).__call__, "__code__", None)
+
+
+def discard_task(task: "asyncio.Task[None] | None") -> None:
+    """Cancel a task, and let the loop's thread free it once the caller has dropped its reference.
+
+    A task keeps its CancelledError until that is retrieved, and the frames in it refer to the task. Such a
+    cycle is collected in the program's thread, where asyncio's weak reference to the task runs Python code.
+    """
+    if task is not None and task.cancel():
+        task.add_done_callback(_retrieve_cancellation)
+
+
+def _retrieve_cancellation(task: "asyncio.Task[None]") -> None:
+    with suppress(asyncio.CancelledError):
+        task.result()
 
 
 class _Cancellable:

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, final
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, NoSpaceError
 from kvorum.client.interruptions.blocks import guarded
-from kvorum.client.interruptions.signals import Latch, is_from_handler
+from kvorum.client.interruptions.signals import Latch, discard_task, is_from_handler
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
 from kvorum.client.portal import Blocking, Portal
@@ -133,8 +133,7 @@ class Run:
 
     async def resign(self) -> None:
         """Give the leadership up, after the function has ended."""
-        if self._supervisor is not None:
-            self._supervisor.cancel()
+        discard_task(self._supervisor)
         self._supervisor = self._campaign = None  # so that the loop's thread frees the tasks
         if self.leadership is not None and (place := self.leadership._place).in_doubt and not place.has_ended:
             _LOGGER.warning(

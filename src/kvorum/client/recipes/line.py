@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import forks, limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, UnavailableError
+from kvorum.client.interruptions.signals import discard_task
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison, Get, Put, Txn, create_revision, missing
 from kvorum.client.recipes.leases import lost, lost_at_once, revoke, revoke_now
@@ -166,9 +167,8 @@ class Place:
         if self._lease._inherited:
             return  # the tasks are those of the parent's event loop
         self._ended.set()
-        if self._guard is not None:
-            self._guard.cancel()
-            self._guard = None  # in a cycle, the garbage collector would free it in the program's thread
+        discard_task(self._guard)
+        self._guard = None
 
     async def _wait_ended(self, seconds: float) -> None:
         with suppress(TimeoutError):

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, final
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError
 from kvorum.client.interruptions.blocks import guarded_async
+from kvorum.client.interruptions.signals import discard_task
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.recipes.cached import AsyncCached
 from kvorum.client.recipes.leases import lost_at_once, revoke, revoke_now
@@ -136,9 +137,8 @@ class AsyncRegistration:
     async def __aexit__(self, *_: object) -> None:
         if self._lease._inherited:
             return  # the registration and its task stay the parent's
-        if self._task is not None:
-            self._task.cancel()
-            self._task = None
+        discard_task(self._task)
+        self._task = None
         await revoke(self._client, self._lease, limits.WAIT_OVERRUN_SECONDS)
 
     async def _register(self, client: "AsyncClient") -> None:

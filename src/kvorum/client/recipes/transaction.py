@@ -55,6 +55,9 @@ class AsyncTransaction:
     only if no key that was read has changed since. If one has, the body runs again with the new values. So
     the result is the same as if the transactions had run one after the other.
 
+    Prefer ``transact`` if signal handlers raise exceptions, because Python drops one that comes just as the
+    loop is left early.
+
     Leaving the loop by ``break``, ``return`` or an exception writes nothing. If ``break`` or ``return``
     abandons writes, there is a RuntimeWarning: use ``transact`` to commit them, or ``rollback`` to discard
     them. Because the body can run several times, it should have no other effects. A process that is paused in
