@@ -146,3 +146,62 @@ def test_unanswered_progress_requests_become_rare(member: Member, monkeypatch: p
             assert len(sent) == 8
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("compacted", "is_notified", "is_complete"),
+    [
+        pytest.param(4, False, True, id="compacted before the backup"),
+        pytest.param(7, False, False, id="compacted after the restore"),
+        pytest.param(4, True, False, id="periodic notification", marks=pytest.mark.slow),
+    ],
+)
+def test_progress_in_a_lost_history_hides_no_write(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, compacted: int, is_notified: bool, is_complete: bool
+) -> None:
+    """Both histories are equal up to revision 4, like a cluster and its backup."""
+    orders = [f"orders/{number}" for number in range(10)]
+
+    async def run(member: Member) -> None:
+        async with (
+            asyncio.timeout(SECONDS),
+            AsyncClient(member.endpoint, timeout=SECONDS) as client,
+            client.watch(prefix("orders/")) as watch,
+        ):
+            for _ in range(9):
+                await client.put("other", "")
+            while watch.revision < 10:
+                await watch.batch(wait_seconds=0.02)
+            member.kill()
+            shutil.rmtree(member.data_dir)
+            with Client(member.start().endpoint, timeout=SECONDS) as other:
+                for key in ["other"] * 3 + orders:
+                    other.put(key, "")
+                other.compact(compacted)
+            if is_complete:
+                for key in orders:
+                    assert (await anext(watch)).kv.name == key
+            else:
+                with pytest.raises(FutureRevisionError, match="restore of a backup"):
+                    await anext(watch)
+
+    monkeypatch.setattr(limits, "PROGRESS_SECONDS", 3600 if is_notified else 0.05)
+    flags = ["--watch-progress-notify-interval=100ms"] if is_notified else []
+    with Member(process.kvorum(), tmp_path / "member", flags=flags) as member:
+        asyncio.run(run(member))
+
+
+@pytest.mark.slow
+def test_writes_that_a_watch_leaves_out_are_no_sign_of_a_restore(tmp_path: Path) -> None:
+    with (
+        Member(process.kvorum(), tmp_path / "member") as member,
+        Client(member.endpoint, timeout=SECONDS) as client,
+        client.watch(prefix("a/"), puts=False) as deletions,
+    ):
+        client.put("a/1", "")
+        with client.watch(prefix("a/")) as later:
+            client.compact([client.put("other", "").revision for _ in range(3)][-1])
+            member.stop()
+            member.start()
+            client.delete("a/1")
+            assert next(deletions).key == next(later).key == b"a/1"

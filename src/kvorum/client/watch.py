@@ -43,6 +43,8 @@ if TYPE_CHECKING:
 
 _NOT_BEGUN: Final = "the member has not begun the watch in time"
 _RESTORED: Final = "the history that the watch has seen was replaced, as by the restore of a backup"
+_CHECKED_KEYS: Final = 10_000
+"""The largest range that a resuming watch searches for unseen writes, because the member reads all of it."""
 _ALL_WATCHES: Final = -1
 """The watch ID in the response to a request for progress."""
 _PROGRESS_REQUEST: Final = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
@@ -115,14 +117,17 @@ class AsyncWatch:
     Raises:
         CompactedError: Events that the watch may need were compacted, for example while it had no member.
         FutureRevisionError: The cluster was restored from a backup: it has an older revision or another ID,
-            or lacks the last event. Only a restore that bumps the revision is certain to end the watch.
+            lacks the last event, or has a write that the watch has passed without seeing it. Only a restore
+            that bumps the revision is certain to end the watch.
         EtcdError: The user may not read the keys, or the member refuses the watch for another reason.
     """
 
     _confirming: ClientStream | None = None
     """The stream on which the watch has asked for progress by itself, because its member is reliable."""
     _confirmed = 0
-    """The last response to that. The watch resumes after it if ``_next`` is compacted."""
+    """The last response to that. The watch survives compactions up to this revision."""
+    _quiet_since = 0
+    """The first revision since the last event that ``_next`` has passed because of progress, or 0."""
     _unanswered = 0
     """How often such a request was due since the last response."""
     _failed_at = float("-inf")
@@ -282,6 +287,7 @@ class AsyncWatch:
         for task in (self._work, self._resuming):
             if task is not None:
                 task.cancel()
+        self._work = self._resuming = None  # the traceback of a cancelled task refers to the watch
         self._finalizer.cancel()
 
     # -- within --------------------------------------------------------------------------------------------
@@ -468,7 +474,7 @@ class AsyncWatch:
         try:
             found = await self._read_key(before)
             has_gone_back = found.header.revision < reached
-            is_replaced = is_replaced or self._contradicts(found)
+            is_replaced = is_replaced or self._contradicts(found) or await self._has_unseen_write(before)
         except CompactedError:
             return before
         except FutureRevisionError:
@@ -490,10 +496,32 @@ class AsyncWatch:
         is_lost = self._last is not None and self._last[1] != _marks(found.kvs)
         return is_lost or found.header.cluster_id != self._cluster_id
 
+    async def _has_unseen_write(self, revision: int) -> bool:
+        """Return whether a key, as of a revision, was written while the watch was told that none was."""
+        create = self._create
+        if not self._quiet_since or pb.WatchCreateRequest.NOPUT in create.filters:
+            return False
+        request = pb.RangeRequest(
+            key=create.key or b"\0", range_end=create.range_end, revision=revision, count_only=True, limit=1
+        )
+        if not 0 < (await self._range(request)).count <= _CHECKED_KEYS:
+            return False
+        request.count_only, request.keys_only, request.min_mod_revision = False, True, self._quiet_since
+        return any(
+            self._quiet_since <= kv.mod_revision <= revision for kv in (await self._range(request)).kvs
+        )
+
+    def _pass_quiet(self, revision: int) -> None:
+        """Continue after a revision up to which a member has reported that there are no further events."""
+        if revision >= self._next:
+            self._quiet_since, self._next = self._quiet_since or self._next, revision + 1
+
     async def _read_key(self, revision: int = 0) -> pb.RangeResponse:
         """Read as little as possible of the watched keys, as of a revision."""
         key = self._last[0] if self._last else self._create.key or b"\0"
-        request = pb.RangeRequest(key=key, count_only=not self._last, revision=revision)
+        return await self._range(pb.RangeRequest(key=key, count_only=not self._last, revision=revision))
+
+    async def _range(self, request: pb.RangeRequest) -> pb.RangeResponse:
         return await self._session.call(
             "KV/Range", request, pb.RangeResponse, self._timeout_seconds, repeatable=True
         )
@@ -535,8 +563,9 @@ class AsyncWatch:
         self._member_failures = 0 if error.message == ERR_NO_LEADER.message else self._member_failures + 1
         if call is not None and self._asks_for_fragments(error, call):
             return
-        if isinstance(error, CompactedError) and self._confirmed >= self._next > 0:
-            self._next = self._confirmed + 1
+        if isinstance(error, CompactedError) and 0 < self._next <= error.compact_revision <= self._confirmed:
+            # Skip only what is gone, because a restored cluster may have reused the later revisions.
+            self._pass_quiet(error.compact_revision)
             return
         needs_login = self._session.is_stale_token(error)
         if error.code == PERMISSION_DENIED and not self._has_new_login:
@@ -607,13 +636,15 @@ class AsyncWatch:
         elif response.watch_id == _ALL_WATCHES:
             self._note_progress(response.header.revision)
         elif events:
-            self._next, self._last = events[-1].revision + 1, None
+            self._next, self._last, self._quiet_since = events[-1].revision + 1, None, 0
+            if self._confirmed >= self._next:  # that progress belongs to the history before a restore
+                self._confirmed, self._progress = 0, -1
             if response.events and not (response.fragment or self._create.filters):
                 raw = response.events[-1]
                 self._last = raw.kv.key, [] if raw.type == kv_pb2.Event.DELETE else _marks([raw.kv])
         elif not response.fragment and not response.events:
             # A sign of progress: the member has sent all events up to this revision.
-            self._next = max(self._next, response.header.revision + 1)
+            self._pass_quiet(response.header.revision)
         return events
 
     def _note_progress(self, revision: int) -> None:
