@@ -8,10 +8,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
+from kvorum.client.namespace import Namespace
 from kvorum.proto import kv_pb2, rpc_pb2
 from kvorum.proxy.director import Director
 from kvorum.proxy.grpc.cache import RESPONSE_SECONDS, Cache, CacheEntry
-from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.responses import SharedResponse
 from kvorum.proxy.grpc.watch_broadcast import ClientWatcher, WatchBroadcast, WatchBroadcasts
 from tests.support.counting.work import count_lines

@@ -7,13 +7,13 @@ from typing import Any, Final, cast
 
 import pytest
 
+from kvorum.client.namespace import Namespace
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proxy.grpc.cache import Cache
 from kvorum.proxy.grpc.history import SeenHistory
 from kvorum.proxy.grpc.leader import Leader
-from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.upstream import Upstream
 from kvorum.proxy.grpc.watching import WatchProxy
 from kvorum.proxy.metrics import GrpcProxyMetrics

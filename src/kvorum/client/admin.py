@@ -433,7 +433,10 @@ class AsyncUsers(_Service):
 
 @final
 class AsyncRoles(_Service):
-    """The roles and their permissions, for role-based access control (RBAC)."""
+    """The roles and their permissions, for role-based access control (RBAC).
+
+    Permissions name full keys, so ``grant`` and ``revoke`` raise ValueError if the client has a namespace.
+    """
 
     async def list(self) -> Sequence[str]:
         """Return the names of all roles."""

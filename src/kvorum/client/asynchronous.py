@@ -83,6 +83,7 @@ class AsyncClient:
         timeout: float | None = limits.CALL_SECONDS,
         max_message_bytes: int = limits.MESSAGE_BYTES,
         tracer: "Tracer | None" = None,
+        namespace: Text = "",
     ) -> None:
         """Create a client. This does not connect yet.
 
@@ -96,6 +97,8 @@ class AsyncClient:
             timeout: The timeout of each call in seconds, or None for no limit.
             max_message_bytes: The largest response to accept.
             tracer: An OpenTelemetry tracer, which gets a span for each call.
+            namespace: A prefix for the keys of all calls, watches and recipes, such as ``/app/``. Results
+                do not show it. It is prepended as it is, so end it with a separator.
 
         Raises:
             ValueError: An endpoint or the token is malformed.
@@ -106,6 +109,8 @@ class AsyncClient:
             raise ValueError("the token has a line break or another invalid character")
         if not isinstance(tls, Tls | None):
             raise TypeError("tls must be a kvorum.client.Tls; an https endpoint needs none")
+        if not isinstance(namespace, str | bytes):
+            raise TypeError(f'namespace is str or bytes, such as "/app/", not {type(namespace).__name__}')
         _check_timeout(timeout)
         if timeout is not None and timeout <= 0:
             warn(f"with timeout={timeout}, calls have no time for a response. Use timeout=None for no limit")
@@ -125,6 +130,7 @@ class AsyncClient:
                 token,
                 max_message_bytes,
                 None if tracer is None else CallTracing(tracer),
+                namespace=encode(namespace),
             )
         )
         self._timeout = timeout
@@ -133,6 +139,8 @@ class AsyncClient:
     def __repr__(self) -> str:
         user = self._session._settings.user.partition(":")[0]  # etcdctl's `user:password` is a common mistake
         parts = [self._session.endpoints, user and f"user={user!r}", f"timeout={self._timeout}"]
+        if namespace := self._session._settings.namespace:
+            parts.append(f"namespace={namespace!r}")
         return f"<AsyncClient {', '.join(filter(None, parts))}{', closed' if self.closed else ''}>"
 
     async def __aenter__(self) -> "AsyncClient":
@@ -351,7 +359,7 @@ class AsyncClient:
         """
         txn = Txn(when, then, otherwise)
         try:
-            request = txn.message()
+            request = txn.message(self._session._settings.namespace)
         except LowerBoundError:
             request = None
         if request is None:  # outside the handler, so that an error of the call has no misleading context
@@ -603,6 +611,9 @@ class AsyncClient:
     ) -> R:
         """Make any gRPC call with a single response.
 
+        The client's namespace applies to ranges, puts, deletions, transactions and the keys of a lease. With
+        a namespace, other requests that name keys, such as those of the Lock service, raise ValueError.
+
         Args:
             method: ``KV/Range`` and the like. The package is ``etcdserverpb`` unless another is given.
             request: The request message, from ``kvorum.proto``.
@@ -613,6 +624,10 @@ class AsyncClient:
         return await self._session.call(
             method, request, response, self._timeout, repeatable=repeatable, endpoint=endpoint
         )
+
+    def _held(self, condition: Comparison) -> Comparison:
+        """Return a condition about a recipe's own key, which clients with another namespace refuse."""
+        return Comparison(condition.message, namespace=self._session._settings.namespace)
 
     async def _range(self, request: pb.RangeRequest) -> pb.RangeResponse:
         return await self._session.call("KV/Range", request, pb.RangeResponse, self._timeout, repeatable=True)

@@ -152,12 +152,12 @@ class Txn(Operation):
             if not isinstance(items, (list, tuple)):
                 object.__setattr__(self, name, _listed(items, name))
 
-    def message(self) -> pb.TxnRequest:
-        """Return the request."""
+    def message(self, namespace: bytes | None = None) -> pb.TxnRequest:
+        """Return the request. Given the sender's namespace, raise ValueError for a ``held`` of another."""
         return pb.TxnRequest(
-            compare=[_comparison(item) for item in self.when],
-            success=[_operation(item) for item in self.then],
-            failure=[_operation(item) for item in self.otherwise],
+            compare=[_comparison(item, namespace) for item in self.when],
+            success=[_operation(item, namespace) for item in self.then],
+            failure=[_operation(item, namespace) for item in self.otherwise],
         )
 
 
@@ -170,7 +170,7 @@ def _listed(items: object, argument: str) -> Sequence[object]:
     return items if isinstance(items, Sequence) else tuple(items)
 
 
-def _operation(item: Operation) -> pb.RequestOp:
+def _operation(item: Operation, namespace: bytes | None) -> pb.RequestOp:
     if isinstance(item, Get):
         return pb.RequestOp(request_range=item.message())
     if isinstance(item, Put):
@@ -178,7 +178,7 @@ def _operation(item: Operation) -> pb.RequestOp:
     if isinstance(item, Delete):
         return pb.RequestOp(request_delete_range=item.message())
     if isinstance(item, Txn):
-        return pb.RequestOp(request_txn=item.message())
+        return pb.RequestOp(request_txn=item.message(namespace))
     raise TypeError(f"an operation is a Get, Put, Delete or Txn, not {type(item).__name__}")
 
 
@@ -187,10 +187,15 @@ class LowerBoundError(ValueError):
     """A transaction is not one request, because it compares a value by ``>=``. See ``lower_bounds.py``."""
 
 
-def _comparison(item: object) -> pb.Compare:
+def _comparison(item: object, namespace: bytes | None) -> pb.Compare:
     if isinstance(item, Comparison):
         if item.or_equal:
             raise LowerBoundError("etcd's protocol has no `value(...) >=`, so only `txn` can execute it")
+        if item.namespace is not None and namespace not in (None, item.namespace):
+            raise ValueError(
+                f"this `held` belongs to the namespace {item.namespace!r}, and would compare another key in "
+                f"the namespace {namespace!r}. Use it with the client that it comes from"
+            )
         return item.message
     raise TypeError(f"a condition is a comparison such as `version(key) == 1`, not {type(item).__name__}")
 
@@ -210,6 +215,8 @@ class Comparison:
     message: pb.Compare
     or_equal: bool = False
     """Whether this is ``value(...) >=``. The protocol lacks that operator, so ``message`` has ``>``."""
+    namespace: bytes | None = None
+    """For a recipe's ``held``, the only namespace in which it is valid. Other comparisons suit any."""
 
     def __repr__(self) -> str:
         message = self.message

@@ -404,6 +404,8 @@ class AsyncWatch:
                 response = decode(pb.WatchResponse, message)
                 if response.canceled:
                     raise self._error_of(response)
+                if self._session.namespace is not None:
+                    self._session.namespace.leave_events(response.events)
                 self._answer = _Answer(response)
                 return await self._continue_response(self._answer)
             if self._closed:
@@ -460,7 +462,10 @@ class AsyncWatch:
         if start_revision != self._create.start_revision:
             self._attempts.cancel()
             self._create.start_revision = start_revision
-        self._attempts.add(call, pb.WatchRequest(create_request=self._create).SerializeToString())
+        request = pb.WatchRequest(create_request=self._create)  # a copy, so each attempt gets one prefix
+        if self._session.namespace is not None:
+            self._session.namespace.enter_watch(request.create_request)
+        self._attempts.add(call, request.SerializeToString())
 
     async def _first_revision(self) -> int:
         """Return the next revision, or the one before it if that was compacted, so that the watch fails.

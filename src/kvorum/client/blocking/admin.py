@@ -184,7 +184,10 @@ class Users(Blocking[AsyncUsers]):
 
 @final
 class Roles(Blocking[AsyncRoles]):
-    """The roles and their permissions, for role-based access control (RBAC)."""
+    """The roles and their permissions, for role-based access control (RBAC).
+
+    Permissions name full keys, so ``grant`` and ``revoke`` raise ValueError if the client has a namespace.
+    """
 
     def list(self) -> Sequence[str]:
         """Return the names of all roles."""

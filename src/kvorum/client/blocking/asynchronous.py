@@ -70,6 +70,7 @@ class Client(Blocking[AsyncClient]):
         timeout: float | None = limits.CALL_SECONDS,
         max_message_bytes: int = limits.MESSAGE_BYTES,
         tracer: "Tracer | None" = None,
+        namespace: Text = "",
     ) -> None:
         """Create a client. This does not connect yet.
 
@@ -83,6 +84,8 @@ class Client(Blocking[AsyncClient]):
             timeout: The timeout of each call in seconds, or None for no limit.
             max_message_bytes: The largest response to accept.
             tracer: An OpenTelemetry tracer, which gets a span for each call.
+            namespace: A prefix for the keys of all calls, watches and recipes, such as ``/app/``. Results
+                do not show it. It is prepended as it is, so end it with a separator.
 
         Raises:
             ValueError: An endpoint or the token is malformed.
@@ -98,6 +101,7 @@ class Client(Blocking[AsyncClient]):
             timeout=timeout,
             max_message_bytes=max_message_bytes,
             tracer=tracer,
+            namespace=namespace,
         )
         self._portal.close_unused = self._inner._close_unused
         self._inner._session.portal = weakref.ref(self._portal)
@@ -542,6 +546,9 @@ class Client(Blocking[AsyncClient]):
         endpoint: str | None = None,
     ) -> R:
         """Make any gRPC call with a single response.
+
+        The client's namespace applies to ranges, puts, deletions, transactions and the keys of a lease. With
+        a namespace, other requests that name keys, such as those of the Lock service, raise ValueError.
 
         Args:
             method: ``KV/Range`` and the like. The package is ``etcdserverpb`` unless another is given.

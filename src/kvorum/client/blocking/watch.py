@@ -8,7 +8,10 @@ from typing import final
 from kvorum.client.errors import EtcdError
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.portal import Blocking
-from kvorum.client.watch import AsyncWatch, Event
+from kvorum.client.watch import (
+    AsyncWatch,
+    Event,
+)
 
 
 @final
@@ -34,7 +37,8 @@ class Watch(Blocking[AsyncWatch]):
     Raises:
         CompactedError: Events that the watch may need were compacted, for example while it had no member.
         FutureRevisionError: The cluster was restored from a backup: it has an older revision or another ID,
-            or lacks the last event. Only a restore that bumps the revision is certain to end the watch.
+            lacks the last event, or has a write that the watch has passed without seeing it. Only a restore
+            that bumps the revision is certain to end the watch.
         EtcdError: The user may not read the keys, or the member refuses the watch for another reason.
     """
 

@@ -12,6 +12,7 @@ from google.protobuf.message import DecodeError, Message
 from kvorum.client import forks, limits
 from kvorum.client.address import Address
 from kvorum.client.errors import EtcdError, UnavailableError
+from kvorum.client.namespace import ClientNamespace
 from kvorum.client.renewals import Renewals
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.channel import MemberPool
@@ -66,6 +67,7 @@ class ClientSettings(NamedTuple):
     tracing: CallTracing | None = None
     like_grpcio: bool = False
     """Whether calls keep to one member until it fails, and do not wait while all refuse connections."""
+    namespace: bytes = b""
 
 
 @final
@@ -77,6 +79,7 @@ class ClientSession:
 
     def __init__(self, settings: ClientSettings) -> None:
         self._settings: Final = settings
+        self.namespace: Final = ClientNamespace(settings.namespace) if settings.namespace else None
         self._channel: MemberPool | None = None
         self._renewal_channel: MemberPool | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -186,6 +189,8 @@ class ClientSession:
         """
         path = path_of(method)
         body = request.SerializeToString()
+        if self.namespace is not None:
+            body = self.namespace.enter_call(path, body)
         if STARTING and issubclass(response, _WRITES):
             timeout_seconds = await wait_for_watches(self._settings.addresses, timeout_seconds)
         try:
@@ -202,6 +207,8 @@ class ClientSession:
             raise
         if isinstance(answer, _WRITES):
             self.revision = max(self.revision, answer.header.revision)
+        if self.namespace is not None:
+            self.namespace.leave_call(path, answer)
         return answer
 
     async def call_slow(

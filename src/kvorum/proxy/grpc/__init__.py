@@ -6,7 +6,6 @@
 | ``connections``, ``upstream`` | connections and calls to members |
 | ``service`` | all methods, and how each one is forwarded |
 | ``passthrough`` | methods forwarded without changes |
-| ``namespace`` | the key prefix that clients do not see |
 | ``kv``, ``cache`` | the KV service, and cached responses to ranges |
 | ``watching``, ``responses`` | the Watch service: streams of clients |
 | ``watch_broadcast``, ``upstream_watches`` | watches at the members, shared by many clients |
@@ -19,5 +18,6 @@
 | ``http_endpoints`` | health and metrics |
 
 Towards clients it uses the members' own server (``rpc``), towards members the client library (``client``).
+``client.namespace`` implements ``--namespace``. Locks, elections and users have no prefix, as in etcd.
 Deliberately missing: users and passwords (tokens are forwarded).
 """

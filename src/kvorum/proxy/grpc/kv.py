@@ -12,13 +12,13 @@ from typing import Final, TypeVar, final
 from google.protobuf.message import DecodeError, Message
 
 from kvorum.base import limits
+from kvorum.client.namespace import Namespace
 from kvorum.errors import ERR_COMPACTED, ERR_EMPTY_KEY, ERR_TOO_MANY_OPS
 from kvorum.net.grpc.messages import unreadable_message
 from kvorum.proto import rpc_pb2
 from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proxy.grpc.cache import Cache
 from kvorum.proxy.grpc.history import header_of
-from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.passthrough import SendRequest
 from kvorum.proxy.grpc.upstream import CREDENTIALS, Metadata, Upstream
 from kvorum.proxy.metrics import GrpcProxyMetrics

@@ -27,6 +27,7 @@ from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
 from kvorum.base.key_range import prefix_end
+from kvorum.client.namespace import Namespace
 from kvorum.client.transport.ends import may_resume
 from kvorum.errors import ERR_TIMEOUT, ERR_TOO_MANY_OPS, EtcdError
 from kvorum.proto import rpc_pb2
@@ -34,7 +35,6 @@ from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proto.kv_pb2 import Event, KeyValue
 from kvorum.proxy.grpc.kv import written_intervals
 from kvorum.proxy.grpc.leader import WATCH
-from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.passthrough import MethodWrapper, SendRequest
 from kvorum.proxy.grpc.proxy_lease import ProxyLease
 from kvorum.proxy.grpc.upstream import CREDENTIALS, HAS_LEADER, Metadata, Upstream

@@ -12,9 +12,9 @@ import socket
 from typing import Final, final
 
 from kvorum.base.key_range import prefix_end
+from kvorum.client.namespace import Namespace
 from kvorum.errors import EtcdError
 from kvorum.proto import rpc_pb2
-from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.passthrough import SendRequest
 from kvorum.proxy.grpc.proxy_lease import ProxyLease
 from kvorum.proxy.grpc.upstream import Metadata, Upstream

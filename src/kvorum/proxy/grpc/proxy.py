@@ -12,6 +12,7 @@ from typing import ClassVar, Final, final
 from kvorum.base.duration import Duration
 from kvorum.base.limits import RESERVED_FILE_DESCRIPTORS
 from kvorum.base.urls import Url, parse_url
+from kvorum.client.namespace import Namespace
 from kvorum.client.transport.channel import MemberPool
 from kvorum.config.flags import Value
 from kvorum.errors import CODE_NAMES, EtcdError
@@ -36,7 +37,6 @@ from kvorum.proxy.grpc.kv import KvProxy
 from kvorum.proxy.grpc.leader import Leader
 from kvorum.proxy.grpc.leasing import LeasedKeys
 from kvorum.proxy.grpc.members import ClusterProxy
-from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.passthrough import Passthrough
 from kvorum.proxy.grpc.service import install
 from kvorum.proxy.grpc.upstream import Upstream

@@ -6,13 +6,13 @@ request was certainly not sent. Source of behaviour: etcd ``server/proxy/grpcpro
 
 from typing import Final
 
+from kvorum.client.namespace import Namespace
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.keepalive import KeepAlive
 from kvorum.proxy.grpc.kv import KvProxy, parsed
 from kvorum.proxy.grpc.leasing import LeasedKeys
 from kvorum.proxy.grpc.members import ClusterProxy
-from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.passthrough import MethodWrapper, Passthrough, SendRequest
 from kvorum.proxy.grpc.upstream import Metadata
 from kvorum.proxy.grpc.watching import WatchProxy
@@ -91,10 +91,7 @@ def _time_to_live(namespace: Namespace) -> MethodWrapper:
         if not namespace or not parsed(rpc_pb2.LeaseTimeToLiveRequest, message).keys:
             return answer
         told = rpc_pb2.LeaseTimeToLiveResponse.FromString(answer)
-        prefix = namespace.prefix
-        ours = [key[len(prefix) :] for key in told.keys if key.startswith(prefix)]
-        del told.keys[:]
-        told.keys.extend(ours)
+        namespace.leave_lease(told)
         return told.SerializeToString()
 
     return wrapper

@@ -22,6 +22,7 @@ import asyncio
 from typing import Final, final
 
 from kvorum.base.limits import MAX_REQUEST_ELEMENTS
+from kvorum.client.namespace import Namespace
 from kvorum.errors import (
     ERR_AUTH_OLD_REVISION,
     ERR_COMPACTED,
@@ -37,7 +38,6 @@ from kvorum.proxy.grpc.cache import Cache
 from kvorum.proxy.grpc.history import linearizable_count
 from kvorum.proxy.grpc.kv import parsed
 from kvorum.proxy.grpc.leader import Leader
-from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.responses import SharedResponse, with_id
 from kvorum.proxy.grpc.upstream import CREDENTIALS, Metadata, Upstream, forwarded_metadata
 from kvorum.proxy.grpc.upstream_watches import UpstreamWatches
