@@ -34,6 +34,13 @@ FLAGS = [
 ]
 GCC_FLAGS = ["-freorder-blocks-algorithm=stc", "-freorder-blocks-and-partition", "-freorder-functions"]
 """Move the handling of errors, which is half of the code, away from what the processor has to cache."""
+CORRECTIONS = [
+    # In mypyc 2.4, ``data[3:2]`` raises SystemError if ``data`` is bytes. It must be empty.
+    ("bytes_ops.c", "slice_len = endn - startn;", "slice_len = endn > startn ? endn - startn : 0;"),
+    # Python 3.12 deprecates ``throw`` with three arguments. If warnings are errors, the warning would replace
+    # each cancellation.
+    ("misc_ops.c", "(_m, type, value, traceback, NULL)", "(_m, value, NULL)"),
+]
 RARE_FUNCTIONS = [
     "CPy_AddTraceback",
     "CPy_AttributeError",
@@ -156,10 +163,9 @@ def _with_call_sites(source: str, directory: Path) -> Path:
 
 
 def _correct_runtime(folder: Path) -> None:
-    """Correct an error in the copy of mypyc's runtime library.
-
-    In mypyc 2.4, ``data[3:2]`` raises SystemError if ``data`` is bytes. It must be empty.
-    """
-    source = folder / "bytes_ops.c"
-    wrong, right = "slice_len = endn - startn;", "slice_len = endn > startn ? endn - startn : 0;"
-    source.write_text(source.read_text().replace(wrong, right))
+    """Correct errors in the copy of mypyc's runtime library."""
+    for name, wrong, right in CORRECTIONS:
+        text = (folder / name).read_text()
+        if wrong not in text:
+            raise RuntimeError(f"mypyc's {name} no longer contains {wrong!r}: update CORRECTIONS")
+        (folder / name).write_text(text.replace(wrong, right))

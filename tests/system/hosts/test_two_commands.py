@@ -133,7 +133,7 @@ def test_the_quick_tests_pass_beside_a_member_and_leave_it_alone(name, tmp_path)
 
 
 def test_the_quick_tests_pass_with_modules_that_the_newest_python_has_compiled(tmp_path):
-    machine, root = MACHINES["python3.15"]._replace(packages="gcc libc6-dev"), tmp_path / "root"
+    machine, root = Machine(build.debian13, "", packages="gcc libc6-dev", python="3.15"), tmp_path / "root"
     build.make(machine.system)
     prepare(machine, root)
     run(machine, root, "make dist/unpacked install dev", is_online=True)
