@@ -1,5 +1,6 @@
 """A child process uses the client that it has inherited, and leaves alone what its parent holds."""
 
+import asyncio
 import os
 import subprocess
 import sys
@@ -8,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.client import Client
+from kvorum.client import AsyncClient, Client
 from tests.support import peers, process
 from tests.support.certificates import Authority
 from tests.support.process import Member
+from tests.support.waiting import wait_until
 
 
 def test_a_child_uses_the_client_but_not_the_lock_of_its_parent(client: Client) -> None:
@@ -26,6 +28,37 @@ def test_a_child_uses_the_client_but_not_the_lock_of_its_parent(client: Client) 
         assert os.waitpid(child, 0)[1] == 0
         assert client.get("child").text == "True"
         assert client.txn(when=[lock.held])
+
+
+def succeeds_in_child(function) -> bool:
+    if not (child := os.fork()):
+        try:
+            function()
+            os._exit(0)
+        finally:
+            os._exit(1)
+    return os.waitpid(child, 0)[1] == 0
+
+
+def test_a_child_that_only_asks_for_stale_becomes_ready(client: Client) -> None:
+    with client.cached("config/") as config, client.registry("web").follow() as instances:
+        assert succeeds_in_child(lambda: wait_until(lambda: not config.stale))
+        assert succeeds_in_child(lambda: wait_until(lambda: not instances.stale))
+
+
+def test_so_does_a_child_with_asyncio(client: Client) -> None:
+    async def ready():
+        for _ in range(3000):
+            if not config.stale:
+                return
+            await asyncio.sleep(0.01)
+        raise TimeoutError
+
+    etcd = AsyncClient(client._inner._session.endpoints)
+    with asyncio.Runner() as runner:
+        config = runner.run(etcd.cached("config/").open())
+        assert succeeds_in_child(lambda: asyncio.run(ready()))
+        runner.run(etcd.close())
 
 
 @pytest.fixture(scope="module")

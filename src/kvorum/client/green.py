@@ -2,6 +2,10 @@
 
 asyncio knows one running loop for each thread of the system. So the loops of several clients take turns: a
 loop is the running one while it has callbacks to run, and steps aside while it waits for its sockets.
+
+A callback can also switch to another greenlet, as when it resolves a name or logs. The program must not see
+the loop then, because Django, for one, refuses queries while a loop runs. So during a turn, a trace function
+of greenlet hides the loop at each switch. Outside the turns, the program's switches cost nothing extra.
 """
 
 import asyncio
@@ -9,8 +13,9 @@ import selectors
 import sys
 import threading
 from _thread import get_native_id
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import partial
 from typing import Any, Final, final
 
 from kvorum.client import forks
@@ -24,12 +29,18 @@ class GreenLoop(asyncio.SelectorEventLoop):
     """An event loop that shares its thread of the system with others."""
 
     def __init__(self) -> None:
-        self._turn: Final = _turns.setdefault((forks.generation(), get_native_id()), threading.Lock())
+        self._generation: Final = forks.generation()
+        self._greenlets: Final = sys.modules.get("greenlet")
+        self._tracer: partial[None] | None = None
+        self._runner: object = None
+        """The greenlet of this loop, during its turn."""
+        self._is_visible = False
+        self._turn: Final = _turns.setdefault((self._generation, get_native_id()), threading.Lock())
         self._other: asyncio.AbstractEventLoop | None = None
         self._other_hooks = sys.get_asyncgen_hooks()
         self.thread: threading.Thread | None = None
         selector: Any = selectors.DefaultSelector()  # gevent may replace the class after this import
-        selector.select = self.aside()(selector.select)
+        selector.select = partial(self._select, selector.select)
         super().__init__(selector)
 
     def run_forever(self) -> None:
@@ -53,16 +64,41 @@ class GreenLoop(asyncio.SelectorEventLoop):
         finally:
             self._take_turn()
 
+    def _select(self, select: Callable[[float | None], object], timeout: float | None) -> object:
+        self._end_turn()  # as in ``aside``, which is slower
+        try:
+            return select(timeout)
+        finally:
+            self._take_turn()
+
     def _take_turn(self) -> None:
+        if forks.generation() != self._generation:  # a green thread survives a fork, and must never continue
+            forks.keep(never := threading.Event())
+            never.wait()
         self._turn.acquire()
-        self._swap()
+        if (greenlets := self._greenlets) is not None:
+            self._runner = greenlets.getcurrent()
+            self._tracer = partial(self._trace, greenlets.gettrace())
+            greenlets.settrace(self._tracer)
+        self._show(visible=True)
 
     def _end_turn(self) -> None:
-        self._swap()
+        self._show(visible=False)
+        tracer, self._tracer, self._runner = self._tracer, None, None
+        if self._greenlets and tracer and self._greenlets.gettrace() is tracer:  # or the program has set one
+            self._greenlets.settrace(tracer.args[0])
         self._turn.release()
 
-    def _swap(self) -> None:
+    def _trace(self, former: Callable[..., object] | None, event: str, switch: tuple[object, object]) -> None:
+        self._show(visible=switch[1] is self._runner)
+        if former is not None:
+            former(event, switch)
+
+    def _show(self, *, visible: bool) -> None:
         """Exchange what asyncio keeps for the thread of the system with what this loop has saved."""
+        if visible == self._is_visible:
+            return
+        self._is_visible = visible
         running, hooks = asyncio._get_running_loop(), sys.get_asyncgen_hooks()
         asyncio._set_running_loop(self._other)
         sys.set_asyncgen_hooks(*self._other_hooks)

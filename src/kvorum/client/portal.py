@@ -15,7 +15,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import ContextVar
 from typing import Any, Final, Generic, NoReturn, Self, TypeAlias, TypeVar, final
 
-from kvorum.client import forks, green, limits
+from kvorum.client import forks, green, limits, uwsgi
 from kvorum.client.errors import EtcdError, cleanup_errors
 from kvorum.errors import CANCELLED
 
@@ -292,6 +292,7 @@ class Portal:
         return self._loop or self._begin()
 
     def _begin(self) -> asyncio.AbstractEventLoop:
+        uwsgi.prepare(_pause_loops, _resume_loops, green=has_green_threads())
         loop = _new_loop(brief=self._brief)
         thread: threading.Thread | None
         thread = threading.Thread(target=_run, args=(loop,), name="kvorum-client", daemon=True)
@@ -327,8 +328,8 @@ class Portal:
 
 
 _started: Final[weakref.WeakValueDictionary[int, Portal]] = weakref.WeakValueDictionary()
-_pauses: Final[dict[int, list[threading.Lock]]] = {}
-"""For each thread that forks, the locks at which the event loops wait."""
+_pauses: Final[dict[tuple[int, int], list[threading.Lock]]] = {}
+"""For each generation and thread that forks, the locks at which the event loops wait."""
 
 
 def _pause_loops() -> None:
@@ -336,7 +337,9 @@ def _pause_loops() -> None:
 
     Otherwise the child could inherit a half-updated object, or a lock that OpenSSL holds during a handshake.
     """
-    pauses = _pauses.setdefault(threading.get_ident(), [])
+    pauses = _pauses.setdefault((forks.generation(), threading.get_ident()), [])
+    if pauses:  # in uWSGI, both Python and the C library may call this
+        return
     for reference in _started.valuerefs():
         portal = reference()
         if (
@@ -351,21 +354,18 @@ def _pause_loops() -> None:
         resumed.acquire()
         pauses.append(resumed)
         with suppress(RuntimeError):  # another thread has closed the portal
-            loop.call_soon_threadsafe(_pause, paused, resumed, forks.generation())
+            loop.call_soon_threadsafe(_pause, paused, resumed)
             paused.acquire(timeout=limits.FORK_SECONDS)
 
 
-def _pause(paused: threading.Lock, resumed: threading.Lock, generation: int) -> None:
+def _pause(paused: threading.Lock, resumed: threading.Lock) -> None:
     paused.release()
     with green.aside():
         resumed.acquire(timeout=limits.FORK_SECONDS)
-        if forks.generation() != generation:  # a green thread survives the fork, and must never continue
-            forks.keep(never := threading.Event())
-            never.wait()
 
 
 def _resume_loops() -> None:
-    for resumed in _pauses.pop(threading.get_ident(), ()):
+    for resumed in _pauses.pop((forks.generation(), threading.get_ident()), ()):
         resumed.release()
 
 

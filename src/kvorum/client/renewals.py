@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Any, Final, final
 
 from google.protobuf.message import DecodeError
 
-from kvorum.client import forks, limits
+from kvorum.client import forks, limits, uwsgi
 from kvorum.client.errors import AuthenticationError, EtcdError
+from kvorum.client.portal import has_green_threads
 from kvorum.client.transport.calls import ClientStream
 from kvorum.errors import PERMISSION_DENIED
 from kvorum.proto import rpc_pb2 as pb
@@ -97,6 +98,7 @@ class Renewals:
         self._grants[grant.id] = grant
         self._plan(grant)
         if self._task is None or (self._task.done() and not self._session.closed):
+            uwsgi.check_renewals(green=has_green_threads())
             self._task = asyncio.get_running_loop().create_task(self._run())
 
     def remove(self, grant: Grant) -> None:

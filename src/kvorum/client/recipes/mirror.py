@@ -3,13 +3,15 @@
 import asyncio
 import logging
 import threading
+import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Generic, TypeVar, final
 
-from kvorum.client import forks, limits
+from kvorum.client import forks, limits, uwsgi
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError
 from kvorum.client.keys import KeyRange, Text, encode, prefix
+from kvorum.client.portal import Portal, has_green_threads
 from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import is_outage, shown
 from kvorum.client.results import KeyValue
@@ -25,6 +27,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 R = TypeVar("R")
 _LOGGER: Final = logging.getLogger(__name__)
+_CONFIRMED_SECONDS: Final = 0.1
+"""How long readers rely on a confirmation by the members, where uWSGI suspends the client's thread."""
 
 
 @final
@@ -67,7 +71,10 @@ class Mirror(Generic[T]):
 
     A child process reads the keys again when it first uses the mirror or its client, and follows them from
     then on. Readers wait for that. If no member responds in time, they get the inherited entries, as in any
-    outage.
+    outage. Asking for ``stale`` counts as a use, because a readiness check does nothing else.
+
+    Where uWSGI suspends the client's thread between requests, the watch proves nothing. Readers then let the
+    members confirm the entries first.
     """
 
     def __init__(self, client: "AsyncClient", start: Text, decode: Callable[[bytes], T]) -> None:
@@ -95,13 +102,26 @@ class Mirror(Generic[T]):
         self.closed = False
         self.subject: Final = f"the copy of the prefix {shown(start)}"
         self._has_warned = False
+        self._is_suspended: Final = uwsgi.suspends_threads(green=has_green_threads())
+        self._confirm_at = 0.0
+        self._is_behind = False
+        """Whether the last confirmation has failed."""
         forks.register(self)
 
     @property
     def stale(self) -> bool:
         """Whether no member sends the changes now. Any thread may ask."""
         forks.generation()
-        if self.closed or self._client.closed or self._error is not None or not self._started:
+        if self._is_suspended or (self._inherited and self._task is None):
+            self._catch_up_briefly()
+        return self._is_stale()
+
+    def _is_open(self) -> bool:
+        return self._started and not (self.closed or self._client.closed) and self._error is None
+
+    def _is_stale(self) -> bool:
+        forks.generation()
+        if self._is_behind or not self._is_open():
             return True
         watch = self._watch
         if watch is None or not (watch._created or watch._closed):
@@ -116,7 +136,7 @@ class Mirror(Generic[T]):
 
     def describe(self) -> str:
         """Return the prefix and the state for a ``repr``, without values."""
-        state = "closed" if self.closed else "stale" if self.stale else "current"
+        state = "closed" if self.closed else "stale" if self._is_stale() else "current"
         state = (
             f"{len(self._entries)} keys, revision {self.revision}, {state}" if self._started else "not read"
         )
@@ -132,6 +152,8 @@ class Mirror(Generic[T]):
         if self._inherited:
             self._resume_blocking()
             self._check_following()
+        elif self._is_suspended:
+            self._catch_up_briefly()
         if self.closed:
             text = "%s is read after its `with` block, where it no longer follows the store"
             log_once(self._client, text, self.subject)
@@ -221,6 +243,7 @@ class Mirror(Generic[T]):
     def _after_fork(self) -> None:
         forks.keep(self._task, self._watch, self._news)
         self._task = self._watch = None
+        self._confirm_at = 0.0
         self._changing, self._news = threading.RLock(), asyncio.Event()
         self._inherited = self._started and not self.closed and self._error is None
         if self._inherited:
@@ -230,9 +253,37 @@ class Mirror(Generic[T]):
         if self._inherited and self._task is None:
             self._follow_again()
 
-    def _resume_blocking(self) -> None:
+    def _portal(self) -> Portal | None:
         reference = self._client._session.portal
-        if reference is None or (portal := reference()) is None:
+        return None if reference is None else reference()
+
+    def _catch_up_briefly(self) -> None:
+        if not self._is_open() or time.monotonic() < self._confirm_at:
+            return
+        loop, own_loop = asyncio._get_running_loop(), self._client._session._loop
+        if (portal := self._portal()) is None:
+            if loop is not None and own_loop in (None, loop):
+                self._follow_in_child()
+        elif not portal._blocks_loop():
+            with suppress(EtcdError, RuntimeError):  # the client was just closed, or cannot run here
+                portal.run(self._catch_up())
+
+    async def _catch_up(self) -> None:
+        """Wait shortly for current entries. After a failure, spare the next readers that wait."""
+        is_behind = self._is_suspended
+        with suppress(TimeoutError, EtcdError):
+            async with timeouts.after(limits.FORK_SECONDS):
+                await self.resume()
+                revision = await self.check(self._client) if self._is_suspended else 0
+                while self.revision < revision or self.in_doubt:
+                    if not await self.wait_news(asyncio.get_running_loop().time() + limits.CHECK_SECONDS):
+                        await self.check(self._client)
+                is_behind = False
+        self._is_behind = is_behind
+        self._confirm_at = time.monotonic() + (limits.CALL_SECONDS if is_behind else _CONFIRMED_SECONDS)
+
+    def _resume_blocking(self) -> None:
+        if (portal := self._portal()) is None:
             raise RuntimeError("after a fork, this mapping is out of date: use `await mapping.wait()` first")
         portal.run(self.resume())
 
@@ -264,6 +315,7 @@ class Mirror(Generic[T]):
     def _stop_task(self) -> None:
         if self._task is not None:
             self._task.cancel()
+            self._task = None  # its exception refers to this object, which would make a reference cycle
 
     async def _follow(self) -> None:
         """Apply all changes. Read the keys again whenever the watch has failed."""
