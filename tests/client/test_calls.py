@@ -5,7 +5,6 @@ import math
 import pickle
 import threading
 import time
-from contextlib import closing, suppress
 from typing import Any
 from urllib.request import urlopen
 
@@ -34,6 +33,7 @@ from kvorum.client import (
     value,
     version,
 )
+from kvorum.embed.links.connection import Fault
 from kvorum.proto import rpc_pb2 as pb
 from tests.client.asynchronous import with_clients
 from tests.client.root import enable_root
@@ -199,25 +199,11 @@ def test_an_answer_with_the_size_of_its_request_is_no_large_request(member: Memb
 
 def test_a_lease_is_renewed_while_other_calls_fill_their_connection(member: Member) -> None:
     async def run() -> None:
-        host, _, port = member.endpoint.partition(":")
-        from_clients: list[asyncio.StreamWriter] = []
-
-        async def carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            with closing(writer), suppress(ConnectionError):
-                while data := await reader.read(65536):
-                    writer.write(data)
-
-        async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            from_clients.append(writer)
-            answers, requests = await asyncio.open_connection(host, port)
-            await asyncio.gather(carry(reader, requests), carry(answers, writer))
-
-        server = await asyncio.start_server(relay, "127.0.0.1")
-        async with server, AsyncClient(f"127.0.0.1:{server.sockets[0].getsockname()[1]}") as client:
+        async with embed.Link(member.endpoint) as link, link.async_client() as client:
             lease = client.lease(4)
             await lease.grant()
-            first: Any = from_clients[0].transport
-            first.pause_reading()
+            with link._relay.changing():
+                link._relay.connections[0].set_fault(Fault.CUT)
             granted = lease.remaining + time.monotonic()
             await asyncio.to_thread(
                 wait_until,
@@ -225,7 +211,7 @@ def test_a_lease_is_renewed_while_other_calls_fill_their_connection(member: Memb
                 "the lease is renewed or lost",
             )
             assert not lease.lost
-            first.resume_reading()
+            link.heal()
 
     asyncio.run(run())
 

@@ -79,6 +79,9 @@ class Cluster(Started):
         """The URLs for clients, of all members."""
         return tuple(url for member in self.members for url in member.endpoints)
 
+    def _parts(self) -> Sequence[Member]:
+        return self.members
+
     def start(self) -> Self:
         """Start the members that do not run, and wait until the cluster has a leader.
 
@@ -228,7 +231,7 @@ class Cluster(Started):
             member.set_failpoint(_CUT, f'return("{",".join(cut)}")' if cut else "")
 
     def heal(self) -> None:
-        """End all faults: resume paused members, end partitions, and start the members that do not run."""
+        """End the faults of all members: resume them, end partitions, and start those that do not run."""
         for member in self.members:
             if member.paused:
                 member.resume()

@@ -2,9 +2,13 @@
 
 import sys
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from kvorum.client import AsyncClient, Client, Tls
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, require_64_bits
+
+if TYPE_CHECKING:
+    from kvorum.embed.links.link import Link
 
 
 class Served:
@@ -15,6 +19,7 @@ class Served:
             raise RuntimeError(NOT_ON_WINDOWS)
         require_64_bits()
         self._clients: list[Client] = []
+        self._links: list[Link] = []
 
     @property
     def endpoints(self) -> Sequence[str]:
@@ -36,12 +41,28 @@ class Served:
         """Return a new client for asyncio. The caller must close it, preferably with ``async with``."""
         return AsyncClient(self._known_endpoints(), user=user, password=password, tls=tls)
 
+    def link(self) -> "Link":
+        """Return a new link, whose clients a test can cut off. It is closed with the member or cluster."""
+        from kvorum.embed.links.link import Link  # imported here, because it is a subclass
+
+        return Link(self)
+
+    def _parts(self) -> Sequence["Served"]:
+        """Return the members, each of which has its own endpoints."""
+        return (self,)
+
     def _known_endpoints(self) -> Sequence[str]:
         if endpoints := self.endpoints:
             return endpoints
         raise RuntimeError("with port 0, the address is known when the member is ready; call wait_ready()")
 
+    def _close_links(self) -> None:
+        for served in (self, *self._parts()):
+            while served._links:
+                served._links.pop().close()
+
     def _close_clients(self) -> None:
+        self._close_links()
         while self._clients:
             client = self._clients.pop()
             if not client.closed:

@@ -48,6 +48,8 @@ class Shared(Generic[S]):
         for name in ("data-dir", "wal-dir"):
             if name in merge_flags(flags, {}):
                 raise ValueError(f"etcd_flags cannot set {name}, because each new member must be empty")
+        if self._served is not None:
+            self._served._close_links()
         for client in _clients(self._served):
             # The shared client stays, unless a thread of the last test still uses it, as for a lock.
             if not client.closed and (client is not self._client or client._portal.busy):

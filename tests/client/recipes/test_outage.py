@@ -24,6 +24,7 @@ from kvorum.client import (
     prefix,
 )
 from tests.client.asynchronous import SECONDS, wait_keys
+from tests.support.clients.lost_response import losing_response
 from tests.support.process import Member
 from tests.support.waiting import NEVER_SECONDS, wait_until
 
@@ -58,54 +59,21 @@ async def get_item(client: AsyncClient, name: str) -> object:
 
 @asynccontextmanager
 async def cutting(
-    endpoint: str, position: int, resume: asyncio.Event | None = None
-) -> AsyncIterator[tuple[str, asyncio.Event]]:
+    endpoint: str, position: int, *, delays: bool = False
+) -> AsyncIterator[tuple[embed.Link, asyncio.Event]]:
     """Relay connections. Drop one instead of the response to the transaction with this number.
 
-    With ``resume``, only delay the response until that is set.
+    With ``delays``, only hold the response until the link is healed.
     """
-    host, _, port = endpoint.rpartition(":")
-    numbers, cut, tasks = itertools.count(), asyncio.Event(), set()
+    numbers, cut = itertools.count(), asyncio.Event()
 
-    async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        tasks.add(asyncio.current_task())
-        member_reader, member_writer = await asyncio.open_connection(host, int(port))
-        muted = False
+    def is_chosen(data: bytes) -> bool:
+        is_transaction = data.count(b"unknown") > 1 and (b"/taken/8" in data or b"unknown lock" in data)
+        return is_transaction and next(numbers) == position
 
-        async def requests() -> None:
-            nonlocal muted
-            while data := await reader.read(65536):
-                is_transaction = data.count(b"unknown") > 1 and (
-                    b"/taken/8" in data or b"unknown lock" in data
-                )
-                muted = muted or (is_transaction and next(numbers) == position)
-                member_writer.write(data)
-
-        async def responses() -> None:
-            while data := await member_reader.read(65536):
-                if muted and len(data) > 40:  # more than an update of the flow control window
-                    cut.set()
-                    if resume is None:
-                        return
-                    await resume.wait()
-                writer.write(data)
-
-        both = [asyncio.create_task(requests()), asyncio.create_task(responses())]
-        try:
-            await asyncio.wait(both, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for task in both:
-                task.cancel()
-            writer.close()
-            member_writer.close()
-            await asyncio.gather(*both, return_exceptions=True)
-
-    server = await asyncio.start_server(relay, "127.0.0.1", 0)
-    try:
-        yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}", cut
-    finally:
-        server.close()
-        await asyncio.gather(*tasks)
+    report = partial(asyncio.get_running_loop().call_soon_threadsafe, cut.set)
+    with losing_response(endpoint, is_chosen, report, delays=delays) as link:
+        yield link, cut
 
 
 @pytest.mark.parametrize(("kind", "position"), [("job", 0), ("job", 1), ("lock", 0)])
@@ -118,8 +86,8 @@ def test_a_write_without_a_response_neither_loses_nor_repeats_anything(
     async def run() -> None:
         async with (
             asyncio.timeout(SECONDS),
-            cutting(member.endpoint, position) as (endpoint, cut),
-            AsyncClient(endpoint) as client,
+            cutting(member.endpoint, position) as (link, cut),
+            AsyncClient(link.endpoint) as client,
             AsyncClient(member.endpoint) as other,
         ):
             if kind == "lock":
@@ -140,8 +108,8 @@ def test_a_get_without_a_response_says_so_and_takes_no_second_item(member: Membe
     async def run() -> None:
         async with (
             asyncio.timeout(SECONDS),
-            cutting(member.endpoint, 0) as (endpoint, _),
-            AsyncClient(endpoint) as client,
+            cutting(member.endpoint, 0) as (link, _),
+            AsyncClient(link.endpoint) as client,
         ):
             queue = client.queue("unknown get")
             for text in "ab":
@@ -159,14 +127,15 @@ def test_a_cancelled_get_leaves_its_item_in_the_queue(member: Member) -> None:
             await other.queue("unknown cancelled").put("a")
             async with (
                 other.watch(prefix("unknown cancelled/")) as events,
-                cutting(member.endpoint, 0, resume := asyncio.Event()) as (endpoint, _),
-                AsyncClient(endpoint, timeout=SECONDS) as client,
+                cutting(member.endpoint, 0, delays=True) as (link, cut),
+                AsyncClient(link.endpoint, timeout=SECONDS) as client,
             ):
                 getting = asyncio.create_task(client.queue("unknown cancelled").get())
                 deletion = await anext(events)
                 assert deletion.deleted
+                await cut.wait()
                 getting.cancel()
-                resume.set()
+                link.heal()
                 restored = await anext(events)
                 assert (restored.key, restored.value) == (deletion.key, b"a")
                 await asyncio.wait([getting])

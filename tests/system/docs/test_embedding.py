@@ -57,7 +57,7 @@ def test_tests_with_pytest(tmp_path: Path) -> None:
     for name, text in tests:
         (tmp_path / name).write_text(text)
     (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = -p no:cacheprovider -p no:asyncio\n")
-    assert "7 passed" in run([sys.executable, "-m", "pytest"], tmp_path)
+    assert "9 passed" in run([sys.executable, "-m", "pytest"], tmp_path)
 
 
 def test_the_page_shows_each_example_whole_or_links_to_it() -> None:

@@ -1,11 +1,7 @@
 """A write happens once and only after an agreement, and the page never denies one that has happened."""
 
-import select
-import socket
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from socketserver import BaseRequestHandler, ThreadingTCPServer
-from threading import Event, Thread
+from contextlib import contextmanager
 
 import pytest
 from playwright.sync_api import Page, Route
@@ -15,6 +11,7 @@ from tests.client.root import enable_root
 from tests.console.stores import put_keys
 from tests.console.test_served import console_processes
 from tests.support.clients.console import Console, ServedConsole, console_of
+from tests.support.clients.lost_response import losing_response
 from tests.support.process import Member
 from tests.system.browser.keys.test_bulk import groups, preview_rename
 from tests.system.browser.steps import expect, log_in, press, row, visit
@@ -25,33 +22,13 @@ from tests.system.browser.test_transaction import build_put
 def losing_answer(
     console: ServedConsole, call: str, meanwhile: Callable[[], None] = lambda: None
 ) -> Iterator[ServedConsole]:
-    """Yield a tunnel that closes the connection in place of the first answer to a call.
+    """Yield a tunnel that resets the connection in place of the first answer to a call.
 
     The browser then sends the request again by itself, which it does not after ``Route.abort``.
     """
-    host, port = console.authority.split(":")
-    lost = Event()
-
-    class Tunnel(BaseRequestHandler):
-        def handle(self) -> None:
-            loses = False
-            with suppress(OSError), socket.create_connection((host, int(port))) as server:
-                other = {server: self.request, self.request: server}
-                while data := (sender := select.select(list(other), [], [])[0][0]).recv(65536):
-                    if loses and sender is server:
-                        lost.set()
-                        meanwhile()
-                        return
-                    loses |= f"POST /console/api/{call} ".encode() in data and not lost.is_set()
-                    other[sender].sendall(data)
-
-    with ThreadingTCPServer((host, 0), Tunnel) as tunnel:
-        tunnel.daemon_threads = True
-        Thread(target=tunnel.serve_forever).start()
-        try:
-            yield ServedConsole(console.address.replace(f":{port}/", f":{tunnel.server_address[1]}/"))
-        finally:
-            tunnel.shutdown()
+    request = f"POST /console/api/{call} ".encode()
+    with losing_response(console.authority, lambda data: request in data, meanwhile) as link:
+        yield ServedConsole(console.address.replace(console.authority, link.endpoint.removeprefix("http://")))
 
 
 def run_without_answer(page: Page, console: ServedConsole, client: Client) -> None:
