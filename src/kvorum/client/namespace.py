@@ -1,7 +1,7 @@
 """A namespace: the members store all keys with a prefix that the program does not see.
 
 The gRPC proxy's ``--namespace`` and the client's ``namespace=`` share this translation. The client applies it
-just before a request is sent, so its recipes know nothing of the prefix. Sans-IO. Source of behaviour: etcd
+just before a request is sent, so recipes do not depend on the prefix. Sans-IO. Source of behaviour: etcd
 ``client/v3/namespace``.
 """
 

@@ -502,7 +502,7 @@ class AsyncWatch:
         return is_lost or found.header.cluster_id != self._cluster_id
 
     async def _has_unseen_write(self, revision: int) -> bool:
-        """Return whether a key, as of a revision, was written while the watch was told that none was."""
+        """Return whether a key, as of a revision, has a write that the watch has passed as progress."""
         create = self._create
         if not self._quiet_since or pb.WatchCreateRequest.NOPUT in create.filters:
             return False
