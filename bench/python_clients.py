@@ -1,4 +1,4 @@
-"""Compare python-etcd3, ``kvorum.etcd3`` and ``kvorum.client``: ``python -m bench.python_clients``.
+"""Compare Kvorum's clients with python-etcd3 and aetcd: ``python -m bench.python_clients``.
 
 Each library runs ``python_loads.py`` in a process of its own, against the same member. They take turns in
 short rounds, so that a change of the machine's speed affects all of them alike.
@@ -8,6 +8,8 @@ clients. python-etcd3 0.12 runs with the current grpcio and the current, compile
 benchmark regenerates its message classes. As released, the library needs protobuf 3.20, which is pure Python
 on Python 3.11 and newer. The last row starts a new process each time, with cached bytecode, and does not
 count the start of Python itself.
+
+With ``--asyncio``, it compares ``AsyncClient`` with aetcd instead, both on asyncio's own event loop.
 """
 
 import argparse
@@ -25,13 +27,17 @@ from typing import Final
 
 from tests.support import process
 from tests.support.cluster import forming
+from tests.system.ecosystem.environments import build_once, pip_install
 from tests.system.ecosystem.python_etcd3 import install
+from tests.system.ecosystem.tools import call
 
 from bench import report, results, servers
-from bench.python_loads import KEYS, THREADS, VALUE
+from bench.python_loads import KEYS, TASKS, THREADS, VALUE
 from kvorum.client import Client, Put
 
 ORIGINAL: Final = "python-etcd3"
+AETCD: Final = "aetcd"
+_AETCD_RELEASE: Final = "aetcd==1.0.0"
 BEFORE: Final = "kvorum.client before"
 IMPORT: Final = "import"
 LOADS: Final = {
@@ -44,6 +50,10 @@ LOADS: Final = {
     "history": "watch events from the history",
     "event": "puts, each awaited as a watch event",
     IMPORT: "import and first get",
+}
+ASYNC_LOADS: Final = {load: LOADS[load] for load in ("get", "put", "transaction", "prefix")} | {
+    "get-tasks": f"gets from {TASKS} tasks",
+    "put-tasks": f"puts from {TASKS} tasks",
 }
 _TURN_SECONDS: Final = 0.15
 _ROUNDS: Final = 9
@@ -95,7 +105,13 @@ def _fill(endpoint: str) -> None:
 
 
 def measure(
-    libraries: Mapping[str, Library], port: int, loads: Sequence[str], rounds: int, seconds: float
+    libraries: Mapping[str, Library],
+    port: int,
+    loads: Sequence[str],
+    rounds: int,
+    seconds: float,
+    *,
+    is_async: bool = False,
 ) -> Iterator[tuple[str, dict[str, list[Turn]]]]:
     """Yield each load with the turns of each library. A first round warms up, and does not count."""
     _fill(f"127.0.0.1:{port}")
@@ -106,7 +122,7 @@ def measure(
         bytecode = stack.enter_context(TemporaryDirectory())
         env = os.environ | {"PYTHONPYCACHEPREFIX": bytecode, "PYTHONDONTWRITEBYTECODE": ""}
         for name, library in libraries.items():
-            command = [*library.python, "-P", program, library.module, str(port)]
+            command = [*library.python, "-P", program, library.module, str(port), *["asyncio"] * is_async]
             worker = subprocess.Popen(command, stdin=PIPE, stdout=PIPE, text=True)
             workers[name] = stack.enter_context(worker)
 
@@ -143,8 +159,8 @@ def _speed(turns: Sequence[Turn], others: Sequence[Turn]) -> str:
 
 def row(load: str, turns: Mapping[str, Sequence[Turn]]) -> dict[str, str]:
     """Return the cells of a load by their headings."""
-    cells = {"": LOADS[load]} | {name: _cell(load, taken) for name, taken in turns.items()}
-    for new, old in (("kvorum.etcd3", ORIGINAL), ("kvorum.client", BEFORE)):
+    cells = {"": (LOADS | ASYNC_LOADS)[load]} | {name: _cell(load, taken) for name, taken in turns.items()}
+    for new, old in (("kvorum.etcd3", ORIGINAL), ("kvorum.client", AETCD), ("kvorum.client", BEFORE)):
         if new in turns and old in turns:
             cells[f"{new} against {old.removeprefix(new).strip()}"] = _speed(turns[new], turns[old])
     return cells
@@ -155,37 +171,64 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument(
         "--before", type=Path, help="a folder with an older package kvorum, such as ../old/src"
     )
-    parser.add_argument("--only", nargs="+", choices=LOADS, default=list(LOADS), help="these loads")
+    parser.add_argument("--only", nargs="+", choices=LOADS | ASYNC_LOADS, help="these loads")
+    parser.add_argument("--asyncio", action="store_true", help="compare AsyncClient with aetcd")
     parser.add_argument("--rounds", type=int, default=_ROUNDS, help=f"turns of each library ({_ROUNDS})")
     parser.add_argument("--no-record", action="store_true", help="leave RESULTS.md as it is")
     arguments = parser.parse_args()
     if arguments.before and not (arguments.before / "kvorum").is_dir():
         parser.error(f"{arguments.before} has no package kvorum")
+    loads = ASYNC_LOADS if arguments.asyncio else LOADS
+    arguments.only = arguments.only or list(loads)
+    if not set(arguments.only) <= set(loads):
+        parser.error(f"the loads of these clients are {', '.join(loads)}")
     return arguments
+
+
+def _install_aetcd(directory: Path) -> Path:
+    """Install aetcd into an environment in a directory, unless it is there. Returns its Python."""
+
+    def build() -> None:
+        call(sys.executable, "-m", "venv", directory)
+        pip_install(directory, _AETCD_RELEASE)
+
+    directory.mkdir(parents=True, exist_ok=True)
+    build_once(directory, (_AETCD_RELEASE,), build)
+    return directory / "bin/python"
 
 
 def main() -> None:
     """Print the rows, and record them in RESULTS.md, except the comparison with an older tree."""
     arguments = _arguments()
-    libraries = {ORIGINAL: Library("etcd3", [str(install(servers.OUT / ORIGINAL))])}
-    libraries |= {module: ours(module) for module in ("kvorum.etcd3", "kvorum.client")}
+    if arguments.asyncio:
+        section = "Python clients for asyncio"
+        names = ("", AETCD, "kvorum.client", f"kvorum.client against {AETCD}")
+        libraries = {AETCD: Library(AETCD, [str(_install_aetcd(servers.OUT / AETCD))])}
+    else:
+        section = "Python clients"
+        names = ("", ORIGINAL, "kvorum.etcd3", f"kvorum.etcd3 against {ORIGINAL}", "kvorum.client")
+        libraries = {ORIGINAL: Library("etcd3", [str(install(servers.OUT / ORIGINAL))])}
+        libraries["kvorum.etcd3"] = ours("kvorum.etcd3")
+    libraries["kvorum.client"] = ours("kvorum.client")
     if arguments.before:
         libraries[BEFORE] = ours("kvorum.client", arguments.before)
-    about = report.about("bench.python_clients", "etcd 3.7 as the server", build=servers.INTERPRETED)
+    command = "bench.python_clients --asyncio" if arguments.asyncio else "bench.python_clients"
+    about = report.about(command, "etcd 3.7 as the server", build=servers.INTERPRETED)
     rows = []
     with (
         TemporaryDirectory(dir=servers.OUT) as folder,
         forming(Path(folder), [process.etcd37()], ["--unsafe-no-fsync"]) as cluster,
     ):
         port = cluster.wait_leader().client_port
-        for load, turns in measure(libraries, port, arguments.only, arguments.rounds, _TURN_SECONDS):
+        for load, turns in measure(
+            libraries, port, arguments.only, arguments.rounds, _TURN_SECONDS, is_async=arguments.asyncio
+        ):
             title, *_ = (cells := row(load, turns)).values()
             print(title, *(f"  {name:36}{cell:>26}" for name, cell in cells.items() if name), sep="\n")
             rows.append(cells)
     if arguments.no_record:
         return
-    names = ("", ORIGINAL, "kvorum.etcd3", f"kvorum.etcd3 against {ORIGINAL}", "kvorum.client")
-    results.record("Python clients", names, ([row[name] for name in names] for row in rows), about)
+    results.record(section, names, ([row[name] for name in names] for row in rows), about)
 
 
 if __name__ == "__main__":
