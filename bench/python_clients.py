@@ -212,8 +212,7 @@ def main() -> None:
     libraries["kvorum.client"] = ours("kvorum.client")
     if arguments.before:
         libraries[BEFORE] = ours("kvorum.client", arguments.before)
-    command = "bench.python_clients --asyncio" if arguments.asyncio else "bench.python_clients"
-    about = report.about(command, "etcd 3.7 as the server", build=servers.INTERPRETED)
+    about = report.about("bench.python_clients", "etcd 3.7 as the server", build=servers.INTERPRETED)
     rows = []
     with (
         TemporaryDirectory(dir=servers.OUT) as folder,
