@@ -85,6 +85,7 @@ node nodejs
 npm npm
 promtool prometheus
 strace strace
+uwsgi_python3 uwsgi-plugin-python3
 wrk wrk
 zsh zsh
 END

@@ -10,7 +10,6 @@ Run it in this directory, where gunicorn finds gunicorn.conf.py.
 import logging
 import os
 import time
-from contextlib import ExitStack
 
 from flask import Flask
 
@@ -20,9 +19,8 @@ logging.basicConfig(level=logging.INFO, format="%(asctime)s [%(process)d] %(leve
 log = logging.getLogger(__name__)
 
 # With --preload, this runs once, before the fork. Each worker then connects and follows the keys by itself.
-resources = ExitStack()
-etcd = resources.enter_context(Client(**from_environment()))
-config = resources.enter_context(etcd.cached("config/"))
+etcd = Client(**from_environment())
+config = etcd.cached("config/").open()
 election = etcd.election("elections/flask")
 
 app = Flask(__name__)

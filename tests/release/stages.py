@@ -51,7 +51,9 @@ STAGES = (
     Stage("test-network", needs=(*_PEERS, "nft", "tc")),
     Stage("test-kubernetes", needs=_CONDA),
     Stage("test-helm", needs=(*_CONDA, "root", peers.HELM)),
-    Stage("ecosystem", needs=(*_CONDA, "go", "npm", "mvn", "cargo", "postgres", "nginx")),
+    Stage(
+        "ecosystem", needs=(*_CONDA, "go", "npm", "mvn", "cargo", "postgres", "nginx", "cc", "uwsgi_python3")
+    ),
     Stage("slow", needs=_PEERS),
     Stage(
         "test-hosts",

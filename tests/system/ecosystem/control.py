@@ -4,6 +4,8 @@
 most one member is stopped at a time: the next such request starts it again first. A cluster of one member is
 restarted, so that the program can go on.
 
+``GET <url>/crash`` does the same to the leader, but with SIGKILL.
+
 ``GET <url>/start`` starts the member that was stopped.
 
 ``GET <url>/renew`` replaces the cluster by a new one with the same addresses. Its store is empty, and its
@@ -16,12 +18,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
+from tests.support.cluster import Cluster
 from tests.support.process import Member
 
 
 @contextmanager
-def controlling(members: Sequence[Member]) -> Iterator[str]:
+def controlling(cluster: Cluster) -> Iterator[str]:
     """Serve these requests and yield the URL. The answer to a request comes when its work is done."""
+    members = cluster.members
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -29,6 +33,13 @@ def controlling(members: Sequence[Member]) -> Iterator[str]:
                 case ["", "stop", place] if place.isdecimal() and int(place) < len(members):
                     _start(members)
                     _stop(members, members[int(place)])
+                    self._answer(200)
+                case ["", "crash"]:
+                    _start(members)
+                    cluster.wait_leader().kill()
+                    if len(members) == 1:
+                        _start(members)
+                    cluster.wait_leader()
                     self._answer(200)
                 case ["", "start"]:
                     _start(members)

@@ -87,7 +87,7 @@ def _run_with(program: Program, step: Step, size: int, directory: Path) -> Resul
         outcome = step.run(Store([]), directory, log)
         return Result(program, size, outcome, time.monotonic() - started, log)
     with forming(directory, [process.kvorum()] * size, program.flags) as cluster:
-        with controlling(cluster.members) as url:
+        with controlling(cluster) as url:
             started = time.monotonic()
             outcome = step.run(Store([member.endpoint for member in cluster.members], url), directory, log)
             seconds = time.monotonic() - started
