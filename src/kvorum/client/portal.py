@@ -140,8 +140,8 @@ class Portal:
         self._generation = forks.generation()
         forks.register(self)
 
-    def __del__(self) -> None:
-        if not sys.is_finalizing() and self._generation == forks.generation() and self._loop is not None:
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:  # ``sys`` may be gone
+        if not is_finalizing() and self._generation == forks.generation() and self._loop is not None:
             with suppress(RuntimeError):  # the loop is closed already
                 self._loop.call_soon_threadsafe(_end_unused, self._loop, weakref.ref(self), self.close_unused)
 
