@@ -11,6 +11,7 @@
     asynchronous.py   AsyncClient
     blocking/         Client, which scripts/blocking_client.py writes from AsyncClient
     keys.py           ranges of keys
+    namespace.py      a prefix for all keys, also for the gRPC proxy
     operations.py     the parts of a transaction
     lower_bounds.py   transactions that compare a value by >=
     expiry.py         keys and leases that are not renewed

@@ -17,6 +17,7 @@ from typing import Any, Final, Generic, NoReturn, Self, TypeAlias, TypeVar, fina
 
 from kvorum.client import forks, green, limits, uwsgi
 from kvorum.client.errors import EtcdError, cleanup_errors
+from kvorum.client.interruptions.signals import acquire
 from kvorum.errors import CANCELLED
 
 T = TypeVar("T")
@@ -179,10 +180,13 @@ class Portal:
                 raise RuntimeError("the client's own thread cannot wait for it (in __del__ or a log handler)")
             if isinstance(self._loop, green.GreenLoop):
                 green.refuse_other_loop()
-            with self._lock:
+            acquire(lock := self._lock)
+            try:
                 outcome.begin(self._running_loop())
                 if self._thread is None:
                     outcome.run_loop()
+            finally:
+                lock.release()
             # Between here and the program, no caller may call anything, since a signal could interrupt that.
             return outcome.wait()
         except BaseException:  # also KeyboardInterrupt
@@ -258,12 +262,15 @@ class Portal:
         loop = None
         if not sys.is_finalizing():
             forks.generation()
-            with self._lock:
+            acquire(lock := self._lock)
+            try:
                 self._closed = True
                 if (loop := self._loop) is not None:
                     with suppress(RuntimeError):  # an interrupted call has closed the loop already
                         _Outcome(_finish(loop, last)).begin(loop)
                 self._loop = None
+            finally:
+                lock.release()
         if loop is None:
             if last is not None:
                 last.close()
@@ -281,8 +288,11 @@ class Portal:
         """Run a coroutine without waiting for it, unless it runs already or the portal is closed."""
         try:
             self._check_process()
-            with self._lock:
+            acquire(lock := self._lock)
+            try:
                 outcome.begin(self._running_loop())
+            finally:
+                lock.release()
         except (EtcdError, RuntimeError):
             outcome.cancel()
 

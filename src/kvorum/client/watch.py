@@ -568,9 +568,11 @@ class AsyncWatch:
         self._member_failures = 0 if error.message == ERR_NO_LEADER.message else self._member_failures + 1
         if call is not None and self._asks_for_fragments(error, call):
             return
-        if isinstance(error, CompactedError) and 0 < self._next <= error.compact_revision <= self._confirmed:
+        if isinstance(error, CompactedError) and 0 < self._next <= min(
+            error.compact_revision, self._confirmed
+        ):
             # Skip only what is gone, because a restored cluster may have reused the later revisions.
-            self._pass_quiet(error.compact_revision)
+            self._pass_quiet(min(error.compact_revision, self._confirmed))
             return
         needs_login = self._session.is_stale_token(error)
         if error.code == PERMISSION_DENIED and not self._has_new_login:

@@ -31,15 +31,21 @@ class Served:
         """The first of the ``endpoints``."""
         return self._known_endpoints()[0]
 
-    def client(self, *, user: str = "", password: str = "", tls: Tls | None = None) -> Client:
+    def client(
+        self, *, user: str = "", password: str = "", tls: Tls | None = None, namespace: str | bytes = ""
+    ) -> Client:
         """Return a new client. Keep it, because each has a thread of its own."""
-        client = Client(self._known_endpoints(), user=user, password=password, tls=tls)
+        client = Client(self._known_endpoints(), user=user, password=password, tls=tls, namespace=namespace)
         self._clients = [*(each for each in self._clients if not each.closed), client]
         return client
 
-    def async_client(self, *, user: str = "", password: str = "", tls: Tls | None = None) -> AsyncClient:
+    def async_client(
+        self, *, user: str = "", password: str = "", tls: Tls | None = None, namespace: str | bytes = ""
+    ) -> AsyncClient:
         """Return a new client for asyncio. The caller must close it, preferably with ``async with``."""
-        return AsyncClient(self._known_endpoints(), user=user, password=password, tls=tls)
+        return AsyncClient(
+            self._known_endpoints(), user=user, password=password, tls=tls, namespace=namespace
+        )
 
     def link(self) -> "Link":
         """Return a new link, whose clients a test can cut off. It is closed with the member or cluster."""

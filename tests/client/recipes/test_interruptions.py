@@ -13,12 +13,13 @@ from itertools import count
 import pytest
 
 from kvorum.client import EVERYTHING, AsyncClient, Client, WaitTimeoutError, prefix
-from tests.client.interrupting import TimeLimitError, cancel_at, handler_installed, interrupt_at
+from tests.client.recipes.interrupting import TimeLimitError, cancel_at, handler_installed, interrupt_at
 from tests.support import process
 from tests.support.waiting import wait_until
 
 pytestmark = [
     pytest.mark.long,
+    pytest.mark.pythons,
     pytest.mark.filterwarnings("ignore:coroutine .* was never awaited"),  # of a call that never began
 ]
 TTL = 3600
@@ -166,6 +167,12 @@ def test_a_transaction_is_written_whole_or_not_at_all(client, is_loop):
 
     list(interruptions(loop if is_loop else lambda: client.transact(increment)))
     assert client.get_json("a") == client.get_json("b") > 0
+
+
+def test_a_mapping_follows_the_store_after_an_interrupted_read(client):
+    with client.cached("config/") as config:
+        list(interruptions(lambda: config.get("colour")))
+        assert config.wait(client.put("config/colour", "green").revision)
 
 
 def test_a_barrier_lets_the_exception_pass(client):

@@ -127,3 +127,15 @@ def test_recipes_and_a_restart_need_no_permission_outside(tmp_path: Path) -> Non
             assert (app.get("c").text, app.queue("q").size()) == ("work", 0)
             assert app.election("e").run_as_leader(lambda leadership: app.txn([leadership.held]))
             assert app.barrier("open").wait()
+
+
+def test_held_is_refused_in_another_namespace(client: Client, app: Client, base: str) -> None:
+    app.queue("q").put("")
+    with app.lock("l") as lock, app.queue("q").job() as job, client.lock(f"{base}-l") as outer:
+        cases = (lock.held, app, client), (job.held, app, client), (outer.held, client, app)
+        for held, own, other in cases:
+            assert own.txn([held])
+            with pytest.raises(ValueError, match="belongs to the namespace"):
+                other.txn([value("a") >= ""], otherwise=[Txn([held])])
+            with pytest.raises(ValueError, match="belongs to the namespace"):
+                other.transact(lambda txn: txn.put("a", ""), when=[held])

@@ -27,6 +27,15 @@ def _code_of(handler: object) -> object:
     return getattr(handler, "__code__", None) or getattr(type(handler).__call__, "__code__", None)
 
 
+def acquire(lock: "threading.RLock") -> None:
+    """Acquire a lock, such that no handler runs until a ``try`` that follows this call has begun.
+
+    Python 3.14 can run a handler between ``__enter__`` and the block of a ``with``, and all versions do so
+    after a direct call of ``acquire``. None does after unpacking an iterator, or after a Python function.
+    """
+    (_,) = map(lock.acquire, (True,))
+
+
 def discard_task(task: "asyncio.Task[None] | None") -> None:
     """Cancel a task, and let the loop's thread free it once the caller has dropped its reference.
 

@@ -75,7 +75,7 @@ class Place:
     def held(self) -> Comparison:
         """A condition for transactions: the place is still the client's."""
         self.check_process()
-        return create_revision(self.key) == (-1 if self._is_deposed else self.token)
+        return self._client._held(create_revision(self.key) == (-1 if self._is_deposed else self.token))
 
     @property
     def lost(self) -> bool:

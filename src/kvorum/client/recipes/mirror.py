@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar, final
 
 from kvorum.client import forks, limits, uwsgi
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError
+from kvorum.client.interruptions.signals import acquire, discard_task
 from kvorum.client.keys import KeyRange, Text, encode, prefix
 from kvorum.client.portal import Portal, has_green_threads
 from kvorum.client.recipes.misuse import log_once
@@ -157,8 +158,11 @@ class Mirror(Generic[T]):
         if self.closed:
             text = "%s is read after its `with` block, where it no longer follows the store"
             log_once(self._client, text, self.subject)
-        with self._changing:
+        acquire(lock := self._changing)
+        try:
             return look(self._entries)
+        finally:
+            lock.release()
 
     async def start(self, client: "AsyncClient") -> None:
         """Read the keys, and follow them from now on."""
@@ -313,9 +317,8 @@ class Mirror(Generic[T]):
         self._started = True
 
     def _stop_task(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
-            self._task = None  # its exception refers to this object, which would make a reference cycle
+        discard_task(self._task)
+        self._task = None
 
     async def _follow(self) -> None:
         """Apply all changes. Read the keys again whenever the watch has failed."""

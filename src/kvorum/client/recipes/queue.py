@@ -286,7 +286,7 @@ class AsyncJob:
         """A condition for transactions: no other worker has got the item."""
         if self._lease._inherited:
             raise forks.parents("the job")
-        return lease_of(self._items.claim(self.item.key)) == self._lease.id
+        return self._client._held(lease_of(self._items.claim(self.item.key)) == self._lease.id)
 
     @property
     def lost(self) -> bool:

@@ -67,7 +67,7 @@ class Lock(Blocking[AsyncLock]):
 
         Args:
             wait_seconds: How long to wait for other owners. 0 only tries. None means the limit that ``lock``
-                was given, which by default is none.
+                was given, or else no limit.
 
         Returns:
             Whether the client has the lock.
