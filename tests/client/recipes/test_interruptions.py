@@ -9,6 +9,7 @@ import sys
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from itertools import count
+from unittest.mock import patch
 
 import pytest
 
@@ -153,6 +154,24 @@ def test_a_leader_resigns_and_can_run_again_at_once(client):
     for place in interruptions(lambda: election.run_as_leader(lambda leadership: leadership.wait(0.001))):
         assert election.run_as_leader(bool)
         wait_until(lambda: holds_nothing(client._inner, client), f"the resignation after {place}")
+
+
+def test_a_leader_raises_a_wrapped_exception_of_a_handler_that_is_gone(client):
+    def query(_):
+        try:
+            signal.raise_signal(signal.SIGUSR1)
+        except TimeLimitError as error:
+            signal.signal(signal.SIGUSR1, signal.SIG_IGN)
+            raise ExceptionGroup("the query has failed", [error]) from None
+
+    with pytest.raises(ExceptionGroup):
+        BLOCKS["election"](client).run_as_leader(query)
+
+
+def test_a_program_can_still_patch_the_end_of_a_block(client):
+    with patch.object(Client, "__exit__", autospec=True) as leave, client:
+        pass
+    leave.assert_called_once_with(client, None, None, None)
 
 
 @pytest.mark.parametrize("is_loop", [False, True])

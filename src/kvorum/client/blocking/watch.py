@@ -38,7 +38,8 @@ class Watch(Blocking[AsyncWatch]):
         CompactedError: Events that the watch may need were compacted, for example while it had no member.
         FutureRevisionError: The cluster was restored from a backup: it has an older revision or another ID,
             lacks the last event, or has a write that the watch has passed without seeing it. Only a restore
-            that bumps the revision is certain to end the watch.
+            that bumps the revision is certain to end the watch, because that last check sees no deletions,
+            and no ranges of more than 10,000 keys.
         EtcdError: The user may not read the keys, or the member refuses the watch for another reason.
     """
 

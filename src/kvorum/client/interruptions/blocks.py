@@ -17,7 +17,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial, wraps
 from opcode import opname
-from types import FrameType, MethodType
+from types import FrameType, FunctionType, MethodType
 from typing import Any, Final, TypeVar, final
 
 C = TypeVar("C")
@@ -51,7 +51,7 @@ class _Block:
             await self.context.__aexit__(*error)
 
     def guard_in_loop(self) -> None:
-        """Let the running loop leave the context if the statement does not, before any later call begins."""
+        """If the statement does not leave the context, let the running loop begin to, before later calls."""
         self.guard(partial(asyncio.get_running_loop().call_soon_threadsafe, self._leave))
 
     def guard(self, cleanup: Callable[[], object]) -> None:
@@ -82,11 +82,22 @@ def _clean_up(cleanup: Callable[[], object], process: int, _: object) -> None:
 
 @final
 class _ExitMethod:
-    """A method that ``bind`` replaces when a ``with`` statement looks it up."""
+    """A method that ``bind`` replaces when a ``with`` statement looks it up.
+
+    To code that reads the dictionary of the class, such as ``mock.patch``, it passes for the plain function.
+    """
+
+    __class__: Any = FunctionType
 
     def __init__(self, method: Callable[..., Any], bind: Callable[[Any, FrameType], "partial[Any]"]) -> None:
         self._method: Final = method
         self._bind: Final = bind
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._method, name)
+
+    def __call__(self, *arguments: object) -> Any:
+        return self._method(*arguments)
 
     def __get__(self, context: object, _: object = None) -> Callable[..., Any]:
         if context is None:

@@ -4,21 +4,32 @@ import asyncio
 import signal
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from traceback import walk_tb
 from typing import Final, final
 
 
-def is_from_handler(error: BaseException) -> bool:
-    """Return whether one of the installed signal handlers has raised an exception.
+def installed_handlers() -> set[object]:
+    """Return the code of the present signal handlers."""
+    return {_code_of(signal.getsignal(number)) for number in signal.valid_signals()}
 
-    Such an exception is meant for the whole task. A function that sets a time limit of its own has usually
-    removed that handler again when its caller asks.
+
+def is_from_handler(error: BaseException, earlier: Iterable[object] = ()) -> bool:
+    """Return whether a signal handler has raised an exception, or one that it wraps.
+
+    Such an exception is meant for the whole task. Only present handlers count, and those in ``earlier``,
+    because a function that sets a time limit of its own has usually removed that handler again.
     """
-    handlers = {_code_of(signal.getsignal(number)) for number in signal.valid_signals()}
-    return any(frame.f_code in handlers for frame, _ in walk_tb(error.__traceback__))
+    handlers, errors = installed_handlers().union(earlier), [error]
+    for each in errors:
+        if any(frame.f_code in handlers for frame, _ in walk_tb(each.__traceback__)):
+            return True
+        parts = each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+        wrapped = (each.__cause__, each.__context__, *parts)
+        errors += [one for one in wrapped if one is not None and one not in errors]
+    return False
 
 
 def _code_of(handler: object) -> object:

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, final
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, NoSpaceError
 from kvorum.client.interruptions.blocks import guarded
-from kvorum.client.interruptions.signals import Latch, discard_task, is_from_handler
+from kvorum.client.interruptions.signals import Latch, discard_task, installed_handlers, is_from_handler
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
 from kvorum.client.portal import Blocking, Portal
@@ -95,6 +95,8 @@ class Run:
         self._failures = 0
         self._began = 0.0
         self._is_ending = False
+        self.handlers: set[object] = set()
+        """The signal handlers at the beginning, since one may remove itself before it raises an exception."""
         self.leadership: Leadership | None = None
         self.cancel: Callable[[], object] = lambda: None
         """Cancels the function, if that is possible."""
@@ -144,6 +146,7 @@ class Run:
         await self._election._leave(limits.WAIT_OVERRUN_SECONDS)
 
     async def __aenter__(self) -> "Run":
+        self.handlers = installed_handlers()
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -228,7 +231,7 @@ async def run_task(election: "AsyncElection", function: Callable[[], Awaitable[T
             except _WrongKindError:
                 raise
             except (Exception, asyncio.CancelledError) as error:
-                if is_from_handler(error):
+                if is_from_handler(error, run.handlers):
                     raise
                 if not (task.task.cancelled() and task.is_told):
                     run.failed(error)
@@ -395,7 +398,7 @@ class BlockingLeading:
                 except _WrongKindError:
                     raise
                 except Exception as error:
-                    if is_from_handler(error):
+                    if is_from_handler(error, run.handlers):
                         raise
                     run.failed(error)
                 self._portal.finish(run.resign())

@@ -31,8 +31,9 @@ class Lock(Blocking[AsyncLock]):
     - ``release`` and the end of the block raise ``LeaseNotFoundError`` if the lock may have been lost. If the
       block ends with an exception, that exception is raised instead.
 
-    A ``with`` statement releases the lock wherever it is interrupted. ``ExitStack`` and ``contextmanager``
-    cannot promise that, because a signal can interrupt their own code.
+    A ``with`` statement releases the lock wherever it is interrupted. ``ExitStack``, ``contextmanager`` and
+    other wrappers cannot promise that, because a signal can interrupt their own code. With asyncio or gevent,
+    a signal handler can also interrupt the client's event loop, so cancel the task or use ``gevent.Timeout``.
 
     The lock also excludes ``etcdctl lock``, the Lock service, and ``concurrency.Mutex`` of etcd's Go client.
     """
