@@ -14,7 +14,7 @@ Intentional differences from etcd's library:
 - A member's vote for itself, and its own copy of an entry, count only once they are on disk. In etcd 3.5, a
   leader with enough followers also waits for its own disk, but a single voter counts its copy at once.
 - A committed entry is returned to be applied even if this member's disk lacks it, unless it is a membership
-  change. With ``AsyncStorageWrites``, etcd's library waits for the disk.
+  change, which a leader commits only after its sync. With ``AsyncStorageWrites``, etcd waits for the disk.
 - Of several acknowledgements that wait for the same write, only one is sent.
 - A single voter also answers ReadIndex only after the first commit of its term, because the commit index
   found at a restart may be lower than what was acknowledged.
@@ -739,6 +739,8 @@ class Raft:
             return False
         matched = {member: pr.match for member, pr in self.progress.items()}
         index = quorum.joint_committed_index(self.config.voters, self.config.voters_outgoing, matched)
+        if self.log.stable < self.pending_conf_index <= index:
+            index = self.pending_conf_index - 1  # until it can apply this change, it would drop the next
         if index <= self.log.committed or self.log.term(index) != self.term:
             return False
         self.log.commit_to(index)
