@@ -278,7 +278,7 @@ class Gate:
     def when_applied(self, index: int, work: Callable[[], None], request_bytes: int = 0) -> None:
         """Call ``work``, which keeps a request, once the log is applied up to ``index``.
 
-        It is called earlier after a timeout, or if too many calls wait.
+        It is called earlier if the cluster has no such entry, after a timeout, or if too many calls wait.
         """
         self._auth.when_applied(index, work, request_bytes)
 

@@ -35,7 +35,7 @@ from kvorum.server.options import NodeOptions
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Proposals
 from kvorum.server.proposer import Proposer, Quota
-from kvorum.server.reads.linearizable import LinearizableReads
+from kvorum.server.reads.linearizable import LinearizableReads, Read
 from kvorum.server.reads.reader import Reader
 from kvorum.server.reads.spool import Spool
 from kvorum.server.ready import BatchWriter, DurableLog, MessageSender, ReadyLoop, StateMachine
@@ -115,7 +115,9 @@ class _Parts:
         self.snapshots: Final = self._snapshots(config, opened.snapshot_index)
         self.stalls: Final = self._stalls()
         self.lessor: Final = self._lessor()
-        self.auth: Final = Auth(self.position, cluster, store, self.lessor, timers, log, options)
+        self.auth: Final = Auth(
+            self.position, cluster, store, self.lessor, timers, log, options, self._when_up_to_date
+        )
         self.header: Final = Header(cluster.id, opened.member_id)
         self.watch_hub: Final = self._watch_hub()
         self.key_observers: Final = KeyObservers(log)
@@ -279,6 +281,10 @@ class _Parts:
             root=self.auth.root,
             schedule_round=self.ready.schedule_round,
         )
+
+    def _when_up_to_date(self, read: Read) -> None:
+        """Pass on a read of ``auth``, which is created before the reader."""
+        self.reader.linearizable.wait(read)
 
     def _reader(self) -> Reader:
         reads = LinearizableReads(

@@ -25,7 +25,7 @@ from tests.state.auth.users import AuthClient, Users, http_ask, http_call
 from tests.support.client import Client, op_put, refused_with
 from tests.support.counting.turns import watched_turns
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
-from tests.support.waiting import wait_until
+from tests.support.waiting import NEVER_SECONDS, wait_until
 from tests.system.e2e.turns import Party
 
 pytestmark = pytest.mark.long
@@ -261,6 +261,21 @@ def test_a_stream_that_waited_checks_the_permission_again(
     users.close()
 
 
+def test_the_gateway_refuses_a_token_from_before_a_restore_without_waiting(v3: Inside, monkeypatch) -> None:
+    monkeypatch.setattr("kvorum.server.auth.TOKEN_WAIT_SECONDS", NEVER_SECONDS)
+    headers = {"Authorization": f"{'x' * 16}.{1 << 40}"}
+    status, body = http_call("POST", f"http://{v3.endpoint}/v3/cluster/member/list", b"{}", headers)
+    assert (status, json.loads(body)["message"]) == (401, errors.ERR_INVALID_AUTH_TOKEN.message)
+
+
+@pytest.fixture
+def failing_reads(v3: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Fill the queue of reads, so that the member cannot confirm that it is up to date."""
+    monkeypatch.setattr(v3.node.memory.reads, "limit", 0)
+    monkeypatch.setattr(v3.node.memory.reads, "used", 1 << 20)
+
+
+@pytest.mark.usefixtures("failing_reads")
 def test_long_requests_with_invented_tokens_have_a_bound(v3: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_UNFINISHED_BYTES", 2_500_000)
     metadata = (("token", f"{'x' * 16}.{1 << 40}"),)
@@ -292,6 +307,7 @@ def test_a_client_without_a_user_writes_no_log_entry(v3: Inside) -> None:
         assert v3.node.position.applied_index == index
 
 
+@pytest.mark.usefixtures("failing_reads")
 def test_calls_with_invented_tokens_keep_no_others_out(v3: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
     """A call waits if its token comes from a log entry that the member has not applied yet."""
     monkeypatch.setattr(limits, "MAX_UNFINISHED_BYTES", 4 * limits.WAITING_CALL_BYTES)

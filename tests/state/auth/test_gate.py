@@ -26,6 +26,7 @@ from kvorum.proto import v3election_pb2 as election
 from kvorum.proto import v3lock_pb2 as lock
 from tests.state.auth.users import Users, http_ask
 from tests.support.inside import Inside, running_inside
+from tests.support.waiting import NEVER_SECONDS
 
 LEASE: Final = 77
 
@@ -164,8 +165,10 @@ def test_calls_without_a_user_are_rejected(users: Users, path: str) -> None:
 
 
 @pytest.mark.parametrize("path", served())
-def test_calls_with_an_invalid_token_are_rejected(users: Users, path: str) -> None:
-    told = outcome(users.with_metadata("token", "abcdefghijklmnop.1"), path)
+@pytest.mark.parametrize("index", [1, 1 << 40], ids=["applied", "future"])
+def test_calls_with_an_invalid_token_are_rejected(users: Users, path: str, index: int, monkeypatch) -> None:
+    monkeypatch.setattr("kvorum.server.auth.TOKEN_WAIT_SECONDS", NEVER_SECONDS)
+    told = outcome(users.with_metadata("token", f"abcdefghijklmnop.{index}"), path)
     text = errors.ERR_INVALID_AUTH_TOKEN.message
     if path == "/etcdserverpb.Watch/Watch":
         assert told == ("OK", f"rpc error: code = Unauthenticated desc = {text}")
