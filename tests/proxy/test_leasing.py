@@ -55,6 +55,21 @@ def test_a_key_is_read_while_the_members_are_away(start_member: StartMember, tmp
         assert direct.get(b"owners/k") == b"", "the proxy still owns the key"
 
 
+def test_a_key_on_a_lease_is_not_kept_although_etcd_omits_the_lease(etcd: Member, tmp_path: Path) -> None:
+    with (
+        Client(etcd.endpoint) as direct,
+        grpc_proxy(kvorum(), tmp_path, etcd.endpoint, PREFIX) as address,
+        Client(address) as client,
+    ):
+        client.put(b"k", b"old")
+        owned(client, direct, b"k")
+        lease = client.grant(100).ID
+        client.put(b"k", b"new", lease=lease)
+        assert client.range(b"k", keys_only=True).count == 1
+        direct.revoke(lease)
+        assert client.range(b"k", keys_only=True).count == 0
+
+
 def owned(client: Client, direct: Client, key: bytes, prefix: bytes = b"owners/") -> None:
     """Read a key through a proxy until it owns the key."""
     end = time.monotonic() + 20

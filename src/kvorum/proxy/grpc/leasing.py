@@ -142,8 +142,11 @@ class LeasedKeys:
             self._owned.move_to_end(request.key)
             return kept
         changes = owned.changes
-        answer = await send(message)
-        if not owned.writes and owned.changes == changes:
+        if request.keys_only:
+            answer, may_keep = await self._read_keys_only(request, metadata)
+        else:
+            answer, may_keep = await send(message), True
+        if may_keep and not owned.writes and owned.changes == changes:
             _keep(owned, answer, keys_only=request.keys_only)
         return answer
 
@@ -280,6 +283,14 @@ class LeasedKeys:
 
     # --- owned keys ---------------------------------------------------------------------------------------
 
+    async def _read_keys_only(self, request: rpc_pb2.RangeRequest, metadata: Metadata) -> tuple[bytes, bool]:
+        """Return the response, and whether the key has no lease. etcd 3.7 omits it from such a response."""
+        read = rpc_pb2.RequestOp(request_range=request)
+        txn = rpc_pb2.TxnRequest(compare=[_on_no_lease(request.key)], success=[read], failure=[read])
+        answer = await self._upstream.unary(_TXN, txn.SerializeToString(), metadata, repeatable=True)
+        done = rpc_pb2.TxnResponse.FromString(answer)
+        return _range_response(done), done.succeeded
+
     async def _acquire(self, request: rpc_pb2.RangeRequest, session: ProxyLease, send: SendRequest) -> bytes:
         """Read a key, and try to become its owner."""
         key, message = request.key, request.SerializeToString()
@@ -289,16 +300,13 @@ class LeasedKeys:
         if is_paused or not session.is_good or len(key) > _LONGEST_KEY:
             return await send(message)
         leasing_key = self._leasing_key(key)
-        on_no_lease = rpc_pb2.Compare(
-            key=key, target=rpc_pb2.Compare.LEASE, result=rpc_pb2.Compare.EQUAL, lease=0
-        )
         read = rpc_pb2.RequestOp(request_range=request)
         take = rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=leasing_key, lease=session.lease))
         txn = rpc_pb2.TxnRequest(
             compare=[
                 _created(leasing_key, b"", rpc_pb2.Compare.EQUAL, 0),
                 _created(key, b"", rpc_pb2.Compare.GREATER, 0),
-                on_no_lease,
+                _on_no_lease(key),
             ],
             success=[read, take],
             failure=[read],
@@ -307,9 +315,7 @@ class LeasedKeys:
             done = await self._call(txn, ())
         except EtcdError:  # for example, the members' quota is exceeded
             return await send(message)
-        answer = done.responses[0].response_range
-        answer.header.CopyFrom(done.header)
-        data = answer.SerializeToString()
+        data = _range_response(done)
         if not done.succeeded:  # another proxy owns the key, it does not exist, or it is on a lease
             self._pause(key)
         elif (
@@ -431,6 +437,17 @@ def _keep(owned: _OwnedKey, answer: bytes, *, keys_only: bool) -> None:
     pairs = rpc_pb2.RangeResponse.FromString(answer).kvs
     if pairs and not pairs[0].lease:
         owned.answers[keys_only] = answer
+
+
+def _range_response(done: rpc_pb2.TxnResponse) -> bytes:
+    """Return the response to the read with which a transaction begins."""
+    answer = done.responses[0].response_range
+    answer.header.CopyFrom(done.header)
+    return answer.SerializeToString()
+
+
+def _on_no_lease(key: bytes) -> rpc_pb2.Compare:
+    return rpc_pb2.Compare(key=key, target=rpc_pb2.Compare.LEASE, result=rpc_pb2.Compare.EQUAL, lease=0)
 
 
 def _created(
