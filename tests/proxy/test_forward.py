@@ -1,6 +1,7 @@
 """The v2 proxy's forwarder in the test's process, with simulated members."""
 
 import asyncio
+import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -14,6 +15,8 @@ from kvorum.net.listener import Listener
 from kvorum.proxy.director import Director
 from kvorum.proxy.forward import Forwarder
 from kvorum.proxy.metrics import HttpProxyMetrics
+from kvorum.server.position import WRONG_DATA
+from kvorum.server.v2.store import LACKS_WRITES
 from kvorum.telemetry.logging import Logger
 from tests.cluster.peer.test_hostile import chunk, peer_that, saying
 
@@ -57,6 +60,46 @@ def test_a_write_without_an_answer_is_not_sent_to_the_next_member(method: str, c
             assert answer.status == 502
             assert f"unable to get response from {copies} endpoint(s)" in answer.body.decode()
             assert len(lines) + len(more) == copies
+
+    asyncio.run(talk())
+
+
+def internal_error(cause: str) -> bytes:
+    body = json.dumps({"errorCode": 300, "message": "Raft Internal Error", "cause": cause}).encode()
+    return b"HTTP/1.1 500 Error\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
+
+
+@pytest.mark.parametrize("method", ["GET", "PUT"])
+@pytest.mark.parametrize("cause", [WRONG_DATA, LACKS_WRITES, "etcdserver: request timed out"])
+def test_requests_leave_a_member_that_cannot_serve(method: str, cause: str) -> None:
+    """Only an outvoted member has certainly not executed the write."""
+
+    async def talk() -> None:
+        fine = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+        async with (
+            peer_that(saying(internal_error(cause))) as (one, lines),
+            peer_that(saying(fine)) as (two, _),
+            proxy(one, two) as (url, client),
+        ):
+            statuses = [(await client.request(method, url, "/v2/keys/a")).status for _ in range(2)]
+            assert statuses == [200 if method == "GET" or cause == WRONG_DATA else 500, 200]
+            assert len(lines) == 1
+
+    asyncio.run(talk())
+
+
+@pytest.mark.parametrize(
+    ("second", "status"), [(internal_error(WRONG_DATA), 500), (b"", 502)], ids=["all", "one"]
+)
+def test_a_refusal_is_passed_on_unless_another_member_may_have_written(second: bytes, status: int) -> None:
+    async def talk() -> None:
+        async with (
+            peer_that(saying(internal_error(WRONG_DATA))) as (one, _),
+            peer_that(saying(second)) as (two, _),
+            proxy(one, two) as (url, client),
+        ):
+            answer = await client.request("PUT", url, "/v2/keys/a")
+            assert (answer.status, WRONG_DATA in answer.body.decode()) == (status, status == 500)
 
     asyncio.run(talk())
 

@@ -16,7 +16,7 @@ from kvorum.client.keys import Keys, key_range
 from kvorum.client.mistakes import warn, warn_of_all_keys, warn_of_single_key
 from kvorum.client.operations import one_of
 from kvorum.client.transport.deadlines import retry_seconds
-from kvorum.client.transport.ends import is_from_learner
+from kvorum.client.transport.member_errors import is_lasting
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import auth_pb2
 from kvorum.proto import rpc_pb2 as pb
@@ -261,8 +261,9 @@ class AsyncMaintenance(_Service):
             except AuthenticationError:  # a member of etcd may not have applied the login yet
                 if not logs_in or message is not None or retries == limits.RETRIES:
                     raise
-            except UnavailableError as error:  # a learner of etcd 3.4 makes no backups
-                if endpoint or not is_from_learner(error.message) or retries == limits.RETRIES:
+            except UnavailableError as error:  # from an outvoted member, or a learner of etcd 3.4
+                may_move = not endpoint and message is None and is_lasting(error.message)
+                if not may_move or retries == limits.RETRIES:
                     raise
                 self._session.channel.avoid(call.connection)
             finally:

@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Final, final
 
 from kvorum import errors as known
+from kvorum.client.transport.member_errors import MEMBER_ERRORS, is_lasting
 from kvorum.errors import DEADLINE_EXCEEDED, PERMISSION_DENIED, UNAUTHENTICATED, UNAVAILABLE, EtcdError
 
 __all__ = [
@@ -89,21 +90,10 @@ class RequestTooLargeError(EtcdError):
     """The request is larger than ``--max-request-bytes``."""
 
 
-_TEMPORARY: Final[dict[str, type[EtcdError]]] = {
-    known.ERR_REQUEST_TOO_MANY_REQUESTS.message: UnavailableError,
-    # etcd's gRPC proxy passes these on with the code UNKNOWN.
-    known.ERR_NO_LEADER.message: UnavailableError,
-    known.ERR_LEADER_CHANGED.message: UnavailableError,
-    known.ERR_STOPPED.message: UnavailableError,
-    known.ERR_TIMEOUT.message: UnavailableError,
-    known.ERR_TIMEOUT_DUE_TO_LEADER_FAIL.message: UnavailableError,
-    known.ERR_TIMEOUT_DUE_TO_CONNECTION_LOST.message: UnavailableError,
-    "raft: stopped": UnavailableError,  # the member was removed from its cluster
-    "context deadline exceeded": DeadlineExceededError,  # the member's own timeout, as without a leader
-}
-"""Errors that another member or a later attempt may not give. Their codes differ between releases of etcd."""
+_TEMPORARY: Final = frozenset(message for message in MEMBER_ERRORS if not is_lasting(message))
 _BY_MESSAGE: Final[dict[str, type[EtcdError]]] = {
-    **_TEMPORARY,
+    **dict.fromkeys(_TEMPORARY, UnavailableError),
+    "context deadline exceeded": DeadlineExceededError,
     known.ERR_COMPACTED.message: CompactedError,
     known.ERR_FUTURE_REV.message: FutureRevisionError,
     known.ERR_KEY_NOT_FOUND.message: KeyNotFoundError,

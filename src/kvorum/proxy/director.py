@@ -52,6 +52,10 @@ class Director:
         """Return the endpoints that may be used now, in the order in which to try them."""
         return [endpoint for endpoint in self._endpoints if endpoint.available_at <= now]
 
+    def try_last(self, endpoint: Endpoint) -> None:
+        """Prefer the other endpoints. This one stays in use, so that clients get its error if all refuse."""
+        self._endpoints.sort(key=lambda other: other is endpoint)
+
     def failed(self, endpoint: Endpoint, now: float) -> bool:
         """Exclude an endpoint for a while. Return False if it was excluded already."""
         if endpoint.available_at > now:

@@ -1,6 +1,6 @@
 """Forwards one request through the v2 proxy to a member, or to the next member if that fails.
 
-A write is retried at the next member only if the previous one certainly did not receive it. Otherwise the
+A write is retried at the next member only if the previous one certainly did not execute it. Otherwise the
 write could be executed twice, so the client gets an error. (etcd's proxy retries it.)
 
 If a member fails during a wait (``?wait=true``), the proxy repeats the wait at another member. It continues
@@ -12,9 +12,11 @@ always does with etcd's proxy. Source of other behaviour: etcd ``server/proxy/ht
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
 from typing import Final, final
 from urllib.parse import urlencode
 
+from kvorum.client.transport.member_errors import MemberState, state_of, was_not_executed
 from kvorum.net.http1.client import SAFE_METHODS, HttpClient, Response, renewal
 from kvorum.net.http1.client_connection import NotSentError
 from kvorum.net.http1.router import path_of_absolute
@@ -33,6 +35,8 @@ _HOP_BY_HOP: Final = frozenset(
 _OURS: Final = _HOP_BY_HOP | {"host", "content-length", "expect"}
 _THEIRS: Final = _HOP_BY_HOP | {"content-length", "date"}
 _TRUE: Final = frozenset(("1", "t", "T", "true", "TRUE", "True"))
+_MOST_UNAVAILABLE: Final = 2
+"""How many members may time out for one read. Without a quorum, each of them would take seconds to do so."""
 
 
 class _FailedError(Exception):
@@ -85,22 +89,22 @@ class Forwarder:
             body = json.dumps({"message": f"httpproxy: {failure}"}, separators=(",", ":")).encode()
             return HttpResponse(failure.status, body, (APPLICATION_JSON,))
         metrics.handled(request.method, answer.status, self._clock() - started)
-        headers = [(name, value) for name, value in _shown(answer) if name.lower() not in _THEIRS]
+        if isinstance(answer, HttpResponse):
+            return answer
+        headers = _shown(answer)
         if request.method == "HEAD":
             answer.close()
             return HttpResponse(answer.status, b"", headers)
-        size = answer.header("content-length")
-        if size.isdecimal() and len(size) < 20 and int(size) <= PROXY_WHOLE_BODY_BYTES:
-            async with answer:
-                return HttpResponse(answer.status, await self._whole(answer, int(size)), headers)
+        if (size := _small_size(answer)) is not None:
+            return HttpResponse(answer.status, await self._whole(answer, size), headers)
         if answer.status == 200 and request.method == "GET" and _is_wait(request):
             return HttpResponse(200, self._events(request, answer), headers)
         return HttpResponse(answer.status, self._pieces(answer), headers)
 
     # --- within -------------------------------------------------------------------------------------------
 
-    async def _ask(self, request: HttpRequest, target: str) -> Response:
-        """Return the first member's response.
+    async def _ask(self, request: HttpRequest, target: str) -> Response | HttpResponse:
+        """Return the response of the first member that can serve. A server error is returned with its body.
 
         Raises:
             _FailedError: No member answered, or a member may have executed a write without answering.
@@ -110,11 +114,12 @@ class Forwarder:
             raise _FailedError(503, "zero endpoints currently available", "zero_endpoints")
         headers = _passed_on(request)
         is_long = len(request.body) > GATEWAY_PIECE_BYTES
-        asked = 0
+        asked = unavailable = 0
+        refusal = None
         for endpoint in endpoints:
             asked += 1
             try:
-                return await self._client.open(
+                answer = await self._client.open(
                     request.method,
                     endpoint.url,
                     target,
@@ -124,12 +129,27 @@ class Forwarder:
                     stall_seconds=self._write_seconds,
                     answer_seconds=self._read_seconds,
                 )
+                if answer.status < 500 or request.method == "HEAD" or (size := _small_size(answer)) is None:
+                    return answer
+                body = await self._whole(answer, size)
             except (OSError, TimeoutError) as error:
                 self._metrics.dropped[request.method, "failed_sending_request"] += 1
                 self._log.info("failed to direct request", url=str(endpoint.url) + request.path, error=error)
                 self._exclude(endpoint)
                 if request.method not in SAFE_METHODS and not isinstance(error, NotSentError):
+                    refusal = None  # an earlier member's refusal would claim that nothing was written
                     break
+                continue
+            refusal, cause = HttpResponse(answer.status, body, _shown(answer)), _cause(body)
+            if (state := state_of(cause)) is None:
+                break
+            self._director.try_last(endpoint)
+            unavailable += state is MemberState.UNAVAILABLE
+            may_repeat = request.method in SAFE_METHODS or was_not_executed(request.path, cause)
+            if not may_repeat or unavailable == _MOST_UNAVAILABLE:
+                break
+        if refusal is not None:
+            return refusal
         message = f"unable to get response from {asked} endpoint(s)"
         raise _FailedError(502, message, "failed_getting_response")
 
@@ -138,7 +158,7 @@ class Forwarder:
             self._log.info("marked endpoint unavailable", endpoint=str(endpoint.url))
 
     async def _whole(self, answer: Response, size: int) -> bytes:
-        async with asyncio.timeout(self._read_seconds) as deadline:
+        async with answer, asyncio.timeout(self._read_seconds) as deadline:
             return await answer.read_all(size, renewal(deadline, self._read_seconds))
 
     async def _read(self, answer: Response) -> bytes:
@@ -179,14 +199,12 @@ class Forwarder:
     async def _retry(self, request: HttpRequest, target: str) -> Response:
         """Repeat the request until a member answers or the client disconnects."""
         while True:
-            try:
+            with suppress(_FailedError):
                 answer = await self._ask(request, target)
-            except _FailedError:
-                pass
-            else:
-                if answer.status < 500:  # otherwise the member has just started, or has no leader
-                    return answer
-                answer.close()
+                if isinstance(answer, Response):
+                    if answer.status < 500:  # otherwise the member has just started, or has no leader
+                        return answer
+                    answer.close()
             await asyncio.sleep(PROXY_RETRY_SECONDS)
 
 
@@ -225,12 +243,27 @@ def _passed_on(request: HttpRequest) -> list[tuple[str, str]]:
 
 
 def _shown(answer: Response) -> list[tuple[str, str]]:
-    """Return the member's headers with Go's capitalization, without CORS headers (the proxy sets its own)."""
+    """Return the member's headers with Go's capitalization, without those that the proxy sets itself."""
     return [
         ("-".join(part.capitalize() for part in name.split("-")), value)
         for name, value in answer.head.headers
-        if not name.startswith("access-control-")
+        if not name.startswith("access-control-") and name.lower() not in _THEIRS
     ]
+
+
+def _small_size(answer: Response) -> int | None:
+    """Return the size of a body that may be read into memory, or None."""
+    size = answer.header("content-length")
+    return int(size) if size.isdecimal() and len(size) < 20 and int(size) <= PROXY_WHOLE_BODY_BYTES else None
+
+
+def _cause(body: bytes) -> str:
+    """Return the text of a member's error. Errors about keys have it in ``cause``."""
+    try:
+        error = json.loads(body)
+        return str(error.get("cause") or error.get("message"))
+    except (ValueError, AttributeError, RecursionError):
+        return ""
 
 
 def _is_wait(request: HttpRequest) -> bool:

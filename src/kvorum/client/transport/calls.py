@@ -3,7 +3,7 @@
 import asyncio
 import sys
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
@@ -56,6 +56,7 @@ class ClientStream(ClientCall):
         "_messages",
         "_reader",
         "_writer",
+        "on_error",
         "responses",
     )
 
@@ -65,6 +66,8 @@ class ClientStream(ClientCall):
         self._connection: Final = connection
         self._messages: Final[deque[bytes]] = deque()
         self._end: End | None = None
+        self.on_error: Callable[[MemberConnection, End], End] | None = None
+        """Is called with the error that ends the stream, and returns the error for the reader."""
         self.responses = 0
         """The number of messages that have arrived."""
         self._counted_bytes = 0
@@ -152,6 +155,8 @@ class ClientStream(ClientCall):
 
     def ended(self, end: End) -> None:
         """Let the reader see the end, after the messages."""
+        if self.on_error is not None and end.code != OK:
+            end = self.on_error(self._connection, end)
         self._end = end
         self._wake()
         self.sent()

@@ -7,6 +7,9 @@ handled it, or when it only reads. ``slow_read.py`` handles reads at a member th
 A member that has failed must pass a health check (``health.py``) before it gets calls again, unless there is
 no better one. After a timeout all members must, because the fault may be at the leader or in the network.
 
+A lasting error of one member (``member_errors.py``) keeps its code once all endpoints have refused. Until
+then, its code is UNAVAILABLE, so that watches, renewals and recipes continue as they do in an outage.
+
 A pool for many users keeps to one member instead (``one_member``), so that no read is older than the one
 before. It changes the member only when that one fails.
 """
@@ -27,12 +30,14 @@ from kvorum.client.hints import hints
 from kvorum.client.transport.calls import ClientStream, SingleCall
 from kvorum.client.transport.connection import ConnectionOptions, MemberConnection, TlsRequiredError
 from kvorum.client.transport.deadlines import Deadlines, retry_seconds
-from kvorum.client.transport.ends import is_from_learner, is_unavailable
-from kvorum.client.transport.health import health_check
+from kvorum.client.transport.ends import is_unavailable
+from kvorum.client.transport.health import REQUIRE_LEADER, health_check
+from kvorum.client.transport.member_errors import MemberState, is_lasting, state_of, was_not_executed
 from kvorum.client.transport.slow_read import Sent, SlowRead, patience_seconds
 from kvorum.errors import (
     CANCELLED,
     DEADLINE_EXCEEDED,
+    ERR_NO_LEADER,
     INTERNAL,
     OK,
     UNAVAILABLE,
@@ -41,6 +46,7 @@ from kvorum.net.http2.client import End
 from kvorum.runtime import timeouts
 from kvorum.runtime.backoff import backoff
 
+_KV: Final = "/etcdserverpb.KV/"
 _TXN: Final = "/etcdserverpb.KV/Txn"
 """Transactions are never cancelled at the member, because etcd 3.5.0 to 3.5.4 panics at that if the
 transaction only reads (etcd issue 14110). A connection that ends has the same effect, so recipes read with
@@ -77,6 +83,9 @@ class _Endpoint:
         """Whether other members are preferred beyond that time, until this one passes a health check."""
         self.check_at = 0.0
         """The earliest time of the next such check."""
+        self.has_lasting_error = False
+        """Whether the member has reported such an error since it last passed a check."""
+        self.refuses_streams_until = 0.0
         self.problem = ""
         self.wrong_tls = False
         """Whether the settings for TLS have never fitted the member. Waiting does not help then."""
@@ -216,20 +225,19 @@ class MemberPool:
         Raises:
             EtcdError: The call was refused, or no member has answered in time.
         """
-        if timeout_seconds == inf:
-            timeout_seconds = None
+        timeout_seconds = None if timeout_seconds == inf else timeout_seconds
         deadline = None if timeout_seconds is None else self.loop.time() + timeout_seconds
         elsewhere = endpoint is None and len(self._endpoints) > 1
         may_ask_others = elsewhere and repeatable and path == _RANGE and not self._one_member
         retries, most_retries = 0, limits.RETRIES if deadline is None else inf
         connection: MemberConnection | None = None
+        refusers: set[Address] = set()
         while True:
             if self._checks and endpoint is None:
                 await self._wait_for_checks(deadline)
             while connection is None or not connection.usable or not (repeatable or connection.is_alive()):
-                connection = (self._pick() if endpoint is None else None) or await self._connect(
-                    endpoint, deadline
-                )
+                picked = self._pick() if endpoint is None else None
+                connection = picked or await self._connect(endpoint, deadline)
             call = SingleCall(self.loop.create_future(), self._max_message_bytes)
             call.can_cancel = path != _TXN
             call.is_stream = path in _WAITING
@@ -252,24 +260,33 @@ class MemberPool:
                     self._deadlines.remove(call, slot)
                 if may_ask_others:
                     self._patience.remove(call, patience_slot)
-            if end.code == OK:
-                if call.answer is None:
-                    raise EtcdError(INTERNAL, "the member ended the call without a message")
+            if end.code == OK and call.answer is not None:
                 return call.answer
-            _check_size(end, call, request)
+            _check_messages(end, call, request)
+            may_move = elsewhere and _may_move(path, metadata, end, repeatable)
+            may_move = may_move and self._add_refuser(refusers, connection.address)
             if end.message == _PROPOSAL_DROPPED:
                 end = End(UNAVAILABLE, end.message, unprocessed=True)
             else:
                 self._note_error(connection, end, inf if call.is_stream else sent_at, named=bool(endpoint))
                 connection = None
+            end = End(UNAVAILABLE, end.message) if may_move else end
             retries += 1
-            if retries > most_retries or not self._may_retry(end, repeatable, elsewhere):
+            if retries > most_retries or not (may_move or self._may_retry(end, repeatable)):
                 raise _error(end)
             await self._pause(retries, deadline, end)
 
+    def _add_refuser(self, refusers: set[Address], address: Address) -> bool:
+        """Note that an endpoint has refused a call. Return whether some endpoint has not done so yet."""
+        refusers.add(address)
+        return not refusers.issuperset(self.addresses)
+
     def _note_error(self, connection: MemberConnection, end: End, sent_at: float, *, named: bool) -> None:
         """Avoid a member that has failed. If the call has waited for that error, begin health checks."""
-        if not (self._cannot_serve(end) or end.code == DEADLINE_EXCEEDED or is_from_learner(end.message)):
+        if is_lasting(end.message):
+            self.avoid(connection, lasting=True)
+            return
+        if not (self._cannot_serve(end) or end.code == DEADLINE_EXCEEDED):
             return
         self.avoid(connection)
         now = self.loop.time()
@@ -284,17 +301,28 @@ class MemberPool:
 
     def _cannot_serve(self, end: End) -> bool:
         """Return whether the member has failed. A pool for many users passes overload on to them instead."""
-        if self._one_member or end is _EXCEEDED:
+        if end is _EXCEEDED or (
+            self._one_member
+            and (end.message == _EXCEEDED.message or state_of(end.message) is MemberState.OVERLOADED)
+        ):
             return end.code == UNAVAILABLE
         return is_temporary(end.code, end.message)
 
-    def _may_retry(self, end: End, repeatable: bool, elsewhere: bool) -> bool:
-        """Return whether a failed call may be sent again. ``elsewhere``: whether other members can get it."""
-        return (
-            end.unprocessed
-            or (repeatable and self._cannot_serve(end))
-            or (elsewhere and is_from_learner(end.message))
-        )
+    def _may_retry(self, end: End, repeatable: bool) -> bool:
+        """Return whether a failed call may be sent again, even to the same member."""
+        return end.unprocessed or (repeatable and self._cannot_serve(end))
+
+    def _stream_failed(self, connection: MemberConnection, end: End) -> End:
+        """Avoid a member with a lasting error. Return an error that resumes the stream if others are left."""
+        if not is_lasting(end.message):
+            return end
+        self.avoid(connection, lasting=True)
+        now = self.loop.time()
+        for endpoint in self._endpoints:
+            if endpoint.address == connection.address:
+                endpoint.refuses_streams_until = now + limits.AVOID_SECONDS
+        all_refuse = all(now < endpoint.refuses_streams_until for endpoint in self._endpoints)
+        return end if all_refuse else End(UNAVAILABLE, end.message)
 
     def _ask_others(self, call: SingleCall, connection: MemberConnection) -> None:
         """Let other members answer a read whose patience has ended."""
@@ -337,6 +365,8 @@ class MemberPool:
         """
         connection = await self.reach(endpoint, timeout_seconds)
         call = ClientStream(connection, self._max_message_bytes)
+        if endpoint is None:
+            call.on_error = self._stream_failed
         connection.start(call, path, metadata, None, last=False)
         return call
 
@@ -349,11 +379,12 @@ class MemberPool:
         deadline = None if timeout_seconds is None else self.loop.time() + timeout_seconds
         return (self._pick() if endpoint is None else None) or await self._connect(endpoint, deadline)
 
-    def avoid(self, connection: MemberConnection) -> None:
+    def avoid(self, connection: MemberConnection, *, lasting: bool = False) -> None:
         """Prefer other members for some seconds, and then until this one passes a health check."""
         for endpoint in self._endpoints:
             if endpoint.connection is connection:
                 endpoint.avoid_until = self.loop.time() + limits.AVOID_SECONDS
+                endpoint.has_lasting_error |= lasting
                 if not endpoint.suspect:
                     endpoint.suspect, endpoint.check_at = True, endpoint.avoid_until
 
@@ -402,7 +433,7 @@ class MemberPool:
         with suppress(TimeoutError):
             async with timeouts.after(limits.HEALTH_CHECK_SECONDS):
                 if await self._is_healthy(endpoint, reconnect):
-                    endpoint.suspect = False
+                    endpoint.suspect = endpoint.has_lasting_error = False
                     return
         now = self.loop.time()
         endpoint.avoid_until = now + limits.AVOID_SECONDS
@@ -420,7 +451,7 @@ class MemberPool:
                 await asyncio.wait([endpoint.connecting])
         if (connection := endpoint.usable()) is None:
             return False
-        with health_check(connection, self._credentials()) as status:
+        with health_check(connection, self._credentials(), with_read=endpoint.has_lasting_error) as status:
             await asyncio.wait([status], timeout=limits.HEAD_START_SECONDS)
             if reconnect and not status.done() and connection.silent_seconds >= limits.SILENT_SECONDS:
                 self._connect_soon(endpoint, self.loop.time())
@@ -573,16 +604,27 @@ def _exceed(call: SingleCall, connection: MemberConnection) -> None:
     call.ended(_EXCEEDED)
 
 
-def _check_size(end: End, call: SingleCall, request: bytes) -> None:
-    """Raise RequestTooLargeError if the member has not even read the request."""
+def _check_messages(end: End, call: SingleCall, request: bytes) -> None:
+    """Raise EtcdError if a call has succeeded without a response, or its request was too large to read."""
+    if end.code == OK:
+        raise EtcdError(INTERNAL, "the member ended the call without a message")
     too_large = f"grpc: received message larger than max ({len(request)} "
     if end.message.startswith(too_large) and not call.need:  # a large answer has the same text
         raise RequestTooLargeError(end.code, end.message)
 
 
+def _may_move(path: str, metadata: bytes, end: End, repeatable: bool) -> bool:
+    """Return whether a member has refused a call that each of the other members may get."""
+    if repeatable:
+        return is_lasting(end.message)
+    if end.message == ERR_NO_LEADER.message:  # a member checks this header before it proposes the write
+        return path.startswith(_KV) and REQUIRE_LEADER in metadata
+    return was_not_executed(path, end.message)
+
+
 def _is_answer(end: End) -> bool:
     """Return whether another member would end a read in the same way."""
-    return not (end.unprocessed or is_unavailable(end.code, end.message))
+    return not (end.unprocessed or is_unavailable(end.code, end.message) or is_lasting(end.message))
 
 
 def _problems(endpoints: Sequence[_Endpoint]) -> str:

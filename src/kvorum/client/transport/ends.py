@@ -10,8 +10,6 @@ from typing import Final
 from kvorum.client.errors import is_temporary
 from kvorum.errors import DEADLINE_EXCEEDED, ERR_NOT_SUPPORTED_FOR_LEARNER, INTERNAL, RESOURCE_EXHAUSTED
 
-_STOPPING: Final = ("context canceled", "etcdserver: request cancelled", "etcdserver: watch canceled")
-"""What a member or proxy of etcd answers to the calls that it has accepted when it stops."""
 _UNREADABLE: Final = "grpc: "
 """Begins the text of INTERNAL for a message that cannot be decoded. Another stream would carry it again."""
 
@@ -25,12 +23,7 @@ def may_resume(code: int, message: str) -> bool:
 
 def is_unavailable(code: int, message: str) -> bool:
     """Return whether waiting or another member may cure an error. The call may have been executed."""
-    return (
-        code == DEADLINE_EXCEEDED
-        or is_temporary(code, message)
-        or is_from_learner(message)
-        or message in _STOPPING
-    )
+    return code == DEADLINE_EXCEEDED or is_temporary(code, message) or is_from_learner(message)
 
 
 def is_from_learner(message: str) -> bool:

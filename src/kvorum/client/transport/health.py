@@ -6,7 +6,8 @@ member answers it (etcd issue 8673). Members look for their leader before they l
 of the credentials still shows that there is one.
 
 A gRPC proxy answers ``MemberList`` by itself, so it also gets a linearizable read. Members confirm it
-with the leader before they check the permission, so a refusal passes here, too.
+with the leader before they check the permission, so a refusal passes here, too. A member that has reported a
+lasting error gets the same read, because one that a scrub has outvoted still answers ``MemberList``.
 
 The check runs at most once a second while the program makes calls. If the failed call had waited for 0.2
 seconds or more, the cause may be the leader, or a firewall that has forgotten all connections. The client
@@ -36,9 +37,11 @@ _LINEARIZABLE: Final = b"\x08\x01"
 
 
 @contextmanager
-def health_check(connection: MemberConnection, credentials: bytes) -> Iterator[asyncio.Future[End]]:
+def health_check(
+    connection: MemberConnection, credentials: bytes, *, with_read: bool = False
+) -> Iterator[asyncio.Future[End]]:
     """Send a check, and yield the future of its status. The end of the block cancels it."""
-    task = asyncio.create_task(_check(connection, credentials + REQUIRE_LEADER))
+    task = asyncio.create_task(_check(connection, credentials + REQUIRE_LEADER, with_read))
     try:
         yield task
     finally:
@@ -51,9 +54,9 @@ def read_at_member(key: bytes) -> pb.RangeRequest:
     return pb.RangeRequest(key=key, range_end=key + b"\0", count_only=True)
 
 
-async def _check(connection: MemberConnection, metadata: bytes) -> End:
+async def _check(connection: MemberConnection, metadata: bytes, with_read: bool) -> End:
     end, answer = await _call(connection, _MEMBER_LIST, metadata, _LINEARIZABLE)
-    if _is_from_proxy(answer):
+    if with_read or _is_from_proxy(answer):
         end, _ = await _call(connection, _RANGE, metadata, read_at_member(b"health").SerializeToString())
     return end
 

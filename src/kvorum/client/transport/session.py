@@ -5,6 +5,7 @@ import weakref
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar, final
 
 from google.protobuf.message import DecodeError, Message
@@ -18,6 +19,7 @@ from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.channel import MemberPool
 from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.client.transport.deadlines import retry_seconds
+from kvorum.client.transport.failover_stream import FailoverStream
 from kvorum.client.transport.health import REQUIRE_LEADER
 from kvorum.client.transport.tracing import CallTracing
 from kvorum.client.watching.start import STARTING, wait_for_watches
@@ -296,6 +298,13 @@ class ClientSession:
         return await channel.stream(
             path_of(method), metadata=metadata, timeout_seconds=timeout_seconds, endpoint=endpoint
         )
+
+    async def failover_stream(
+        self, method: str, timeout_seconds: float | None, *, require_leader: bool = False
+    ) -> FailoverStream:
+        """Open a stream as ``stream`` does. If its member refuses it, it begins again at another one."""
+        reopen = partial(self.stream, method, timeout_seconds, require_leader=require_leader)
+        return FailoverStream(self.channel, await reopen(), reopen)
 
     async def login(
         self,

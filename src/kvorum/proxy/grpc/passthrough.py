@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, TypeAlias, final
 
 from kvorum.base.limits import WAITING_CALL_BYTES
-from kvorum.client.transport.calls import ClientStream
+from kvorum.client.transport.failover_stream import FailoverStream
 from kvorum.errors import INTERNAL, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.net.grpc.connection import UnaryHandler
 from kvorum.net.grpc.messages import StatusError
@@ -60,13 +60,14 @@ class Passthrough:
         """Return the handler of a method with streams."""
 
         async def handler(call: StreamCall) -> None:
-            async with self._upstream.stream(method, forwarded_metadata(call.metadata())) as stream:
-                asking = self._loop.create_task(_forward_requests(call, stream))
-                try:
-                    while (answer := await stream.read()) is not None:
-                        await call.write(answer)
-                finally:
-                    asking.cancel()
+            stream = await self._upstream.failover_stream(method, forwarded_metadata(call.metadata()))
+            asking = self._loop.create_task(_forward_requests(call, stream))
+            try:
+                while (answer := await stream.read()) is not None:
+                    await call.write(answer)
+            finally:
+                asking.cancel()
+                stream.cancel()
 
         return handler
 
@@ -89,12 +90,12 @@ class Passthrough:
             call.reply(answer)
 
 
-async def _forward_requests(call: StreamCall, stream: ClientStream) -> None:
+async def _forward_requests(call: StreamCall, stream: FailoverStream) -> None:
     """Forward a client's requests until it has sent the last one."""
     while (message := await call.read()) is not None:
         stream.write(message)
         del message  # it may be long, and the next request may never come
-        await stream.drained()
+        await stream.call.drained()
     stream.finish()
 
 

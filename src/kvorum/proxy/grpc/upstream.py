@@ -2,13 +2,14 @@
 
 All calls go to one member, which is chosen at random at startup. So reads never go back in time, and they see
 earlier writes. The proxy switches to the next member when the connection breaks, when the member does not
-answer pings, or when it has no leader. `MemberPool` does this, and repeats calls if that is safe.
+answer pings, or when it reports that it cannot serve. `MemberPool` does this, and repeats calls if that is
+safe.
 """
 
 import random
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final, TypeAlias, final
 
 from kvorum.client.address import parse_address
@@ -16,6 +17,8 @@ from kvorum.client.limits import MESSAGE_BYTES
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.channel import MemberPool
 from kvorum.client.transport.connection import ConnectionOptions
+from kvorum.client.transport.failover_stream import FailoverStream
+from kvorum.client.transport.member_errors import MemberState, state_of
 from kvorum.errors import RESOURCE_EXHAUSTED, UNAVAILABLE, EtcdError
 from kvorum.net.http2.frames import encode_fields
 from kvorum.proto import rpc_pb2
@@ -145,11 +148,16 @@ class Upstream:
         try:
             yield stream
         except EtcdError as error:
-            if error.code == UNAVAILABLE:
+            if error.code == UNAVAILABLE or state_of(error.message) is MemberState.UNAVAILABLE:
                 self._pool.note_broken(stream)
             raise
         finally:
             stream.cancel()
+
+    async def failover_stream(self, method: str, metadata: Metadata) -> FailoverStream:
+        """Open a stream that begins again at another member if one refuses it. Raises as ``stream`` does."""
+        reopen = partial(self._pool.stream, method, metadata=_encode(metadata))
+        return FailoverStream(self._pool, await reopen(), reopen)
 
     async def close(self) -> None:
         """Close all connections."""

@@ -16,8 +16,8 @@ from kvorum.client.errors import EtcdError, UnavailableError
 from kvorum.client.limits import MESSAGE_BYTES
 from kvorum.client.portal import Portal
 from kvorum.client.security import Tls, context_of
-from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.connection import ConnectionOptions
+from kvorum.client.transport.failover_stream import FailoverStream
 from kvorum.client.transport.session import ClientSession, ClientSettings, decode
 from kvorum.errors import CANCELLED, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED
 from kvorum.net import forward_proxy
@@ -54,7 +54,9 @@ class ResponseStream(Generic[R]):
         CallError: The stream ended with an error.
     """
 
-    def __init__(self, portal: Portal, session: ClientSession, call: ClientStream, response: type[R]) -> None:
+    def __init__(
+        self, portal: Portal, session: ClientSession, call: FailoverStream, response: type[R]
+    ) -> None:
         self._portal: Final = portal
         self._session: Final = session
         self._call: Final = call
@@ -71,7 +73,7 @@ class ResponseStream(Generic[R]):
             async with asyncio.timeout(left):
                 message = await self._call.read()
         except (TimeoutError, UnavailableError):
-            self._session.channel.note_broken(self._call)
+            self._session.channel.note_broken(self._call.call)
             raise
         return None if message is None else decode(self._response, message)
 
@@ -87,7 +89,7 @@ class ResponseStream(Generic[R]):
 
     def cancel(self) -> None:
         """End the stream. Nothing may read it any more."""
-        self._call.abandon()
+        self._call.call.abandon()
 
 
 @final
@@ -240,10 +242,10 @@ class Client:
             method, request, response, self._seconds, repeatable=repeatable, endpoint=url
         )
 
-    async def _open(self, method: str, *, require_leader: bool) -> ClientStream:
+    async def _open(self, method: str, *, require_leader: bool) -> FailoverStream:
         self._session.forget_login()  # the token may expire before a stream is reopened
         await self._login()
-        return await self._session.stream(method, self._seconds, require_leader=require_leader)
+        return await self._session.failover_stream(method, self._seconds, require_leader=require_leader)
 
     async def _login(self) -> None:
         try:
