@@ -106,3 +106,15 @@ def test_a_slow_watcher_passes_the_failpoints_of_etcd(name):
             calls[name]()
     finally:
         failpoint.configure("")
+
+
+def test_late_ticks_do_not_lengthen_a_short_progress_interval():
+    hub = WatchHub(MemoryHistory(), 1, header, lambda: 0.5, progress_interval_seconds=0.1)
+    stream = hub.open_stream(0.0)
+    watch(stream, b"k", progress_notify=True)
+    responses_of(stream)
+    for tick in range(101):
+        hub.progress.tick(tick / 10)
+    assert len(responses_of(stream)) == 95
+    hub.progress.tick(1000.0)
+    assert len(responses_of(stream)) == 1

@@ -83,7 +83,7 @@ class ProgressTimer:
         """Queue some of the notifications that are due; ``now`` is the clock's time in seconds."""
         left = _NOTIFIED_AT_ONCE
         while self._due and self._due[0][0] <= now and left > 0:
-            _, _, stream = heappop(self._due)
+            due, _, stream = heappop(self._due)
             left -= 1
             if stream.closed:
                 self._closed -= 1
@@ -92,7 +92,11 @@ class ProgressTimer:
                 stream.unreported = [*reversed(stream.reporting.values())]
             left -= len(stream.unreported)
             self._notify(stream)
-            self._schedule(stream, now + (_PAUSE_SECONDS if stream.unreported else stream.progress_interval))
+            if stream.unreported:
+                self._schedule(stream, now + _PAUSE_SECONDS)
+            else:  # a late call must not delay the next tick, but ticks that were missed are dropped
+                interval = stream.progress_interval
+                self._schedule(stream, (due if due + interval > now else now) + interval)
 
     def notify_now(self, stream: "WatchStream") -> None:
         """Queue a notification for a stream's synced watches, even for those with recent events.
