@@ -193,3 +193,22 @@ def test_silent_connections_have_a_limit_of_memory():
         clients = [stack.enter_context(server.connect()) for _ in range(6)]
         assert [read_all(client) for client in clients[:2]] == [b"", b""]
         assert ask(clients[2]).endswith(b"ok")
+
+
+@pytest.mark.parametrize(
+    ("leak", "other"), [(GRPC_WATCH, JSON_WATCH), (JSON_WATCH, GRPC_WATCH)], ids=["grpc", "json"]
+)
+def test_a_client_that_leaks_connections_with_watches_loses_its_newest(inside, connect, leak, other):
+    clients = []
+    for request in (JSON_GET, *[leak] * 12, other):
+        clients.append(connect(request))
+        receive(clients[-1])
+    limit = inside.member._ports.connection_limit
+    limit._quiet_bytes, limit._all_bytes = 50_000, 150_000
+    receive(connect(GRPC_GET))
+    for newest in clients[9:13]:
+        read_all(newest)
+    put(inside, b"a", b"second")
+    clients[0].sendall(JSON_GET)
+    for kept in (*clients[:4], clients[-1]):
+        receive(kept, (b"second", b"c2Vjb25k"))

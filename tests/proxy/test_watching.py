@@ -57,6 +57,7 @@ class SimulatedCall:
 
     def __init__(self, token: str = "") -> None:
         self._token: Final = token
+        self.connection: Final = object()
         self.requests: Final[asyncio.Queue[bytes | None]] = asyncio.Queue()
         self.responses: Final[list[pb.WatchResponse]] = []
         self.answered: Final = asyncio.Event()

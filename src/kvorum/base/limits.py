@@ -98,6 +98,9 @@ FORGOTTEN_CONNECTION_SECONDS: Final = 300.0
 """The same while few connections are quiet, so that those are not the cause of the shortage."""
 QUIET_CONNECTIONS_BYTES: Final = 1024 * 1024 * 1024
 """The memory for the quiet connections of a proxy, which has no budget (etcd: no bound)."""
+ALL_CONNECTIONS_FACTOR: Final = 3
+"""All connections may take this many times the memory of the quiet ones. In a member, that is 1.5 budgets,
+which the manual allows for buffers and queues (etcd: no bound)."""
 CERTIFICATE_WARNING_DAYS: Final = 21
 """Tools renew a certificate of 90 days when 30 are left. With fewer days, the renewal has failed."""
 CERTIFICATE_ACTION_DAYS: Final = 7
@@ -256,6 +259,15 @@ SETTINGS_FILE_BYTES: Final = 16 << 20
 # --- watch --------------------------------------------------------------------------------------------------
 WATCH_STREAM_QUEUE_BYTES_UNDER_PRESSURE: Final = 64 * 1024
 """Queue of a stream while all streams together hold too much: enough to keep a client busy that reads."""
+WATCHER_BYTES: Final = 512
+"""Memory that a watcher needs besides its key and range end."""
+ASSURED_WATCH_BYTES: Final = 1024 * 1024
+"""Memory for watchers that each connection gets from a full pool. Its buffers may need as much."""
+WATCH_RESERVE_FACTOR: Final = 2
+"""The clients of gRPC proxies share a connection, so they get that memory from a common reserve, which has
+this many times the share of the pool ``watchers``."""
+WATCH_RESERVE_METADATA: Final = "kvorum-watch-reserve"
+"""The metadata with which a proxy's stream asks for that reserve."""
 WATCH_CATCH_UP_BYTES: Final = 1024 * 1024
 """Bytes of KeyValues after which such a slice ends, once its current revision is complete (etcd: no
 bound)."""

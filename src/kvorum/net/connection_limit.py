@@ -2,13 +2,18 @@
 
 A connection is *quiet* while the server only waits for its client: to send a request or the rest of one, or
 to read a response. It may stay so for any time, and is closed only if descriptors or memory run short.
+
+Other connections are *busy*, for example with a watch. If they take too much memory, the client that has the
+most of them loses its newest ones. So a leak harms neither other clients nor what ran before it began.
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from math import inf
 from operator import itemgetter
-from typing import Final, Protocol, TypeAlias, final
+from typing import Any, Final, Protocol, TypeAlias, cast, final
 
 from kvorum.base import limits
 from kvorum.telemetry.closed_connections import count_closed
@@ -23,6 +28,9 @@ _CROWD_SHARE: Final = 1 / 4
 """A kind of connection with this share of all is a cause of the shortage."""
 _SEARCH_PAUSE_SECONDS: Final = 0.05
 _MEMORY_CHECK_SECONDS: Final = 1.0
+_UNCHECKED_SHARES: Final = 16
+"""New connections may take this part of the limit before the memory is checked. A check frees as much."""
+_STREAM_BYTES: Final = limits.CALL_BYTES + limits.STREAM_HANDLER_BYTES
 
 SILENT_BYTES: Final = 3 * 1024
 """The memory of a connection that has no protocol yet."""
@@ -46,6 +54,40 @@ class QuietConnection(Protocol):
 
     def evict(self) -> None:
         """Close it at once. It is then no longer quiet."""
+
+
+class UsedConnection(QuietConnection, Protocol):
+    """A connection that has had a request."""
+
+    def extra_info(self, name: str) -> Any:
+        """Return what its transport knows."""
+
+    def activity(self) -> object:
+        """Return a hashable description of its open calls, which tells the programs of one host apart."""
+
+
+def _client_of(connection: UsedConnection) -> tuple[str, object]:
+    """Return the client's host, and whatever else the leaked connections of one program have in common."""
+    address, session = connection.extra_info("peername"), connection.extra_info("ssl_object")
+    certificate = None
+    if session is not None:
+        with suppress(ValueError):  # the session has failed
+            certificate = session.getpeercert(True) or b""
+    return address[0] if isinstance(address, tuple) else "", (certificate, connection.activity())
+
+
+def _busy_bytes(connection: QuietConnection) -> int:
+    return connection.idle_bytes() + _STREAM_BYTES
+
+
+def _leaked_first(busy: list[UsedConnection]) -> list[UsedConnection]:
+    """Sort connections, given the oldest first, by how many older ones their clients have, descending."""
+    counts: Counter[object] = Counter()
+    ranks = {}
+    for connection in busy:
+        client = _client_of(connection)
+        ranks[connection] = counts[client] = counts[client] + 1
+    return sorted(busy, key=ranks.__getitem__)[::-1]
 
 
 _Quiet: TypeAlias = list[tuple[float, QuietConnection]]
@@ -119,11 +161,16 @@ class ConnectionLimit:
         """With so many connections open on all ports, only other members are admitted."""
         self.on_full: Callable[[], None] = lambda: None
         """Called when a connection has found no room."""
+        self.on_leak: Callable[[str], None] = lambda _: None
+        """Called with the host that has the most busy connections, before some are closed."""
         self._counts: Final[list[Callable[[], int]]] = []
         self._sources: Final[list[Callable[[], Iterable[QuietConnection]]]] = []
         self._quiet_bytes: Final = quiet_bytes
+        self._all_bytes: Final = quiet_bytes * limits.ALL_CONNECTIONS_FACTOR
         self._search_at = -inf
-        self._will_check_memory = False
+        self._memory_check: asyncio.TimerHandle | None = None
+        self._unchecked = 0
+        """Connections that were accepted since the last check of the memory."""
 
     def add(
         self, count: Callable[[], int], closable: Callable[[], Iterable[QuietConnection]] = tuple
@@ -157,16 +204,54 @@ class ConnectionLimit:
             self._search_at = now + _SEARCH_PAUSE_SECONDS
         return bool(victims)
 
+    def note_accepted(self) -> None:
+        """Count a new connection. A burst is checked at once, because a second of it can fill the memory."""
+        self._unchecked += 1
+        is_burst = self._unchecked * TLS_BYTES > self._all_bytes // _UNCHECKED_SHARES
+        if is_burst and self._memory_check is not None and self.used * TLS_BYTES > self._all_bytes:
+            self._memory_check.cancel()
+            self._check_memory()
+        self.check_memory_soon()
+
     def check_memory_soon(self, seconds: float = _MEMORY_CHECK_SECONDS) -> None:
-        """Schedule one check of the quiet connections' memory, if there are enough to exceed it."""
-        if not self._will_check_memory and self.used * TLS_BYTES > self._quiet_bytes:
-            self._will_check_memory = True
-            asyncio.get_running_loop().call_later(seconds, self._check_memory)
+        """Schedule one check of the connections' memory, if there are enough to exceed it."""
+        if self._memory_check is None and self.used * TLS_BYTES > self._quiet_bytes:
+            self._memory_check = asyncio.get_running_loop().call_later(seconds, self._check_memory)
 
     def _check_memory(self) -> None:
-        self._will_check_memory = False
+        self._memory_check = None
         quiet = self._quiet()
-        excess = sum(one.idle_bytes() for _, one in quiet) - self._quiet_bytes
+        quiet_bytes = sum(one.idle_bytes() for _, one in quiet)
+        self._close_busy(self._all_bytes - min(quiet_bytes, self._quiet_bytes))
+        self._close_quiet(quiet, quiet_bytes - self._quiet_bytes)
+        if self._unchecked:  # they may still be in their handshakes
+            self._unchecked = 0
+            self.check_memory_soon()
+
+    def _close_busy(self, room: int) -> None:
+        if self.used * (TLS_BYTES + _STREAM_BYTES) <= room:
+            return
+        busy = [
+            cast("UsedConnection", one)
+            for source in self._sources
+            for one in source()
+            if one.is_used() and one.quiet_since() == inf and one.idle_bytes()
+        ]
+        excess = sum(map(_busy_bytes, busy)) - room
+        if excess <= 0:
+            return
+        excess += room // _UNCHECKED_SHARES
+        victims = _leaked_first(busy)[:_CLOSED_AT_ONCE]
+        self.on_leak(_client_of(victims[0])[0])
+        for connection in victims:
+            excess -= _busy_bytes(connection)
+            count_closed("memory")
+            connection.evict()
+            if excess <= 0:
+                return
+        self.check_memory_soon(_SEARCH_PAUSE_SECONDS)
+
+    def _close_quiet(self, quiet: _Quiet, excess: int) -> None:
         if excess <= 0:
             return
         victims = _victims(quiet, len(quiet), asyncio.get_running_loop().time(), is_urgent=True)

@@ -146,6 +146,7 @@ class Listener:
             )
         self._bound: Final = bound or ConnectionLimit(max_connections)
         self._bound.add(lambda: self.connections, self._closable)
+        self._bound.on_leak = self._warn_of_leak
         self._is_peer_port: Final = for_peers
         # A listener may use all of a limit that it does not share.
         self._for_peers: Final = for_peers or bound is None
@@ -284,6 +285,12 @@ class Listener:
         yield from (one for one in self.http1.connections if not self._is_peer_port or not one.is_used())
         yield from self.http2.connections
 
+    def _warn_of_leak(self, host: str) -> None:
+        now = asyncio.get_running_loop().time()
+        if now >= self._warn_at:
+            self._warn_at = now + _WARNING_SECONDS
+            self._logger.warn("connections take too much memory; closing a client's newest ones", host=host)
+
     # --- accepting ------------------------------------------------------------------------------------------
 
     def _watch_sockets(self) -> None:
@@ -380,7 +387,7 @@ class Listener:
         self._connecting.add(task)
         if self._full_since is not None:
             connection.queued_seconds = silent_seconds(accepted)
-        self._bound.check_memory_soon()
+        self._bound.note_accepted()
         task.add_done_callback(lambda done: self._connected(done, accepted))
 
     def _connected(self, task: asyncio.Task[None], accepted: socket.socket) -> None:

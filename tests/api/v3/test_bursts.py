@@ -10,7 +10,7 @@ from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.proxy.support import grpc_proxy
 from tests.support import process
 from tests.support.client import Client
-from tests.support.clients.streams import KeepAliveCall
+from tests.support.clients.streams import KeepAliveCall, WatchCall
 from tests.support.inside import running_inside
 from tests.support.waiting import wait_until
 
@@ -103,3 +103,29 @@ def test_a_proxy_keeps_the_renewals_of_a_suspended_client(inside, tmp_path_facto
             answered.append(pb.LeaseKeepAliveResponse.FromString(rest[5:end]).ID)
             rest = rest[end:]
         assert answered == list(leases)
+
+
+def test_only_the_client_that_leaks_watches_through_a_proxy_is_refused(inside, client, tmp_path_factory):
+    pool = inside.node.memory.watchers
+    pool.limit, pool.loan = 1 << 20, lambda: 0
+    with (
+        grpc_proxy(process.kvorum(), tmp_path_factory.mktemp("proxy"), inside.endpoint) as address,
+        Client(address, SECONDS) as leaker,
+        Client(address, SECONDS) as other,
+        WatchCall(leaker) as leaked,
+        WatchCall(other) as watches,
+    ):
+        keys = [b"%3000d" % number for number in range(310)]
+        for key in keys:
+            leaked.ask(key)
+        while not (response := leaked.take()).canceled:
+            pass
+        assert response.cancel_reason == "etcdserver: too many requests"
+        for key in (b"a" * 3000, b"b" * 3000, b"c" * 3000):
+            watches.create(key)
+            client.put(key, b"v")
+            assert watches.take().events[0].kv.key == key
+        client.put(keys[0], b"v")
+        while not (response := leaked.take()).events:
+            assert not response.canceled or response.watch_id > 0
+    wait_until(lambda: not pool.used)

@@ -30,7 +30,7 @@ from kvorum.server.observe.durations import WatchTimes
 from kvorum.state.watch.hub import WatchHub
 from kvorum.state.watch.quick_decode import PROGRESS_REQUEST, NewWatch, read_cancellation, read_creation
 from kvorum.state.watch.response import LongResponse
-from kvorum.state.watch.stream import WatchStream
+from kvorum.state.watch.stream import RESERVE, WatchStream
 
 _ENDS_AT_ONCE: Final = 50
 """Watches of a closed stream that one step ends."""
@@ -113,7 +113,8 @@ class WatchService:
             EtcdError: the client requires a leader and there is none.
         """
         self._streams.add(call)
-        stream = self._hub.open_stream(self._timers.time(), call.connection)
+        client: object = RESERVE if limits.WATCH_RESERVE_METADATA in call.metadata() else call.connection
+        stream = self._hub.open_stream(self._timers.time(), client)
         stream.caller = call
         feed = self._feeds[stream] = _Feed(self, call, stream)
         call.listen(feed)

@@ -540,11 +540,22 @@ class GrpcProtocol(CallConnection):
 
     def idle_bytes(self) -> int:
         """Return an estimate of the memory that no pool counts."""
+        if not self.has_socket:  # the HTTP connection of the JSON gateway is counted instead
+            return 0
         return TLS_BYTES if self._is_tls else PLAIN_BYTES
+
+    def activity(self) -> object:
+        """Return the method of the oldest open call."""
+        for stream in self._engine.streams.values():
+            if isinstance(stream, (UnaryCall, StreamCall)):
+                return stream.method
+        return ""
 
     def evict(self) -> None:
         """Close the connection to make room."""
-        self._engine.terminate(frames.NO_ERROR, "no room for a quiet connection")
+        is_quiet = self.held > 0 or self.quiet_since() < NO_DEADLINE
+        reason = "no room for a quiet connection" if is_quiet else "too many connections of this client"
+        self._engine.terminate(frames.NO_ERROR, reason)
         self.flush()  # after GOAWAY, a client can safely repeat a call that is on its way
         self.abort()
         self._memory.grpc_requests.forget(self)

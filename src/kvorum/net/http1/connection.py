@@ -289,6 +289,11 @@ class HttpConnection(asyncio.Protocol):
         """Return an estimate of the memory that no pool counts."""
         return PLAIN_BYTES if self.extra_info("ssl_object") is None else TLS_BYTES
 
+    def activity(self) -> object:
+        """Return whether the current request waits for events."""
+        current = self._current
+        return current is not None and _waits_for_events(current)
+
     def evict(self) -> None:
         """Close the connection to make room."""
         self.abort()

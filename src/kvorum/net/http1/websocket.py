@@ -259,6 +259,10 @@ class WebSocket(asyncio.Protocol):
         """Return an estimate of the memory that no pool counts."""
         return PLAIN_BYTES if self.extra_info("ssl_object") is None else TLS_BYTES
 
+    def activity(self) -> object:
+        """Return the same value for all WebSockets."""
+        return "websocket"
+
     def evict(self) -> None:
         """Close the connection to make room."""
         self._quiet_since = inf

@@ -10,6 +10,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Final, Protocol, final
 
+from kvorum.base.limits import WATCH_RESERVE_METADATA
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.ends import may_resume
 from kvorum.errors import EtcdError
@@ -37,10 +38,13 @@ class WatchResponseHandler(Protocol):
 class UpstreamWatches:
     """The stream of one token. It exists while there are watches on it."""
 
-    def __init__(self, upstream: Upstream, handler: WatchResponseHandler, token: str) -> None:
+    def __init__(
+        self, upstream: Upstream, handler: WatchResponseHandler, token: str, uses_reserve: bool = False
+    ) -> None:
         self._upstream: Final = upstream
         self._handler: Final = handler
-        self._metadata: Final = (HAS_LEADER, ("token", token)) if token else (HAS_LEADER,)
+        metadata: Metadata = (HAS_LEADER, ("token", token)) if token else (HAS_LEADER,)
+        self._metadata: Final = (*metadata, (WATCH_RESERVE_METADATA, "true")) if uses_reserve else metadata
         self._broadcasts: Final[dict[int, WatchBroadcast]] = {}
         self._unanswered: Final[deque[int]] = deque()
         """IDs of requested watches, in order, because a refusal does not always contain the watch's ID."""

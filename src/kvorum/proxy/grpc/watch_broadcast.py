@@ -19,6 +19,7 @@ watcher needs a revision before its broadcast's. Source of behaviour: etcd
 from collections.abc import Iterator
 from typing import Final, final
 
+from kvorum.base.limits import WATCHER_BYTES
 from kvorum.proto import kv_pb2
 
 
@@ -35,6 +36,7 @@ class ClientWatcher:
         "end",
         "fragment",
         "id",
+        "is_assured",
         "key",
         "next_revision",
         "no_delete",
@@ -54,6 +56,8 @@ class ClientWatcher:
         self.token = ""
         self.begins_later = 0
         """The start revision, if it was in the future when the watcher was created; otherwise 0."""
+        self.is_assured = False
+        """Whether it is among the first watchers of its connection, which may use a member's reserve."""
         self.progress = False
         self.prev_kv = False
         self.no_put = False
@@ -66,6 +70,11 @@ class ClientWatcher:
         """The options that affect the encoding of events. Watchers with equal options get the same bytes."""
         return self.prev_kv, self.no_put, self.no_delete
 
+    @property
+    def size_bytes(self) -> int:
+        """The memory that a member counts for such a watch."""
+        return WATCHER_BYTES + len(self.key) + len(self.end)
+
     def wants(self, event: kv_pb2.Event) -> bool:
         """Return whether the watcher's filters accept an event."""
         return not (self.no_delete if event.type == kv_pb2.Event.DELETE else self.no_put)
@@ -75,7 +84,7 @@ class ClientWatcher:
 class WatchBroadcast:
     """One watch at a member, and its watchers. ``id`` is the watch's ID at the member."""
 
-    __slots__ = ("end", "id", "is_current", "key", "next_revision", "token", "watchers")
+    __slots__ = ("end", "id", "is_current", "key", "next_revision", "token", "uses_reserve", "watchers")
 
     def __init__(self, watch_id: int, first: ClientWatcher) -> None:
         self.id: Final = watch_id
@@ -86,7 +95,13 @@ class WatchBroadcast:
         self.next_revision = first.next_revision
         self.is_current = False
         """Whether it is known to deliver new events: it is neither in the past nor in the future."""
+        self.uses_reserve = False
         self.watchers: Final[dict[ClientWatcher, None]] = {}
+
+    @property
+    def stream_key(self) -> tuple[str, bool]:
+        """Broadcasts with the same key share a stream to a member."""
+        return self.token, self.uses_reserve
 
 
 @final

@@ -10,6 +10,10 @@ If a client does not read its events, its buffer fills up to a limit. Then the p
 its broadcast, and stores the next revision that the watcher needs. When the client has read, the watcher
 continues from there. Other clients are not affected. (etcd's proxy ends the stream of such a client.)
 
+A member whose memory for watches is full still accepts the first watches of each connection, but it sees only
+the proxy's connection. So the proxy counts the watchers of each client. If a member refuses one of a client's
+first watchers, the proxy asks again on a second stream, for which members keep a reserve.
+
 A member checks the token again when the proxy reopens a watch. If the token has expired, the proxy ends the
 client's stream as a failed member would. The client then logs in and resumes its watches.
 
@@ -21,13 +25,14 @@ member's answer could contain a newer revision, whose events are still on their 
 import asyncio
 from typing import Final, final
 
-from kvorum.base.limits import MAX_REQUEST_ELEMENTS
+from kvorum.base.limits import ASSURED_WATCH_BYTES, MAX_REQUEST_ELEMENTS
 from kvorum.client.namespace import Namespace
 from kvorum.errors import (
     ERR_AUTH_OLD_REVISION,
     ERR_COMPACTED,
     ERR_INVALID_AUTH_TOKEN,
     ERR_REQUEST_TOO_LARGE,
+    ERR_REQUEST_TOO_MANY_REQUESTS,
     UNAVAILABLE,
     EtcdError,
 )
@@ -44,6 +49,7 @@ from kvorum.proxy.grpc.upstream_watches import UpstreamWatches
 from kvorum.proxy.grpc.watch_broadcast import ClientWatcher, WatchBroadcast, WatchBroadcasts
 from kvorum.proxy.limits import PROXY_STREAM_RETRY_SECONDS
 from kvorum.proxy.metrics import GrpcProxyMetrics
+from kvorum.runtime.memory import Pool
 
 _RANGE: Final = "/etcdserverpb.KV/Range"
 _INVALID_ID: Final = -1
@@ -76,7 +82,9 @@ class WatchProxy:
         self._cache: Final = cache
         self._metrics: Final = metrics
         self._broadcasts: Final = WatchBroadcasts()
-        self._upstream_watches: Final[dict[str, UpstreamWatches]] = {}
+        self._upstream_watches: Final[dict[tuple[str, bool], UpstreamWatches]] = {}
+        self.memory: Final = Pool()
+        """The size of the watchers of each client's connection."""
         self._streams: Final[set[_ClientStream]] = set()
         upstream.history.on_restore.append(self._end_all)
 
@@ -132,12 +140,7 @@ class WatchProxy:
         """Start sending events to a watcher."""
         broadcast = self._broadcasts.add(watcher, from_now=from_now)
         if broadcast is not None:
-            watches = self._upstream_watches.get(broadcast.token)
-            if watches is None:
-                watches = self._upstream_watches[broadcast.token] = UpstreamWatches(
-                    self._upstream, self, broadcast.token
-                )
-            watches.open(broadcast)
+            self._open(broadcast)
         self._metrics.watchers_shared = self._broadcasts.shared_watchers
 
     def delivered_revision(self, key: bytes, end: bytes) -> int:
@@ -218,6 +221,12 @@ class WatchProxy:
             self._metrics.watchers_shared = self._broadcasts.shared_watchers
 
     def _canceled(self, broadcast: WatchBroadcast, response: rpc_pb2.WatchResponse) -> None:
+        is_full = response.cancel_reason == ERR_REQUEST_TOO_MANY_REQUESTS.message
+        if is_full and not broadcast.uses_reserve and any(one.is_assured for one in broadcast.watchers):
+            self._reap(broadcast.stream_key)
+            broadcast.uses_reserve = True
+            self._open(broadcast)
+            return
         compacted = response.compact_revision
         for watcher in self._broadcasts.dissolve(broadcast):
             # The reason may not apply to this watcher: another user lacks the permission, or only the
@@ -226,19 +235,25 @@ class WatchProxy:
                 self.add(watcher)
             else:
                 _stream_of(watcher).ended(watcher, response)
-        self._reap(broadcast.token)
+        self._reap(broadcast.stream_key)
+
+    def _open(self, broadcast: WatchBroadcast) -> None:
+        key = broadcast.stream_key
+        if key not in self._upstream_watches:
+            self._upstream_watches[key] = UpstreamWatches(self._upstream, self, *key)
+        self._upstream_watches[key].open(broadcast)
 
     def _close(self, broadcast: WatchBroadcast) -> None:
-        watches = self._upstream_watches.get(broadcast.token)
+        watches = self._upstream_watches.get(broadcast.stream_key)
         if watches is not None:
             watches.close(broadcast)
-            self._reap(broadcast.token)
+            self._reap(broadcast.stream_key)
 
-    def _reap(self, token: str) -> None:
-        watches = self._upstream_watches.get(token)
+    def _reap(self, key: tuple[str, bool]) -> None:
+        watches = self._upstream_watches.get(key)
         if watches is not None and not len(watches):
             watches.task.cancel()
-            del self._upstream_watches[token]
+            del self._upstream_watches[key]
 
 
 def _stream_of(watcher: ClientWatcher) -> "_ClientStream":
@@ -253,6 +268,7 @@ class _ClientStream:
     def __init__(self, service: WatchProxy, call: StreamCall, metadata: Metadata) -> None:
         self._service: Final = service
         self._call: Final = call
+        self._connection: Final = call.connection
         self._metadata: Final = metadata
         self._token: Final = next((value for name, value in metadata if name in CREDENTIALS), "")
         self._watchers: Final[dict[int, ClientWatcher]] = {}
@@ -287,7 +303,7 @@ class _ClientStream:
         if response.cancel_reason.endswith(_OLD_TOKEN):
             self._call.close(UNAVAILABLE, "grpcproxy: the token of the watch has expired")
             return
-        if self._watchers.pop(watcher.id, None) is None:
+        if self._forget(watcher.id) is None:
             return
         told = rpc_pb2.WatchResponse(
             header=response.header,
@@ -308,9 +324,9 @@ class _ClientStream:
 
     def close(self) -> None:
         """Remove all watchers of the stream."""
-        for watcher in self._watchers.values():
+        for watcher in list(self._watchers.values()):
             self._service.remove(watcher)
-        self._watchers.clear()
+            self._forget(watcher.id)
         self._waiting.clear()
 
     # --- within -------------------------------------------------------------------------------------------
@@ -373,7 +389,16 @@ class _ClientStream:
         watcher.no_delete = _NO_DELETE in create.filters
         watcher.fragment = create.fragment
         self._watchers[watch_id] = watcher
+        memory = self._service.memory
+        memory.add(watcher.size_bytes, self._connection)
+        watcher.is_assured = memory.owners[self._connection] <= ASSURED_WATCH_BYTES
         self._service.add(watcher, from_now=from_now)
+
+    def _forget(self, watch_id: int) -> ClientWatcher | None:
+        watcher = self._watchers.pop(watch_id, None)
+        if watcher is not None:
+            self._service.memory.add(-watcher.size_bytes, self._connection)
+        return watcher
 
     def _free_id(self) -> int:
         while self._next_id in self._watchers:
@@ -382,7 +407,7 @@ class _ClientStream:
         return self._next_id - 1
 
     async def _cancel(self, watch_id: int) -> None:
-        watcher = self._watchers.pop(watch_id, None)
+        watcher = self._forget(watch_id)
         if watcher is None:
             return
         self._service.remove(watcher)

@@ -13,6 +13,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum import errors
+from kvorum.base import limits
 from kvorum.proto.rpc_pb2 import WatchCreateRequest
 from kvorum.runtime import failpoint
 from kvorum.state.watch import response
@@ -35,10 +36,11 @@ DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 _PREFIX_BYTES: Final = 5
 """Size of gRPC's length prefix before each message."""
 
-_WATCHER_BYTES: Final = 512
-"""Memory that a watcher needs besides its key and range end."""
-_ASSURED_BYTES = 1024 * 1024  # not final: tests change it
-"""Memory for watchers that each connection gets from a full pool. Its buffers may need as much."""
+RESERVE: Final = object()
+"""The client of all streams that use the reserve for the clients of gRPC proxies."""
+
+_WATCHER_BYTES: Final = limits.WATCHER_BYTES
+_ASSURED_BYTES = limits.ASSURED_WATCH_BYTES  # not final: tests change it
 
 _FILTERS: Final[dict[int, int]] = {
     int(WatchCreateRequest.FilterType.NOPUT): NO_PUT,
@@ -172,7 +174,8 @@ class WatchStream:
     def _may_add(self, key: bytes, end: bytes) -> bool:
         """Return whether the limits allow another watch."""
         pool, size = self._hub.memory.watchers, _memory_of(key, end)
-        is_assured = not self.watchers or pool.owners.get(self._client, 0) + size <= _ASSURED_BYTES
+        assured = limits.WATCH_RESERVE_FACTOR * pool.limit if self._client is RESERVE else _ASSURED_BYTES
+        is_assured = not self.watchers or pool.owners.get(self._client, 0) + size <= assured
         return self._hub.memory.long_keys.has_room(long_size(key, end)) and (
             is_assured or pool.has_room(size)
         )
