@@ -144,13 +144,21 @@ test-stress: $(VENV)/.run $(VENV)/.dev ## the quick tests in a random order, bes
 	trap 'kill $$(jobs -p)' EXIT; for _ in {1..8}; do yes >/dev/null & done; \
 	PYTEST_ADDOPTS=--random-order-seed=$(or $(SEED),$(shell echo $$RANDOM)) make test
 
-# The web frameworks of examples/services, and gevent. Only slow tests use them.
-dist/examples: requirements/examples.lock | $(VENV)/.run
+# The web frameworks of examples/services, and gevent; and Patroni. Only slow tests use them.
+dist/examples dist/patroni: dist/%: requirements/%.lock | $(VENV)/.run
 	rm -rf $@ $@.new
-	$(PIP) install --no-warn-conflicts --require-hashes --target $@.new -r requirements/examples.lock
+	$(PIP) install --no-warn-conflicts --require-hashes --target $@.new -r $<
 	mv $@.new $@
 
-test-guides: dist/compiled dist/examples $(VENV)/.run $(VENV)/.dev ## the guides, examples and packages that CI leaves out
+dist/coredns:
+	rm -rf $@.new
+	micromamba create -q -y -p $(CURDIR)/$@.new --override-channels -c conda-forge coredns=1.8
+	mv $@.new $@
+
+# Without micromamba or root, the guides that need CoreDNS or PostgreSQL are left out.
+test-guides: dist/compiled dist/examples dist/patroni $(VENV)/.run $(VENV)/.dev ## the guides, examples and packages that CI leaves out
+	-$(MAKE) dist/coredns
+	-scripts/peers.sh guides
 	$(PYTEST) -n 4 $(call marked,slow and guide)
 
 # tests/system/portable hides what other systems lack, so that the fallbacks run.

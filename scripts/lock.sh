@@ -28,3 +28,4 @@ beside types basedpyright
 beside coverage coverage
 beside mutations mutmut
 beside examples fastapi uvicorn flask gunicorn gevent
+beside patroni 'patroni[etcd3]' 'psycopg[binary]'

@@ -2,6 +2,7 @@
 # Install programs that tests and benchmarks need and that PyPI does not have: etcd 3.4, to compare the v2 API with,
 # load generators, a browser, MinIO, Helm, common tools, and, where Go is installed, etcd 3.6 and 3.7 in .peers/, with the tools of 3.7.
 # `peers.sh bench` installs no packages. It builds the Go programs that only `make bench` needs, and etcd 3.7.
+# `peers.sh guides` installs only the packages that `make test-guides` needs in addition.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -32,6 +33,33 @@ build_benchmark() {
   ) 2>"$module/log" || { cat "$module/log" >&2; return 1; }
   rm -r "$module"
 }
+
+# Install the packages of missing programs. Each line of the input has a program and its package.
+install_packages() {
+  local missing=()
+  while read -r program package; do
+    command -v "$program" >/dev/null || missing+=("$package")
+  done
+  ((${#missing[@]})) || return 0
+  if ! command -v apt-get >/dev/null || [ "$(id -u)" != 0 ]; then
+    echo "peers: please install: ${missing[*]}" >&2
+    exit 1
+  fi
+  export DEBIAN_FRONTEND=noninteractive
+  apt-get update -qq
+  # This policy keeps the packages from starting their servers.
+  printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d && chmod +x /usr/sbin/policy-rc.d
+  trap 'rm -f /usr/sbin/policy-rc.d' EXIT
+  apt-get install -y -qq --no-install-recommends "${missing[@]}"
+}
+
+if [ "${1:-}" = guides ]; then
+  install_packages <<'END'
+dig bind9-dnsutils
+pg_ctlcluster postgresql
+END
+  exit
+fi
 
 PATH=$PATH:/usr/local/go/bin # where Go's own installer puts it
 release=3.7.4
@@ -64,10 +92,7 @@ if [ ! -x .peers/helm/bin/helm ]; then
   fi
 fi
 
-missing=()
-while read -r program package; do
-  command -v "$program" >/dev/null || missing+=("$package")
-done <<'END'
+install_packages <<'END'
 age age
 chromium chromium
 curl curl
@@ -89,14 +114,3 @@ uwsgi_python3 uwsgi-plugin-python3
 wrk wrk
 zsh zsh
 END
-((${#missing[@]})) || exit 0
-if ! command -v apt-get >/dev/null || [ "$(id -u)" != 0 ]; then
-  echo "peers: please install: ${missing[*]}" >&2
-  exit 1
-fi
-export DEBIAN_FRONTEND=noninteractive
-apt-get update -qq
-# This policy keeps the packages from starting their servers.
-printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d && chmod +x /usr/sbin/policy-rc.d
-trap 'rm -f /usr/sbin/policy-rc.d' EXIT
-apt-get install -y -qq --no-install-recommends "${missing[@]}"

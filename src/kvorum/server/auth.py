@@ -6,7 +6,7 @@ token's entry. Such a call waits here until the entry is applied.
 
 A token from before a restore can name an entry that does not exist. A client gets its token only after the
 entry is committed, so a linearizable read that began after the call arrived includes the entry of any valid
-token. Such a read therefore ends the wait too, and the client is told to log in again before it gives up.
+token. Such a read therefore ends the wait too, so that the client logs in again before it gives up.
 """
 
 from collections.abc import Callable

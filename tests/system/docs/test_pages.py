@@ -42,7 +42,13 @@ RUN: Final = {
     **dict.fromkeys(GUIDES),  # tests/system/operating/test_docs.py and tests/system/hosts
 }
 """The documents whose commands tests run, with their headings (None: all of them)."""
-WITH_SCRIPTS = ("README.md", "CONTRIBUTING.md", "docs/reference/recovery.md", "docs/operating/install.md")
+WITH_SCRIPTS = (
+    "README.md",
+    "CONTRIBUTING.md",
+    "docs/operating/coredns.md",
+    "docs/reference/recovery.md",
+    "docs/operating/install.md",
+)
 """``test_encryption.py`` and ``test_package.py`` run the last two."""
 
 

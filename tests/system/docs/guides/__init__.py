@@ -29,6 +29,10 @@ shows its output. Its standard input is empty.
     <!-- given load balancers -->         installs nginx and HAProxy on host4, which needs Debian
     <!-- given minio -->                  S3 at http://host4:9000 with the bucket backups. The AWS_ variables
                                           are set in each shell, and for services that start later
+    <!-- given patroni -->                installs Patroni in /opt/patroni, and the user postgres; needs root
+    <!-- given coredns -->                installs CoreDNS and its user
+    <!-- given last release -->           members run the last release, until the guide removes the drop-in
+                                          last-release.conf of their unit
     <!-- given etcdctl -->                runs etcd's tool wherever later commands say "kvorumctl"
     <!-- file HOSTS PATH -->              writes the next fenced block to a file; "append" adds it
     <!-- run HOSTS: COMMAND -->           a hidden command that must succeed, in the host's shell

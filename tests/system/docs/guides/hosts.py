@@ -56,10 +56,11 @@ class Host:
             "mount --bind local/bin usr/local/bin; mount --bind local/sbin usr/local/sbin",
             "mount --bind .. run/hosts; mount --bind ../backup mnt/backup",
             "mount --rbind /dev dev; mount --rbind /sys sys; mount -t proc proc proc",
+            "mount -t tmpfs shm dev/shm",  # a killed PostgreSQL leaves its shared memory behind
             f"exec env -i PATH={PATH} HOME=/root LANG=C.UTF-8 chroot . "
             + shlex.join([sys.executable, "-IS", str(_HERE / "init.py")]),
         ]
-        unshare = "unshare", "--mount", "--uts", "--pid", "--fork", "--kill-child"
+        unshare = "unshare", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child"
         command = [*network.add(f"{name}.network").enter, *unshare, "sh", "-ec", "\n".join(script)]
         init = network.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
         network.callback(init.stdin.close)
@@ -109,9 +110,12 @@ class Host:
             file.write(text)
         return path
 
+    def add_user(self, name):
+        commands.add_user(self.root, name, self._has_ids)
+
     def install(self, name, unit):
         """Add a service and its user."""
-        commands.add_user(self.root, name, self._has_ids)
+        self.add_user(name)
         self.write(f"etc/systemd/system/{name}.service", unit)
 
     def send(self, command):

@@ -1,7 +1,7 @@
 """Process 1 of a host: a stand-in for systemd and sshd, which ``commands.py`` calls through /run/init.
 
 It ends when its standard input does, and the kernel then kills the host's other processes. Of a unit's
-sandbox it enforces ``User``, ``UMask`` and ``ProtectSystem=strict``.
+sandbox it enforces ``User``, ``AmbientCapabilities``, ``UMask`` and ``ProtectSystem=strict``.
 """
 
 import json
@@ -79,6 +79,8 @@ def command_of(settings, environment):
     line = line.replace("/usr/bin/kvorum", "/opt/kvorum/bin/kvorum")  # /usr is that of this machine
     words = [re.sub(r"\$\{(\w+)\}", lambda m: environment.get(m[1], ""), word) for word in shlex.split(line)]
     if user.pw_uid:
+        for name in settings.get("AmbientCapabilities", "").lower().replace("cap_", "+").split():
+            words = [f"--inh-caps={name}", f"--ambient-caps={name}", *words]
         words = ["setpriv", f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups", *words]
     return ["unshare", "--mount", "sh", "-ec", "; ".join([*script, 'exec "$@"']), "sh", *words]
 
@@ -260,7 +262,16 @@ def accept(listener):
         threading.Thread(target=serve, args=(listener.accept()[0],), daemon=True).start()
 
 
+def reap_orphans():
+    """Continue in a child, while process 1 reaps. Patroni would wait forever for a zombie of PostgreSQL."""
+    if child := os.fork():
+        while os.wait()[0] != child:
+            pass
+        os._exit(0)
+
+
 if __name__ == "__main__":
+    reap_orphans()
     server = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     server.bind("/run/init")
     server.listen()

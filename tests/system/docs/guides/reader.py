@@ -10,6 +10,7 @@ from pathlib import Path
 from tests.support import peers
 from tests.system.deploy.machines import Network
 from tests.system.docs.guides.hosts import Host
+from tests.system.docs.guides.programs import INSTALLERS
 from tests.system.docs.pages import ELLIPSIS, ROOT, Block, blocks, commands, documents, matches, page
 
 COMMAND_SECONDS = 180.0
@@ -124,6 +125,9 @@ class _Reader:
             follow_on(self.hosts, settings[0], page(settings[0]))
         elif (what, *settings) == ("load", "balancers"):
             self._run("host4", "apt-get install -y nginx haproxy")
+        elif install := INSTALLERS.get(" ".join((what, *settings))):
+            for host in self.hosts.values():
+                install(host)
         elif what == "etcdctl":
             self._tool = what
         else:
