@@ -17,7 +17,13 @@ class Quiet {
     private static String call(String name, String verb, ByteSequence key, ByteSequence value) throws Exception {
         Client client = CLIENTS.get(name);
         switch (verb) {
-            case "connect" -> CLIENTS.put(name, Client.builder().endpoints(key.toString().split(",")).build());
+            case "connect" -> {
+                var builder = Client.builder().endpoints(key.toString().split(","));
+                if (!value.toString().equals("-")) {
+                    builder.user(ByteSequence.from("root", UTF_8)).password(value);
+                }
+                CLIENTS.put(name, builder.build());
+            }
             case "put" -> client.getKVClient().put(key, value).get();
             case "get" -> {
                 return client.getKVClient().get(key).get().getKvs().get(0).getValue().toString();

@@ -8,7 +8,10 @@ const broken = (stream) => (error) => console.log(`broken ${stream}: ${error}`);
 
 async function call(name, verb, key, value) {
   const client = clients[name];
-  if (verb === 'connect') clients[name] = new Etcd3({ hosts: key.split(','), grpcOptions });
+  if (verb === 'connect') {
+    const auth = value === '-' ? undefined : { username: 'root', password: value };
+    clients[name] = new Etcd3({ hosts: key.split(','), grpcOptions, auth });
+  }
   if (verb === 'put') await client.put(key).value(value);
   if (verb === 'get') return client.get(key).string();
   if (verb === 'watch') {

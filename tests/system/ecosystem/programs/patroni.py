@@ -42,8 +42,8 @@ class _Failover:
 
     def __init__(self, installed: Path, section: str, store: Store, data: Path) -> None:
         self.store: Final = store
-        self.first: Final = _Server(installed, data / "first", {section: {"hosts": list(store.addresses)}})
-        self.second: Final = _Server(installed, data / "second", {section: {"hosts": list(store.addresses)}})
+        self.first: Final = Server(installed, data / "first", {section: {"hosts": list(store.addresses)}})
+        self.second: Final = Server(installed, data / "second", {section: {"hosts": list(store.addresses)}})
 
     def the_first_server_leads(self) -> None:
         self.first.start()
@@ -87,7 +87,7 @@ class _Failover:
 
 
 @final
-class _Server:
+class Server:
     """One PostgreSQL server and the Patroni that controls it."""
 
     def __init__(self, installed: Path, directory: Path, store: dict[str, Any]) -> None:
@@ -135,6 +135,12 @@ class _Server:
             command = [*_AS_USER, *command]
         env = clean_environment({"HOME": str(self._directory)})
         self._patroni = subprocess.Popen(command, cwd=self._directory, env=env)
+
+    def stop(self) -> None:
+        """Stop Patroni, which stops PostgreSQL."""
+        assert self._patroni is not None, "started"
+        self._patroni.terminate()
+        self._patroni.wait(_WAIT_SECONDS)
 
     def kill(self) -> None:
         """Kill Patroni, and then PostgreSQL."""

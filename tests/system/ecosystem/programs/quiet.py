@@ -1,6 +1,7 @@
 """The quiet run, which uses the installations of the clients in each language."""
 
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -10,18 +11,18 @@ from tests.system.ecosystem.programs import go, java, node, python_etcd3, rust
 from tests.system.ecosystem.quiet.comparison import compare
 from tests.system.ecosystem.tools import SOURCES
 
-_CLIENTS: Final = {module: module.PROGRAMS[0] for module in (go, java, node, python_etcd3, rust)}
+CLIENTS: Final = {module: module.PROGRAMS[0] for module in (go, java, node, python_etcd3, rust)}
 
 
-def _install(installed: Path) -> None:
-    for client in _CLIENTS.values():
+def install_beside(installed: Path, clients: Iterable[Program] = CLIENTS.values()) -> None:
+    for client in clients:
         directory = installed.with_name(client.slug)
         directory.mkdir(exist_ok=True)
         client.install(directory)
 
 
-def _drivers(installed: Path) -> dict[str, list[str | Path]]:
-    home = {module: installed.with_name(client.slug) for module, client in _CLIENTS.items()}
+def drivers(installed: Path) -> dict[str, list[str | Path]]:
+    home = {module: installed.with_name(client.slug) for module, client in CLIENTS.items()}
     driver = SOURCES / "quiet/driver.py"
     return {
         "Java": ["java", "-XX:TieredStopAtLevel=1", "-Xmx128m", "-cp", java.class_path(home[java]), "Quiet"],
@@ -35,7 +36,7 @@ def _drivers(installed: Path) -> dict[str, list[str | Path]]:
 
 
 def _run(installed: Path, store: Store, data: Path) -> Outcome:
-    return compare(_drivers(installed), data)
+    return compare(drivers(installed), data)
 
 
 PROGRAMS: Final = (
@@ -45,9 +46,9 @@ PROGRAMS: Final = (
             "nginx",
             peers.ETCD_3_7,
             peers.ETCDCTL_3_7,
-            *(need for client in _CLIENTS.values() for need in client.needs),
+            *(need for client in CLIENTS.values() for need in client.needs),
         ],
-        install=_install,
+        install=install_beside,
         run=_run,
         starts_members=True,
         limit_seconds=1800,

@@ -21,12 +21,13 @@ _STANDBY: Final = 429
 _WAIT_SECONDS: Final = 120
 
 
-class _Server:
-    def __init__(self, installed, store, directory):
+class Server:
+    def __init__(self, installed, store, directory, **login):
         self.address, self.token = f"127.0.0.1:{free_port()}", ""
         forwarding = f"127.0.0.1:{free_port()}"
+        storage = {"address": ",".join(store.urls), "etcd_api": "v3", "ha_enabled": "true", **login}
         settings = {
-            "storage": {"etcd": {"address": ",".join(store.urls), "etcd_api": "v3", "ha_enabled": "true"}},
+            "storage": {"etcd": storage},
             "listener": {
                 "tcp": {"address": self.address, "cluster_address": forwarding, "tls_disable": True}
             },
@@ -71,7 +72,7 @@ def _install(installed: Path) -> None:
 
 
 def _run(installed: Path, store: Store, data: Path) -> Outcome:
-    first, second = (_Server(installed, store, data / name) for name in ("first", "second"))
+    first, second = (Server(installed, store, data / name) for name in ("first", "second"))
     written = []
 
     def write(name):

@@ -28,8 +28,8 @@ def _repeat(name, work, seconds):
 
 
 class _KvorumClient:
-    def __init__(self, module, urls):
-        self.client = module.Client(urls)
+    def __init__(self, module, urls, login):
+        self.client = module.Client(urls, **login)
 
     def put(self, key, value):
         self.client.put(key, value)
@@ -54,8 +54,8 @@ class _KvorumClient:
 class _KvorumEtcd3(_KvorumClient):
     next_revision = 1
 
-    def __init__(self, module, urls):
-        self.client = module.client([urlsplit(url).netloc for url in urls])
+    def __init__(self, module, urls, login):
+        self.client = module.client([urlsplit(url).netloc for url in urls], **login)
 
     def get(self, key, _):
         return self.client.get(key)[0].decode()
@@ -74,11 +74,13 @@ class _KvorumEtcd3(_KvorumClient):
 class _Etcd3(_KvorumEtcd3):
     """python-etcd3 uses one member, and leaves it to its users to begin a watch again."""
 
-    def __init__(self, module, urls):
+    def __init__(self, module, urls, login):
         own_connection = [("grpc.use_local_subchannel_pool", 1)]
         self.client = module.client(
-            "127.0.0.1", urlsplit(urls[0]).port, timeout=20, grpc_options=own_connection
+            "127.0.0.1", urlsplit(urls[0]).port, timeout=20, grpc_options=own_connection, **login
         )
+        # gRPC sends call credentials only over TLS. The library also puts the token into the metadata.
+        self.client.call_credentials = self.client.watcher._credentials = None
 
     def watch(self, key, _):
         _repeat("watch", lambda: self.follow(key), 1)
@@ -90,7 +92,8 @@ def _main(library):
     for name, verb, key, value in map(str.split, sys.stdin):
         try:
             if verb == "connect":
-                clients[name] = kind(importlib.import_module(library), key.split(","))
+                login = {} if value == "-" else {"user": "root", "password": value}
+                clients[name] = kind(importlib.import_module(library), key.split(","), login)
                 _say("ok ")
             else:
                 _say(f"ok {getattr(clients[name], verb)(key, value) or ''}")

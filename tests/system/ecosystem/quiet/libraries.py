@@ -3,7 +3,7 @@
 A driver reads commands of four words, ``CLIENT VERB KEY VALUE``. It answers each with a line ``ok RESULT`` or
 ``error TEXT``, and repeats no call. These are the verbs:
 
-- ``connect`` creates the named client. ``KEY`` is a list of URLs.
+- ``connect`` creates the named client. ``KEY`` is a list of URLs, and ``VALUE`` is root's password or ``-``.
 - ``put`` and ``get`` write and read the key.
 - ``watch`` prints every value of the key since revision 1, each on a line, in the background.
 - ``lease`` puts the key with a lease of 90 s, and keeps that alive in the background.
@@ -19,21 +19,37 @@ _WRITERS = [f"writer-{number}" for number in range(12)]
 """Each makes one call after a pause. Chance decides whether that uses a connection that has never spoken."""
 
 
+class Driver:
+    """Sends commands to a running driver."""
+
+    def __init__(self, child):
+        self.child, self._asked = child, 0
+
+    def ask(self, client, verb, key, value="-"):
+        self.child.check_running()
+        self.child.process.stdin.write(f"{client} {verb} {key} {value}\n".encode())
+        self._asked += 1
+        self.child.wait(lambda: len(self.child.lines(_ANSWER)) == self._asked, f"the answer to {verb}")
+        status, _, text = self.child.lines(_ANSWER)[-1].partition(" ")
+        assert status == "ok", text
+        return text
+
+
 class Library(User):
     """Several clients of one library, so that the traffic of one does not keep another's connection open."""
 
     def __init__(self, name, side, route, command):
         super().__init__(name, side, route)
         self._command = command
-        self._asked = self._breaks = 0
+        self._writes = self._breaks = 0
 
     def start(self):
-        self._driver = self.side.start(self.name, *self._command)
+        self._driver = Driver(self.side.start(self.name, *self._command))
         for client in (*_WRITERS, "reader", "latecomer", "watcher", "holder"):
-            self._ask(client, "connect", self.side.routes[self.route])
-        self._ask("watcher", "watch", WATCHED)
+            self._driver.ask(client, "connect", self.side.routes[self.route])
+        self._driver.ask("watcher", "watch", WATCHED)
         self.watch()
-        self._ask("holder", "lease", f"{self.key}/leased")
+        self._driver.ask("holder", "lease", f"{self.key}/leased")
 
     def checks(self):
         # nginx itself breaks quiet streams.
@@ -47,33 +63,25 @@ class Library(User):
 
     def put(self, clients=_WRITERS):
         for client in clients:
-            value = str(self._asked)
-            self._ask(client, "put", self.key, value)
+            self._writes += 1
+            value = str(self._writes)
+            self._driver.ask(client, "put", self.key, value)
             assert self.side.client.get(self.key.encode()) == value.encode(), "the value is not stored"
 
     def first_call(self):
         self.put(["latecomer"])
 
     def get(self):
-        value = self._ask("reader", "get", WATCHED)
+        value = self._driver.ask("reader", "get", WATCHED)
         assert value == self.side.events[-1], f"it read {value!r}"
 
     def watch(self):
-        self._driver.check_events(self.side.events)
+        self._driver.child.check_events(self.side.events)
 
     def lease(self):
         assert self.side.client.get(f"{self.key}/leased".encode()), "the lease has expired"
 
     def unbroken(self):
-        breaks = self._driver.lines(_BROKEN)
+        breaks = self._driver.child.lines(_BROKEN)
         known, self._breaks = self._breaks, len(breaks)
         assert known in (None, len(breaks)), breaks[-1]
-
-    def _ask(self, client, verb, key, value="-"):
-        self._driver.check_running()
-        self._driver.process.stdin.write(f"{client} {verb} {key} {value}\n".encode())
-        self._asked += 1
-        self._driver.wait(lambda: len(self._driver.lines(_ANSWER)) == self._asked, f"the answer to {verb}")
-        status, _, text = self._driver.lines(_ANSWER)[-1].partition(" ")
-        assert status == "ok", text
-        return text

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::error::Error;
 use std::time::Duration;
 
-use etcd_client::{Client, PutOptions, WatchOptions};
+use etcd_client::{Client, ConnectOptions, PutOptions, WatchOptions};
 use tokio::time::sleep;
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
@@ -72,7 +72,12 @@ async fn main() -> Outcome<()> {
         };
         if verb == "connect" {
             let endpoints: Vec<_> = key.split(',').collect();
-            clients.insert(name.to_owned(), Client::connect(endpoints, None).await?);
+            let options = (value != "-").then(|| {
+                ConnectOptions::new()
+                    .with_user("root", value)
+                    .with_auto_token_refresh(std::env::args().any(|flag| flag == "--refresh"))
+            });
+            clients.insert(name.to_owned(), Client::connect(endpoints, options).await?);
         }
         match call(clients[name].clone(), verb, key.into(), value).await {
             Ok(answer) => println!("ok {answer}"),

@@ -17,7 +17,11 @@ func do(name, verb, key, value string) (answer string, err error) {
 	ctx, client := context.Background(), clients[name]
 	switch verb {
 	case "connect":
-		clients[name], err = clientv3.New(clientv3.Config{Endpoints: strings.Split(key, ",")})
+		config := clientv3.Config{Endpoints: strings.Split(key, ",")}
+		if value != "-" {
+			config.Username, config.Password = "root", value
+		}
+		clients[name], err = clientv3.New(config)
 	case "put":
 		_, err = client.Put(ctx, key, value)
 	case "get":
