@@ -47,7 +47,11 @@ async def stream(
     """Yield the messages of the member at an endpoint. Use it with ``aclosing``. Raises as ``ask``."""
     session = client._session
     for is_last_attempt in (False, True):
-        call = await session.stream(_SERVICE + method, limits.STATUS_SECONDS, endpoint=endpoint)
+        call = (
+            await session.failover_stream(_SERVICE + method, limits.STATUS_SECONDS)
+            if endpoint is None
+            else await session.stream(_SERVICE + method, limits.STATUS_SECONDS, endpoint=endpoint)
+        )
         try:
             call.write(request.SerializeToString())
             call.finish()

@@ -21,7 +21,7 @@ from typing import Final, final
 
 from kvorum.client import AsyncClient, KeyRange
 from kvorum.client.errors import error_of
-from kvorum.client.transport.calls import ClientStream
+from kvorum.client.transport.failover_stream import FailoverStream
 from kvorum.client.transport.session import decode
 from kvorum.client.watch import watch_refusal
 from kvorum.errors import DEADLINE_EXCEEDED, ERR_COMPACTED, FAILED_PRECONDITION, UNAVAILABLE
@@ -67,9 +67,9 @@ async def changes(
     """
     if first > last:  # etcd never reports the progress of a watch that begins in the future
         return
-    stream = await client._session.stream("Watch/Watch", client._timeout, require_leader=True)
+    stream = await client._session.failover_stream("Watch/Watch", client._timeout, require_leader=True)
     try:
-        stream.max_message_bytes = max_bytes or stream.max_message_bytes
+        stream.call.max_message_bytes = max_bytes or stream.call.max_message_bytes
         create = pb.WatchCreateRequest(key=keys.start, range_end=keys.end, start_revision=first)
         if only_deletions:
             create.filters.append(pb.WatchCreateRequest.NOPUT)
@@ -99,7 +99,7 @@ async def changes(
         stream.cancel()
 
 
-async def _read(stream: ClientStream, timeout_seconds: float | None) -> pb.WatchResponse:
+async def _read(stream: FailoverStream, timeout_seconds: float | None) -> pb.WatchResponse:
     """Return the next response. A probe is always on its way, so a working member is never silent."""
     try:
         async with asyncio.timeout(timeout_seconds):
@@ -115,7 +115,7 @@ async def _read(stream: ClientStream, timeout_seconds: float | None) -> pb.Watch
 class _Probes:
     """Sends a request for progress and a probe, again and again, until the watch has passed ``last``."""
 
-    def __init__(self, stream: ClientStream, keys: KeyRange, last: int, rounds: int) -> None:
+    def __init__(self, stream: FailoverStream, keys: KeyRange, last: int, rounds: int) -> None:
         self._stream: Final = stream
         # A gRPC proxy merges watches of the same keys, so the probe names its keys as no other watch does. It
         # stays within the watched keys, because the user may have no permission for others.
