@@ -46,6 +46,8 @@ WITH_SCRIPTS = (
     "README.md",
     "CONTRIBUTING.md",
     "docs/operating/coredns.md",
+    "docs/operating/migrate.md",
+    "docs/using/frameworks.md",  # tests/system/ecosystem/programs/frameworks.py
     "docs/reference/recovery.md",
     "docs/operating/install.md",
 )

@@ -26,7 +26,8 @@ def hosts(tmp_path):
 
 def follow(hosts, host, *headings):
     for heading in headings:
-        hosts.follow(GUIDE, PARTS[heading].replace("[host1]#", f"[{host.name}]#"))
+        text = PARTS[heading].replace("[host1]#", f"[{host.name}]#")
+        hosts.follow(GUIDE, text.replace("<!-- file host1 ", f"<!-- file {host.name} "))
 
 
 def convert(hosts, host, *options):
