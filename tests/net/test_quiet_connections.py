@@ -212,3 +212,17 @@ def test_a_client_that_leaks_connections_with_watches_loses_its_newest(inside, c
     clients[0].sendall(JSON_GET)
     for kept in (*clients[:4], clients[-1]):
         receive(kept, (b"second", b"c2Vjb25k"))
+
+
+def test_leaked_quiet_connections_do_not_displace_the_watches_of_others(inside, connect):
+    clients = []
+    for request in (GRPC_WATCH, JSON_WATCH, *[JSON_GET] * 12):
+        clients.append(connect(request))
+        receive(clients[-1])
+    limit = inside.member._ports.connection_limit
+    limit._quiet_bytes, limit._all_bytes = 170_000, 170_000
+    receive(connect(GRPC_GET))
+    read_all(clients[-1])
+    put(inside, b"a", b"second")
+    for kept in clients[:2]:
+        receive(kept, (b"second", b"c2Vjb25k"))

@@ -3,8 +3,8 @@
 A connection is *quiet* while the server only waits for its client: to send a request or the rest of one, or
 to read a response. It may stay so for any time, and is closed only if descriptors or memory run short.
 
-Other connections are *busy*, for example with a watch. If they take too much memory, the client that has the
-most of them loses its newest ones. So a leak harms neither other clients nor what ran before it began.
+Other connections are *busy*, for example with a watch. If both kinds together take too much memory, the
+client that takes the most loses its newest ones. So a leak harms neither other clients nor what ran before.
 """
 
 import asyncio
@@ -76,18 +76,18 @@ def _client_of(connection: UsedConnection) -> tuple[str, object]:
     return address[0] if isinstance(address, tuple) else "", (certificate, connection.activity())
 
 
-def _busy_bytes(connection: QuietConnection) -> int:
-    return connection.idle_bytes() + _STREAM_BYTES
+def _size_bytes(connection: QuietConnection) -> int:
+    return connection.idle_bytes() + (_STREAM_BYTES if connection.quiet_since() == inf else 0)
 
 
-def _leaked_first(busy: list[UsedConnection]) -> list[UsedConnection]:
-    """Sort connections, given the oldest first, by how many older ones their clients have, descending."""
-    counts: Counter[object] = Counter()
+def _leaked_first(used: list[UsedConnection]) -> list[UsedConnection]:
+    """Sort connections, given the oldest first, by the memory that their clients had by then, descending."""
+    sizes: Counter[object] = Counter()
     ranks = {}
-    for connection in busy:
+    for connection in used:
         client = _client_of(connection)
-        ranks[connection] = counts[client] = counts[client] + 1
-    return sorted(busy, key=ranks.__getitem__)[::-1]
+        ranks[connection] = sizes[client] = sizes[client] + _size_bytes(connection)
+    return sorted(used, key=ranks.__getitem__)[::-1]
 
 
 _Quiet: TypeAlias = list[tuple[float, QuietConnection]]
@@ -162,7 +162,7 @@ class ConnectionLimit:
         self.on_full: Callable[[], None] = lambda: None
         """Called when a connection has found no room."""
         self.on_leak: Callable[[str], None] = lambda _: None
-        """Called with the host that has the most busy connections, before some are closed."""
+        """Called with the host whose connections take the most memory, before some are closed."""
         self._counts: Final[list[Callable[[], int]]] = []
         self._sources: Final[list[Callable[[], Iterable[QuietConnection]]]] = []
         self._quiet_bytes: Final = quiet_bytes
@@ -222,34 +222,41 @@ class ConnectionLimit:
         self._memory_check = None
         quiet = self._quiet()
         quiet_bytes = sum(one.idle_bytes() for _, one in quiet)
-        self._close_busy(self._all_bytes - min(quiet_bytes, self._quiet_bytes))
+        if self._close_leaked(self._all_bytes - min(quiet_bytes, self._quiet_bytes)):
+            quiet = self._quiet()
+            quiet_bytes = sum(one.idle_bytes() for _, one in quiet)
         self._close_quiet(quiet, quiet_bytes - self._quiet_bytes)
         if self._unchecked:  # they may still be in their handshakes
             self._unchecked = 0
             self.check_memory_soon()
 
-    def _close_busy(self, room: int) -> None:
+    def _close_leaked(self, room: int) -> bool:
+        """Close connections if the busy ones exceed the room, and return whether they did.
+
+        Quiet connections may be closed, too, because a leak of those may have taken the room.
+        """
         if self.used * (TLS_BYTES + _STREAM_BYTES) <= room:
-            return
-        busy = [
+            return False
+        used = [
             cast("UsedConnection", one)
             for source in self._sources
             for one in source()
-            if one.is_used() and one.quiet_since() == inf and one.idle_bytes()
+            if one.is_used() and one.idle_bytes()
         ]
-        excess = sum(map(_busy_bytes, busy)) - room
+        excess = sum(_size_bytes(one) for one in used if one.quiet_since() == inf) - room
         if excess <= 0:
-            return
+            return False
         excess += room // _UNCHECKED_SHARES
-        victims = _leaked_first(busy)[:_CLOSED_AT_ONCE]
+        victims = _leaked_first(used)[:_CLOSED_AT_ONCE]
         self.on_leak(_client_of(victims[0])[0])
         for connection in victims:
-            excess -= _busy_bytes(connection)
+            excess -= _size_bytes(connection)
             count_closed("memory")
             connection.evict()
             if excess <= 0:
-                return
+                return True
         self.check_memory_soon(_SEARCH_PAUSE_SECONDS)
+        return True
 
     def _close_quiet(self, quiet: _Quiet, excess: int) -> None:
         if excess <= 0:

@@ -51,7 +51,7 @@ class _Block:
             await self.context.__aexit__(*error)
 
     def guard_in_loop(self) -> None:
-        """If the statement does not leave the context, let the running loop begin to, before later calls."""
+        """Let the running loop leave the context if the statement does not, starting before later calls."""
         self.guard(partial(asyncio.get_running_loop().call_soon_threadsafe, self._leave))
 
     def guard(self, cleanup: Callable[[], object]) -> None:

@@ -231,7 +231,7 @@ class MemberPool:
         may_ask_others = elsewhere and repeatable and path == _RANGE and not self._one_member
         retries, most_retries = 0, limits.RETRIES if deadline is None else inf
         connection: MemberConnection | None = None
-        refusers: set[Address] = set()
+        refusers: list[Address] = []
         while True:
             if self._checks and endpoint is None:
                 await self._wait_for_checks(deadline)
@@ -276,10 +276,10 @@ class MemberPool:
                 raise _error(end)
             await self._pause(retries, deadline, end)
 
-    def _add_refuser(self, refusers: set[Address], address: Address) -> bool:
+    def _add_refuser(self, refusers: list[Address], address: Address) -> bool:
         """Note that an endpoint has refused a call. Return whether some endpoint has not done so yet."""
-        refusers.add(address)
-        return not refusers.issuperset(self.addresses)
+        refusers.append(address)
+        return any(each not in refusers for each in self.addresses)
 
     def _note_error(self, connection: MemberConnection, end: End, sent_at: float, *, named: bool) -> None:
         """Avoid a member that has failed. If the call has waited for that error, begin health checks."""

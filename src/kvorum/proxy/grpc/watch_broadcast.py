@@ -33,10 +33,10 @@ class ClientWatcher:
     __slots__ = (
         "begins_later",
         "broadcast",
+        "connection_bytes",
         "end",
         "fragment",
         "id",
-        "is_assured",
         "key",
         "next_revision",
         "no_delete",
@@ -56,8 +56,8 @@ class ClientWatcher:
         self.token = ""
         self.begins_later = 0
         """The start revision, if it was in the future when the watcher was created; otherwise 0."""
-        self.is_assured = False
-        """Whether it is among the first watchers of its connection, which may use a member's reserve."""
+        self.connection_bytes = 0
+        """The size of this watcher and of those that its connection had before."""
         self.progress = False
         self.prev_kv = False
         self.no_put = False

@@ -60,6 +60,7 @@ _TAKEN: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 _LONGEST_INTERVAL_BYTES: Final = 256 * 1024
 """Every member reads such a request. A longer one could end the stream that many watchers share."""
 _OLD_TOKEN: Final = (ERR_INVALID_AUTH_TOKEN.message, ERR_AUTH_OLD_REVISION.message)
+_FEW_WATCHES_BYTES: Final = 16 * 1024
 _NO_PUT: Final = rpc_pb2.WatchCreateRequest.NOPUT
 _NO_DELETE: Final = rpc_pb2.WatchCreateRequest.NODELETE
 
@@ -222,7 +223,7 @@ class WatchProxy:
 
     def _canceled(self, broadcast: WatchBroadcast, response: rpc_pb2.WatchResponse) -> None:
         is_full = response.cancel_reason == ERR_REQUEST_TOO_MANY_REQUESTS.message
-        if is_full and not broadcast.uses_reserve and any(one.is_assured for one in broadcast.watchers):
+        if is_full and not broadcast.uses_reserve and any(map(self._is_assured, broadcast.watchers)):
             self._reap(broadcast.stream_key)
             broadcast.uses_reserve = True
             self._open(broadcast)
@@ -236,6 +237,14 @@ class WatchProxy:
             else:
                 _stream_of(watcher).ended(watcher, response)
         self._reap(broadcast.stream_key)
+
+    def _is_assured(self, watcher: ClientWatcher) -> bool:
+        """Return whether a watcher may use the reserve. The replicas of a leaking program share one part."""
+        size = watcher.connection_bytes
+        if size > ASSURED_WATCH_BYTES or size <= _FEW_WATCHES_BYTES:
+            return size <= _FEW_WATCHES_BYTES
+        others = sum(each >= size for each in self.memory.owners.values()) - 1
+        return size * others <= ASSURED_WATCH_BYTES
 
     def _open(self, broadcast: WatchBroadcast) -> None:
         key = broadcast.stream_key
@@ -391,7 +400,7 @@ class _ClientStream:
         self._watchers[watch_id] = watcher
         memory = self._service.memory
         memory.add(watcher.size_bytes, self._connection)
-        watcher.is_assured = memory.owners[self._connection] <= ASSURED_WATCH_BYTES
+        watcher.connection_bytes = memory.owners[self._connection]
         self._service.add(watcher, from_now=from_now)
 
     def _forget(self, watch_id: int) -> ClientWatcher | None:
