@@ -110,7 +110,8 @@ def metric():
 
 def make():
     text = (Path(__file__).parents[2] / "Makefile").read_text()
-    yield from (f"make {target}" for target in re.findall(r"^([a-z][\w/-]*):", text, re.M))
+    for targets in re.findall(r"^([a-z][\w/ -]*):(?!=)", text, re.M):
+        yield from (f"make {target}" for target in targets.split())
 
 
 KINDS = python, command, route, metric, make
