@@ -219,7 +219,8 @@ def _start(
         if os.environ.get("KVORUM_WAIT_FOR_MOUNTS") == "true":
             data = Path(config.data_dir)
             wal = Path(config.wal_dir or data / "member/wal")
-            wait_for_mounts((data, data / "member/snap", wal), early.warn)
+            with suppress(UnicodeEncodeError):  # the validation refuses such a path
+                wait_for_mounts((data, data / "member/snap", wal), early.warn)
         if config.proxy == "off" and not os.path.isdir(Path(config.data_dir) / "proxy"):
             require_64_bits()
         log = config.open_log()

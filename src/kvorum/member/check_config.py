@@ -91,6 +91,8 @@ def _advice_on_files(config: Config) -> str:
             check_leftovers(config, may_wait=config.manages_membership, read_only=True)
         except OSError as error:
             return str(error)
+        except ValueError:
+            return ""  # the validation reports a path that cannot be a file name
     return ""
 
 
