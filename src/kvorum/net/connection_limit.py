@@ -231,9 +231,9 @@ class ConnectionLimit:
             self.check_memory_soon()
 
     def _close_leaked(self, room: int) -> bool:
-        """Close connections if the busy ones exceed the room, and return whether they did.
+        """Close connections if the busy ones exceed ``room``, and return whether they did.
 
-        Quiet connections may be closed, too, because a leak of those may have taken the room.
+        Quiet connections may be closed, too, because a leak of those may have taken the memory.
         """
         if self.used * (TLS_BYTES + _STREAM_BYTES) <= room:
             return False
