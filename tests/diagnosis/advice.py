@@ -5,6 +5,7 @@ import os
 import pty
 import subprocess
 import sys
+import tempfile
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -51,12 +52,13 @@ def wait_healthy(ask, can_lose):
 def pasted(commands, *, typed=b"", directory=None):
     """Run commands in a shell with a terminal, on which ``typed`` waits. Yields the process."""
     path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+    scratch = tempfile.TemporaryDirectory()  # for the backups that the commands save
     keyboard, terminal = pty.openpty()
     os.write(keyboard, typed)
     shell = subprocess.Popen(
         ["/bin/sh", "-ec", "\n".join(commands)],
         env=process.clean_environment({"PATH": path}),
-        cwd=directory,
+        cwd=directory or scratch.name,
         stdin=terminal,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -68,6 +70,7 @@ def pasted(commands, *, typed=b"", directory=None):
     finally:
         shell.kill()
         shell.communicate()
+        scratch.cleanup()
         os.close(keyboard)
         os.close(terminal)
 

@@ -100,7 +100,13 @@ UNCOMPACTED_SECONDS: Final = 24 * 3600
 KEPT_REVISIONS: Final = 10_000
 """The history that the advised compaction keeps for watches, unless the quota is nearly full."""
 HASH_SECONDS: Final = 30.0
-"""How long a member may take to hash its keys after the alarm CORRUPT."""
+"""How long a member may take to hash its keys."""
+HASHED_BYTES: Final = 500_000_000
+"""The largest database that is hashed without the alarm CORRUPT. A hash reads all of it from the disk."""
+REPEATEDLY_HASHED_BYTES: Final = 2_000_000
+"""The same for the console, which repeats the checks every few seconds."""
+CONFIRM_CONFLICT_SECONDS: Final = 1.0
+"""The endpoints must still contradict each other after this time."""
 LEAKED_LEASES: Final = 10_000
 """Leases without keys that are a finding. A healthy client has about one, for its session."""
 SAMPLED_LEASES: Final = 64

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple, final
 from kvorum.client import AsyncClient, EtcdError, ListedMember, Status
 from kvorum.client.address import Address, parse_address
 from kvorum.diagnosis import limits
+from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY
 from kvorum.proto import rpc_pb2 as pb
 
 _TLS_ERROR: Final = re.compile(r"[ _]certificate\b(?![-.:]\w)")
@@ -88,21 +89,40 @@ async def locate_from(
         if isinstance(one, Status) and at.endpoint in given.verified
     }
     voters = [endpoint for endpoint, status in own.items() if not status.is_learner]
+    voters.sort(key=lambda endpoint: not own[endpoint].leader_id)  # without one, the list may be outdated
     if own and not voters:
         ids = {status.member_id for status in own.values()}
         members = [ListedMember(one, f"{one:x}", (), (), is_learner=True) for one in ids]
-    elif voters and (given.foreign or given.failed):
-        request, response = pb.MemberListRequest(), pb.MemberListResponse
-        listed = await quick.call("Cluster/MemberList", request, response, endpoint=voters[0])
-        members = [
-            ListedMember(one.ID, one.name, tuple(one.peerURLs), tuple(one.clientURLs), one.isLearner)
-            for one in listed.members
-        ]
+    elif voters:
+        members = await _list_members(quick, voters)
     else:
         members = list(await quick.members.list(serializable=True))
     members.sort(key=lambda member: (member.name, member.id))
     needs_tls = has_tls or any(address.secured for address in answers)
     return await asyncio.gather(*(_find(member, quick, answers, needs_tls) for member in members))
+
+
+async def _list_members(client: AsyncClient, endpoints: Sequence[str]) -> list[ListedMember]:
+    """Return the list of the first endpoint that responds and is no gRPC proxy, or else of the last."""
+
+    async def ask(endpoint: str) -> list[ListedMember]:
+        request, response = pb.MemberListRequest(), pb.MemberListResponse
+        return listed_in(await client.call("Cluster/MemberList", request, response, endpoint=endpoint))
+
+    for endpoint in endpoints[:-1]:
+        with suppress(EtcdError):
+            members = await ask(endpoint)
+            if any(member.id for member in members):
+                return members
+    return await ask(endpoints[-1])
+
+
+def listed_in(response: pb.MemberListResponse) -> list[ListedMember]:
+    """Return the members of a response. A gRPC proxy lists itself instead, with the ID 0."""
+    return [
+        ListedMember(one.ID, one.name, tuple(one.peerURLs), tuple(one.clientURLs), one.isLearner)
+        for one in response.members
+    ]
 
 
 def with_unlisted(located: Sequence[LocatedMember]) -> list[LocatedMember]:
@@ -135,6 +155,11 @@ def is_barred(problem: str) -> bool:
     return problem.startswith((_NO_CERTIFICATE, _NO_URL))
 
 
+def is_denied(problem: str) -> bool:
+    """Return whether a member has responded, but refuses the caller's user."""
+    return ERR_PERMISSION_DENIED.message in problem or ERR_USER_EMPTY.message in problem
+
+
 def without_advice(problem: str) -> str:
     """Return a problem in words that also fit outside the console."""
     return problem.replace(_NO_CERTIFICATE, "TLS fails").replace(_NO_URL, "it advertises no usable URL")
@@ -145,7 +170,9 @@ async def _find(
 ) -> LocatedMember:
     """Find one member. ``answers`` are those of the endpoints."""
     cluster_id = _cluster_of(answers)
-    for address, answer in answers.items():
+    # The member's own address goes before a proxy, which may send the next call to another member.
+    for address in sorted(answers, key=lambda at: not is_among(at.endpoint, member.client_urls)):
+        answer = answers[address]
         if isinstance(answer, Status) and (answer.cluster_id, answer.member_id) == (cluster_id, member.id):
             return LocatedMember(member, address.endpoint, answer)
     problems = []
@@ -165,6 +192,15 @@ async def _find(
                 return LocatedMember(member, address.endpoint, answer)
     without_url = _NO_URL if member.client_urls else "it has not started yet"
     return LocatedMember(member, problem="; ".join(problems) or without_url)
+
+
+def is_among(endpoint: str, urls: Iterable[str]) -> bool:
+    """Return whether one of the URLs has the host and port of an endpoint, which may lack a scheme."""
+
+    def place(url: str) -> str:
+        return url.rpartition("://")[2].rstrip("/").lower().replace("localhost:", "127.0.0.1:")
+
+    return place(endpoint) in map(place, urls)
 
 
 def leader_of(located: Iterable[LocatedMember]) -> int:

@@ -39,6 +39,14 @@ class MetricLines:
         """Return the sum of a metric's lines, or 0 if there is none."""
         return sum(value for _, value in self._select(name, methods))
 
+    def handled(self, methods: Collection[str], codes: Collection[str] = ()) -> float:
+        """Return the number of gRPC calls that have ended with one of the codes, or with any."""
+        return sum(
+            value
+            for labels, value in self._select("grpc_server_handled_total", methods)
+            if not codes or any(f'grpc_code="{code}"' in labels for code in codes)
+        )
+
     def timings(self, name: str, methods: Collection[str] = ()) -> Timings:
         """Return the sum of a metric's histograms."""
         within = defaultdict(float, {math.inf: 0.0})
@@ -78,3 +86,8 @@ async def fetch(endpoint: str, tls: Tls | None) -> MemberResponse:
         message = f"/metrics has no metrics of a member (status {response.status})"
         raise NoResponseError(message, is_uncertain=False)
     return response
+
+
+async def read(endpoint: str, tls: Tls | None) -> MetricLines:
+    """Return a member's metrics. Raises as ``fetch``."""
+    return MetricLines((await fetch(endpoint, tls)).body.decode("latin-1"))

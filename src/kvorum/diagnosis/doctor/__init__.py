@@ -1,5 +1,9 @@
 """``kvorumctl doctor``: ``facts.py`` asks the members, and ``checks.py`` judges their responses.
 
+An all-clear rests on three facts: each endpoint and voter serves a linearizable read, they are one cluster
+(``probes.py``, ``symptoms.py``), and none fails its clients' work (``client_work.py``). The other modules
+look for known causes, and for trouble that has no symptom yet.
+
 A connection to a frozen member counts as open for about five seconds, and an etcd member may report a closed
 one as open. The doctor gives risky advice only under these conditions:
 

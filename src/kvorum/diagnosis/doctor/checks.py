@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple, final
 
 from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.diagnosis import limits
+from kvorum.diagnosis.doctor.client_work import why_unchecked, work_findings
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
 from kvorum.diagnosis.doctor.findings import (
     Trouble,
@@ -23,6 +24,7 @@ from kvorum.diagnosis.doctor.network import link_findings, without_last_resort, 
 from kvorum.diagnosis.doctor.quota import history_findings, large_other_data, lease_findings, quota_findings
 from kvorum.diagnosis.doctor.self_repair import repair_findings
 from kvorum.diagnosis.doctor.settings import settings_findings
+from kvorum.diagnosis.doctor.symptoms import conflict_findings, read_findings, safe_despite_conflict
 from kvorum.diagnosis.doctor.syncs import sync_trouble
 from kvorum.diagnosis.other_data import OtherData
 from kvorum.diagnosis.shell import Shell
@@ -33,6 +35,12 @@ from kvorum.telemetry.problem_kinds import OWN_CERTIFICATE_KINDS
 _DAY_SECONDS: Final = 24 * 3600
 _JUDGED_HERE: Final = (DAMAGE, *OWN_CERTIFICATE_KINDS)
 """The problems for which ``doctor`` has more detailed findings of its own."""
+_MOST_SERIOUS: Final = (
+    *("history", "directory"),  # a wrong step may lose data
+    *("link", "quorum", "survivor", "alarm", "quota"),  # the whole cluster may have stopped
+    *(DAMAGE, "member", "connections", "read", "requests"),  # some clients fail
+)
+"""The order of the findings that need action. The others follow."""
 
 
 @final
@@ -101,7 +109,6 @@ def judge(facts: Facts, shell: Shell) -> Diagnosis:
         shell = shell.only(facts.given.verified)  # a command may go to any of its endpoints
     membership = Membership(facts, shell)
     findings = [
-        *_other_clusters(facts),
         *link_findings(facts, membership.broken_links),
         *membership.findings(),
         *repair_findings(facts),
@@ -113,32 +120,22 @@ def judge(facts: Facts, shell: Shell) -> Diagnosis:
         findings = [without_own_conclusion(found) if found.member else found for found in findings]
     if instead := better_way(facts):
         findings = [without_last_resort(found, instead) for found in findings]
-    findings.sort(key=lambda finding: finding.level != "action")
-    unchecked = _unchecked(facts.members, membership)
+    findings += list(read_findings(facts, findings, shell))
+    findings += [found for one in facts.members if one.status for found in work_findings(one, shell)]
+    findings = [safe_despite_conflict(facts, found) for found in sorted(findings, key=_seriousness)]
     return Diagnosis(
-        [_printable_finding(finding) for finding in findings],
-        unchecked,
+        [_printable_finding(finding) for finding in (*conflict_findings(facts, shell), *findings)],
+        _unchecked(facts, membership),
         [_summary(one, membership) for one in facts.members],
         name_of(membership.leader) if membership.leader else "",
-        membership.can_lose,
+        None if facts.comparison.conflict and not facts.given.foreign else membership.can_lose,
         max(map(large_other_data, facts.members), key=len, default=[]),
     )
 
 
-def _other_clusters(facts: Facts) -> Iterator[Trouble]:
-    if facts.given.foreign:
-        own, foreign = ", ".join(facts.given.verified), ", ".join(facts.given.foreign)
-        yield Trouble(
-            "action",
-            "endpoints",
-            "",
-            "The endpoints belong to different clusters",
-            f"The cluster ID at {foreign} is not that at {own}. This report and its commands use only {own}.",
-            "Correct the endpoints, also those of your clients, whose writes may go to either cluster."
-            " A member that was started with an empty data directory may have formed a new cluster. It may be"
-            " on either side, so run doctor with each side's endpoints before you stop one.",
-            [],
-        )
+def _seriousness(finding: Trouble) -> tuple[bool, int]:
+    is_ranked = finding.level == "action" and finding.check in _MOST_SERIOUS
+    return finding.level != "action", _MOST_SERIOUS.index(finding.check) if is_ranked else len(_MOST_SERIOUS)
 
 
 def _summary(one: MemberFacts, membership: Membership) -> MemberSummary:
@@ -170,6 +167,7 @@ class _Cluster:
             yield from _lost_audit_lines(one)
             yield from _certificates(one.certificates, name_of(one), self._facts.now)
         yield from self._elections()
+        yield from self._downgrade()
         yield from history_findings(members, self._shell)
         yield from lease_findings(members, self._shell)
         yield from self._archive()
@@ -223,6 +221,21 @@ class _Cluster:
                 "--election-timeout.",
                 [self._ctl("slow"), self._ctl("top", "--once")] if most.is_kvorum else [],
             )
+
+    def _downgrade(self) -> Iterator[Trouble]:
+        """Advise a cancellation only while no member is known to run the older release."""
+        statuses = [probe.status for probe in self._facts.comparison.probes if probe.status]
+        enabled = next((one.downgradeInfo for one in statuses if one.downgradeInfo.enabled), None)
+        if enabled is None or self._facts.given.foreign:
+            return
+        target = ".".join(enabled.targetVersion.split(".")[:2])
+        evidence = f"Until it is complete or cancelled, the cluster has only the features of etcd {target}."
+        advice, commands = f"To complete it, replace each remaining member with etcd {target}.", []
+        if not any(one.status and one.status.version.startswith(f"{target}.") for one in self._facts.members):
+            advice += " If you no longer intend that, cancel it:"
+            commands = [self._ctl("downgrade", "cancel")]
+        summary = f"A downgrade to {target} is enabled"
+        yield Trouble("warning", "downgrade", "", summary, evidence, advice, commands)
 
     # --- data ---------------------------------------------------------------------------------------------
 
@@ -351,14 +364,24 @@ def _certificates(certificates: Sequence[CertificateExpiry], member: str, now: f
         )
 
 
-def _unchecked(members: Sequence[MemberFacts], membership: Membership) -> list[Unchecked]:
+def _unchecked(facts: Facts, membership: Membership) -> list[Unchecked]:
     groups: dict[tuple[tuple[str, ...], str], list[str]] = {}
-    if members and not membership.voters:
+    if facts.is_behind_proxy:
+        groups[("everything",), "a gRPC proxy hides them; add a member to the endpoints"] = ["the members"]
+    if facts.members and not membership.voters:
         groups[("everything",), "a learner does not list them; add a voter to the endpoints"] = ["the voters"]
-    for one in members:
-        for reason in dict.fromkeys(one.unchecked.values()):
-            checks = tuple(check for check, why in one.unchecked.items() if why == reason)
+    for one in facts.members:
+        reasons = dict(one.unchecked)
+        if one.status:
+            reasons["requests"] = why_unchecked(one)
+            reasons.setdefault("hash", "" if one.member.is_learner else facts.comparison.why_unhashed)
+        elif not reasons and membership.state_of(one) == "unreachable":
+            reasons = dict.fromkeys(("read", "hash", "requests"), "it does not respond here")
+        for reason in filter(None, dict.fromkeys(reasons.values())):
+            checks = tuple(check for check, why in reasons.items() if why == reason)
             groups.setdefault((checks, printable(reason)), []).append(name_of(one))
+    if facts.only_http:
+        groups[("read",), "it passes /health, but does not serve gRPC"] = [*map(printable, facts.only_http)]
     return [Unchecked(checks, names, reason) for (checks, reason), names in groups.items()]
 
 

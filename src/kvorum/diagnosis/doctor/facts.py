@@ -3,10 +3,11 @@
 import asyncio
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from os import fspath
+from types import MappingProxyType
 from typing import Final, NamedTuple, final
 
 from kvorum.base.limits import RECENT_ELECTION_SECONDS, RECENT_SYNC_SECONDS, SLOW_SYNC_SECONDS
@@ -22,7 +23,8 @@ from kvorum.client import (
 )
 from kvorum.client.address import Address, parse_address
 from kvorum.diagnosis import inspect, leases, limits, metric_lines, other_data, repair_status
-from kvorum.diagnosis.doctor.reach import Reach, full_members, reach_of
+from kvorum.diagnosis.doctor.probes import Comparison, compare
+from kvorum.diagnosis.doctor.reach import Reach, full_members, health_at, reach_of, unanswered
 from kvorum.diagnosis.leases import LeaseSample
 from kvorum.diagnosis.member_http import NoResponseError
 from kvorum.diagnosis.members import (
@@ -30,8 +32,10 @@ from kvorum.diagnosis.members import (
     LocatedMember,
     alarms_of,
     ask_endpoints,
+    is_among,
     is_barred,
     is_corrupt,
+    is_denied,
     locate_from,
     problem_of,
     sort_endpoints,
@@ -40,12 +44,13 @@ from kvorum.diagnosis.members import (
 from kvorum.diagnosis.metric_lines import MetricLines
 from kvorum.diagnosis.other_data import OtherData
 from kvorum.diagnosis.repair_status import Sighting, sightings
-from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY
+from kvorum.errors import ERR_USER_EMPTY
 from kvorum.net.tls.expiry.dates import CertificateExpiry, expiries_in, expiry_of
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.checkup_pb2 import CurrentProblem, RepairStatus, VitalsResponse
 
 _FSYNC: Final = "etcd_disk_wal_fsync_duration_seconds"
+_KEYS: Final = "etcd_debugging_mvcc_keys_total"
 _VITALS: Final = ("disk", "elections", "quota", "history", "leases", "certificates", "access", "archive")
 """The checks that need more than a status."""
 _NEWER_VITALS: Final = ("leases", "data besides keys", "v2 access", "audit-log", "failures of jobs")
@@ -81,6 +86,9 @@ class MemberFacts:
     is_given: bool = False
     """Whether ``endpoint`` is one of the caller's endpoints."""
     is_kvorum: bool = False
+    vitals: VitalsResponse | None = None
+    metrics: tuple[MetricLines, MetricLines] | None = None
+    """For etcd, two readings that are ``WATCH_DISK_SECONDS`` apart."""
     behind_entries: int = 0
     """The committed entries that it had not applied after ``CATCH_UP_SECONDS``."""
     disk: RecentSyncs = field(default_factory=lambda: RecentSyncs(RECENT_SYNC_SECONDS))
@@ -97,7 +105,7 @@ class MemberFacts:
     lease_sample: LeaseSample | None = None
     """One voter has it, if leases without keys may be a finding."""
     keys: int | None = None
-    """The number of keys in etcd's index."""
+    """The number of keys in the index. Kvorum is asked only during the alarm CORRUPT."""
     data_hash: tuple[int, int] | None = None
     """The compacted revision and the hash of the keys. Only the alarm CORRUPT makes members compute it."""
     lost_audit_lines: int = 0
@@ -127,7 +135,7 @@ class MemberFacts:
 
 @final
 class Facts(NamedTuple):
-    """A cluster at ``now``, in seconds since 1970. Without members, there is a ``problem``."""
+    """A cluster at ``now``, in seconds since 1970. Without members, there is a ``problem`` or a proxy."""
 
     now: float
     members: Sequence[MemberFacts]
@@ -141,9 +149,25 @@ class Facts(NamedTuple):
     """The members that answer only over HTTP, because they wait, or because no login is possible."""
     with_leader: Sequence[str] = ()
     """The endpoints that were asked for ``leaderless``, and have a leader."""
+    comparison: Comparison = Comparison()
+    silent: Mapping[str, str] = MappingProxyType({})
+    """The addresses that should serve gRPC but do not, with the reasons: the caller's endpoints, and
+    advertised URLs at which ``/health`` reports a failure."""
+    only_http: Sequence[str] = ()
+    """The caller's endpoints that pass ``/health`` without gRPC, as ``--listen-client-http-urls`` do."""
+
+    @property
+    def is_behind_proxy(self) -> bool:
+        """Whether the endpoints are gRPC proxies, which hide the members."""
+        return not self.members and bool(self.comparison.probes)
 
 
-async def gather(client: AsyncClient, endpoints: Sequence[Address], tls: Tls | None) -> Facts:
+async def gather(
+    client: AsyncClient,
+    endpoints: Sequence[Address],
+    tls: Tls | None,
+    max_hashed_bytes: int = limits.HASHED_BYTES,
+) -> Facts:
     """Return the facts. Raises EtcdError if the cluster refuses the caller."""
     own = await asyncio.to_thread(expiries_in, "caller", fspath(tls.cert), fspath(tls.ca)) if tls else []
     client = client.with_timeout(limits.STATUS_SECONDS)
@@ -160,8 +184,11 @@ async def gather(client: AsyncClient, endpoints: Sequence[Address], tls: Tls | N
         leaderless = [address.endpoint for address, is_so in zip(endpoints, lacks, strict=True) if is_so]
         led = [address.endpoint for address, is_so in zip(endpoints, lacks, strict=True) if is_so is False]
         return Facts(time.time(), (), own, error.message, leaderless, Reach(full=full), given, seen, led)
+    located = [one for one in located if one.member.id]
     committed = max((one.status.raft_index for one in located if one.status), default=0)
-    members, reach, full, seen = await asyncio.gather(
+    comparison, health, members, reach, full, seen = await asyncio.gather(
+        compare(client, _readable(answers, located), tls, max_hashed_bytes),
+        health_at([at for at in unanswered(located, endpoints, tls) if _is_silent(answers.get(at, ""))], tls),
         asyncio.gather(*(_of_member(client, one, tls, committed) for one in located)),
         reach_of(client, located, tls),
         full_members(located, endpoints, tls),
@@ -171,9 +198,38 @@ async def gather(client: AsyncClient, endpoints: Sequence[Address], tls: Tls | N
     seen = [one for one in seen if one.status.cluster_id in own_cluster or len(own_cluster) == 1]
     for one in members:
         one.is_given = any(one.endpoint == address.endpoint for address in endpoints)
-    await asyncio.gather(_add_etcds_leases(client, members), _add_hashes(client, members))
+    await asyncio.gather(_add_etcds_leases(client, members), _add_hashes(client, members, tls))
     await _add_lease_sample(client, members)
-    return Facts(time.time(), members, own, reach=replace(reach, full=full), given=given, sightings=seen)
+    facts = Facts(time.time(), members, own, reach=replace(reach, full=full), given=given, sightings=seen)
+    return _with_silent(facts._replace(comparison=comparison), answers, health)
+
+
+def _is_silent(answer: Status | str) -> bool:
+    return isinstance(answer, str) and not is_denied(answer)
+
+
+def _readable(answers: Mapping[Address, Status | str], located: Sequence[LocatedMember]) -> list[str]:
+    """Return where an endpoint or a voter responds. A learner refuses linearizable reads by design."""
+    learner_urls = [url for one in located if one.member.is_learner for url in one.member.client_urls]
+    given = [
+        at.endpoint
+        for at, answer in answers.items()
+        if not _is_silent(answer)
+        and not (answer.is_learner if isinstance(answer, Status) else is_among(at.endpoint, learner_urls))
+    ]
+    voters = [one.endpoint for one in located if one.status and not one.status.is_learner]
+    return list(dict.fromkeys([*given, *voters]))
+
+
+def _with_silent(facts: Facts, answers: Mapping[Address, Status | str], health: Mapping[str, str]) -> Facts:
+    silent = {at.endpoint: without_advice(str(one)) for at, one in answers.items() if _is_silent(one)}
+    advertised = [url for one in facts.members if not one.status for url in one.member.client_urls]
+    only_http = [at for at in silent if health.get(at) == "" and not is_among(at, advertised)]
+    silent = {at: problem for at, problem in silent.items() if at not in only_http}
+    for endpoint, reason in health.items():
+        if reason and (endpoint in silent or not is_among(endpoint, silent)):
+            silent[endpoint] = f"it responds only to health probes, and reports: {reason}"
+    return facts._replace(silent=silent, only_http=only_http)
 
 
 async def _add_lease_sample(client: AsyncClient, members: Sequence[MemberFacts]) -> None:
@@ -206,7 +262,7 @@ async def _add_etcds_leases(client: AsyncClient, members: Sequence[MemberFacts])
         facts.keyless_leases = max(0, sum(one.records for one in facts.other_data) - facts.keys)
 
 
-async def _add_hashes(client: AsyncClient, members: Sequence[MemberFacts]) -> None:
+async def _add_hashes(client: AsyncClient, members: Sequence[MemberFacts], tls: Tls | None) -> None:
     """Hash the keys of each member if the alarm CORRUPT is raised. The cluster refuses writes meanwhile.
 
     Each hashes up to its own revision. At a common one, a member that lacks the newest writes looks healthy.
@@ -222,6 +278,8 @@ async def _add_hashes(client: AsyncClient, members: Sequence[MemberFacts]) -> No
             facts.unchecked["hash"] = error.message
         else:
             facts.data_hash = found.compact_revision, found.hash
+        with suppress(NoResponseError):  # a range cannot count them during the alarm
+            facts.keys = int((await metric_lines.read(facts.endpoint, tls)).total(_KEYS))
 
     if is_corrupt(one.status for one in members if one.status):
         await asyncio.gather(*(add(one, one.status) for one in members if one.status))
@@ -245,8 +303,8 @@ async def _of_member(
 ) -> MemberFacts:
     facts = MemberFacts(found.member, found.endpoint, found.status, without_advice(found.problem))
     if found.status is None:
-        is_refused = any(one.message in found.problem for one in (ERR_PERMISSION_DENIED, ERR_USER_EMPTY))
-        facts.is_hidden = is_refused or (is_barred(found.problem) and "expired" not in found.problem)
+        problem = found.problem
+        facts.is_hidden = is_denied(problem) or (is_barred(problem) and "expired" not in problem)
         if facts.is_hidden:
             facts.unchecked["everything"] = facts.problem
         return facts
@@ -291,6 +349,7 @@ def _add_kvorums(facts: MemberFacts, status: Status, vitals: VitalsResponse) -> 
         vitals.slow_sync_cpu_seconds,
         vitals.slow_sync_disk_seconds,
     )
+    facts.vitals = vitals
     facts.elections, facts.problems = vitals.elections, list(vitals.problems)
     facts.repair = vitals.repair if vitals.HasField("repair") else None
     facts.quota_bytes = vitals.quota_bytes
@@ -354,11 +413,12 @@ def add_metrics(
     facts: MemberFacts, status: Status, before: MetricLines, after: MetricLines, now: float
 ) -> None:
     """Add what two readings of etcd's metrics say. They are ``WATCH_DISK_SECONDS`` apart."""
+    facts.metrics = before, after
     facts.quota_bytes = int(after.total("etcd_server_quota_backend_bytes"))
     if facts.quota_bytes:
         facts.settings["quota-backend-bytes"] = str(facts.quota_bytes) if facts.quota_bytes > 0 else _NO_LIMIT
     facts.used_bytes = status.size_bytes
-    facts.keys = int(after.total("etcd_debugging_mvcc_keys_total"))
+    facts.keys = int(after.total(_KEYS))
     facts.compact_revision = int(after.total("etcd_debugging_mvcc_compact_revision"))
     started = after.total("process_start_time_seconds")
     compacted = after.total("etcd_debugging_mvcc_db_compaction_last")

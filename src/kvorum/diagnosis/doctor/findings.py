@@ -1,10 +1,12 @@
 """What all checks of the doctor share: the form of a finding, and the names of members in it."""
 
 import re
+import time
 from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple, TypeAlias, final
 
 from kvorum.diagnosis.doctor.facts import MemberFacts
+from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import CurrentProblem
 
 Level: TypeAlias = Literal["action", "warning"]
@@ -39,6 +41,14 @@ def endpoints_of(members: Iterable[MemberFacts]) -> str:
     Commands name them in place of ``--cluster``, which fails for members that are down or out of reach.
     """
     return ",".join(one.endpoint for one in members if one.status)
+
+
+def backup_command(shell: Shell, endpoint: str, now: float) -> str:
+    """Return a command that saves one member's data, under a name that overwrites no earlier backup."""
+    public = shell.public.get(endpoint, endpoint)
+    place = re.sub(r"[^\w.]+", "-", public.rpartition("://")[2]).strip("-")
+    file = f"backup-{place}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(now))}.db"
+    return shell.ctl("snapshot", "save", file, endpoint=endpoint)
 
 
 def printable(text: str) -> str:

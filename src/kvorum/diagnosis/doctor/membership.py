@@ -13,9 +13,17 @@ from typing import Final, final
 from kvorum.base.findings import DELETED
 from kvorum.base.limits import FEWEST_VOTERS_AFTER_REMOVAL
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
-from kvorum.diagnosis.doctor.findings import Level, Trouble, endpoints_of, name_of, names_of, trouble_of
+from kvorum.diagnosis.doctor.findings import (
+    Level,
+    Trouble,
+    backup_command,
+    endpoints_of,
+    name_of,
+    names_of,
+    trouble_of,
+)
 from kvorum.diagnosis.doctor.self_repair import duration_text
-from kvorum.diagnosis.members import LocatedMember, alarms_of, is_corrupt, leader_of
+from kvorum.diagnosis.members import LocatedMember, alarms_of, is_among, is_corrupt, leader_of
 from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting, has_flags
 from kvorum.diagnosis.shell import Shell
 from kvorum.diagnosis.survivor import best_survivor, better_way
@@ -29,8 +37,8 @@ _CHECK_THE_OTHERS: Final = (
     " Then start the members that are down, or repair the network between them."
 )
 _AFTER_ADD: Final = (
-    "After 'member add', start it with an empty data directory, its former settings, and those that this"
-    " command prints."
+    "After 'member add', move its data directory aside instead of deleting it. Start it with an empty data"
+    " directory, its former settings, and those that this command prints."
 )
 _WAITS: Final = "The last command waits until it has caught up, and gives it a vote."
 _AGAIN: Final = "Then run doctor again."
@@ -46,15 +54,20 @@ class Membership:
 
     def __init__(self, facts: Facts, shell: Shell) -> None:
         self._facts: Final = facts
+        self._shell: Final = shell
         self._ctl: Final = shell.ctl
         self.voters: Final = [one for one in facts.members if not one.member.is_learner]
         self.following: Final = [one for one in self.voters if one.status and one.status.leader_id]
         """The voters that answer and have a leader."""
         self._quorum: Final = len(self.voters) // 2 + 1
-        self.has_quorum: Final = facts.reach.has_read or len(self.following) >= self._quorum
+        stuck = {probe.endpoint for probe in facts.comparison.probes if probe.problem and not probe.members}
+        confirmed = [one for one in self.following if one.endpoint not in stuck]
+        is_served = len(self.following) >= self._quorum and bool(confirmed)
+        self.has_quorum: Final = facts.reach.has_read or is_served
         """Whether a quorum is proven."""
         located = [LocatedMember(member.member, status=member.status) for member in facts.members]
-        self.can_lose: Final = facts.reach.can_lose(located)
+        failing = [one.member.id for one in self.voters if one.endpoint in stuck or self._why_silent(one)]
+        self.can_lose: Final = facts.reach.can_lose(located, failing)
         self.broken_links: Final = facts.reach.broken_links(located)
         leader_id = leader_of(located)
         self.leader: Final = next((one for one in facts.members if one.member.id == leader_id), None)
@@ -68,7 +81,9 @@ class Membership:
 
     @property
     def has_running_majority(self) -> bool:
-        """Whether the cluster has a quorum, or lacks one only because of broken links."""
+        """Whether the cluster has a quorum, or lacks one although a majority runs."""
+        if len(self.following) >= self._quorum:
+            return True
         if self.broken_links and len(self.voters) - len(self._silent) >= self._quorum:
             return True
         return self.has_quorum or len(self._facts.with_leader) > len(self._facts.leaderless)
@@ -81,6 +96,11 @@ class Membership:
 
     def _is_connected(self, one: MemberFacts) -> bool | None:
         return self._facts.reach.is_connected(one.member.id)
+
+    def _why_silent(self, one: MemberFacts) -> str:
+        """Return why a member without a status fails at an address where it should serve, or ""."""
+        urls = () if one.status else one.member.client_urls
+        return next((why for at, why in self._facts.silent.items() if is_among(at, urls)), "")
 
     def _sighting(self, one: MemberFacts) -> Sighting | None:
         """Return the process that has a member's ID, or that waits to take its place."""
@@ -100,6 +120,8 @@ class Membership:
 
     def findings(self) -> Iterator[Trouble]:
         """Yield the findings about the quorum, each member, and the alarm CORRUPT."""
+        if self._facts.is_behind_proxy:
+            return
         full = self._facts.reach.full
         if not self._facts.members:
             yield from (_refuses_clients("", endpoint) for endpoint in sorted(full.values()))
@@ -189,7 +211,10 @@ class Membership:
         )
         if self.following:
             evidence += f" A linearizable read has failed at {names_of(self.following)}."
-        if len(self.following) + len(self._silent) < self._quorum:
+        if len(self.following) >= self._quorum:
+            summary = "The cluster has a leader, but serves no reads"
+            advice = "If no other finding explains it, look for the cause in the leader's log."
+        elif len(self.following) + len(self._silent) < self._quorum:
             summary = "The cluster has no quorum"
             advice = "Start the members that are down, or repair the network between their peer URLs."
         else:
@@ -248,6 +273,7 @@ class Membership:
         if not (one.status or seen or self._is_connected(one)):
             evidence += f" But it does not respond, at the peer URL {', '.join(one.member.peer_urls)}."
             advice = "Check that it runs. Until it is a voter or is removed, no other member can join."
+            advice += f" If its host is gone, run `{self._removal(one)}`."
         yield Trouble("warning", "join", name, f"{name} is joining the cluster", evidence, advice, [])
 
     def _waiting(self, one: MemberFacts, seen: Sighting) -> Iterator[Trouble]:
@@ -283,10 +309,16 @@ class Membership:
     def _absence(self, one: MemberFacts) -> Trouble:
         member, name, is_connected = one.member, name_of(one), self._is_connected(one)
         peers = [other for other in self.voters if other.member.id in self._facts.reach.connections]
+        if is_connected and (problem := self._why_silent(one)):
+            evidence = f"It runs, because it is connected to {names_of(peers)}. From here: {problem}"
+            advice = "Look for the cause in its log. Also check its --listen-client-urls and the firewall."
+            summary = f"{name} does not serve clients"
+            return Trouble(_level_of(one), "member", name, summary, evidence, advice, [])
         if is_connected:
             evidence = f"It runs, because it is connected to {names_of(peers)}. From here: {one.problem}"
             advice = (
-                "That is normal through a tunnel. To check it too, add an address of it to --endpoints."
+                "That is normal through a tunnel, but it is unknown whether this member serves clients. To"
+                " check that, add an address of it to --endpoints."
                 " If clients cannot reach it either, check its --advertise-client-urls and the firewall."
             )
             summary = f"{name} cannot be reached from here"
@@ -303,7 +335,7 @@ class Membership:
             advice += f" If its data is lost, {_EMPTY_START}{self._removal_by_leader(one)}"
         elif apart and apart == peers:
             if self._is_corrupt:
-                steps, commands = f"Remove it first. {_AGAIN}", [self._removal(one)]
+                steps, commands = f"Keep its files, and remove it first. {_AGAIN}", [self._removal(one)]
             else:
                 steps, commands = self._replacement(one)
             advice += f" Only if its data is lost, replace it. {steps}"
@@ -318,8 +350,11 @@ class Membership:
         if member.name:
             advice = "Start it with the same --initial-cluster as the others."
         elif member.is_learner and len(self.voters) % 2 == 0 and self.has_quorum and not self._is_corrupt:
-            advice += f" {_WAITS}"
+            advice += f" If it was added by mistake, run `{self._removal(one)}` instead. {_WAITS}"
             commands = [self._promotion(f"{member.id:x}", self._endpoints_without(one))]
+        elif self.has_quorum:
+            advice += " If it was added by mistake or with a wrong URL, remove it. It has no data of its own:"
+            commands = [self._removal(one)]
         evidence = f"It is a member with the peer URL {', '.join(member.peer_urls)}, but has never joined."
         return Trouble(_level_of(one), "member", name, f"{name} has not started", evidence, advice, commands)
 
@@ -343,7 +378,7 @@ class Membership:
         elif self.voters == [one]:
             advice = (
                 "Check the disk. It is the only voter, so stop it, and run `kvorumutl repair` on its data"
-                " directory, which writes a new one. Restore a backup only if that loses less."
+                " directory, which writes a new one. A restore would lose all writes after its backup."
             )
             yield found._replace(advice=advice)
         elif is_spare and self._admits and one.repair is not None and one.repair.auto_repair:
@@ -388,6 +423,7 @@ class Membership:
         evidence += f" It names {names_of(named)}." if named else ""
         if unhashed := [one for one in members if not (one.status and one.data_hash)]:
             evidence += f" There is no hash of {names_of(unhashed)}."
+        evidence += "".join(map(_contents, members))
         different = None if unhashed else self._different()
         name, summary = "", "The data of a member differs from that of the others"
         if self.has_quorum and (learners := [one for one in unhashed if one.member.is_learner]):
@@ -404,11 +440,16 @@ class Membership:
                 f" The hashes of {names_of(other for other in members if other is not one)} are equal."
             )
             steps, commands = self._replacement(one)
-            advice = f"Keep a copy of its data directory, and replace it. {steps}"
+            advice = (
+                "The majority is usually right, unless it was restored or started empty. Writes that only"
+                f" {name} has will remain only in the backup that the first command saves. If {name} has the"
+                f" right data, restore that backup on all hosts. Otherwise replace it. {steps}"
+            )
             commands.insert(1, self._ctl("alarm", "disarm", endpoint=self._endpoints_without(one)))
             if one is self.leader:
                 heir = next(other for other in self.voters if other is not one)
                 commands.insert(0, self._ctl("move-leader", f"{heir.member.id:x}", endpoint=one.endpoint))
+            commands.insert(0, backup_command(self._shell, one.endpoint, self._facts.now))
         elif different == []:
             summary, advice = "The alarm CORRUPT is still raised", "Disarm it:"
             evidence += " The hashes and revisions of all members are equal now."
@@ -416,10 +457,13 @@ class Membership:
         else:
             advice = (
                 "Keep the alarm until all members respond, and have the same revision and hash at the same "
-                f"applied index. Remove those that differ. {_AGAIN}"
+                "applied index. Save a backup of each first, because the writes that only one has are lost"
+                f" with it. Then remove those that differ. {_AGAIN}"
             )
             at = endpoints_of(self.voters)
-            commands = [self._ctl("endpoint", word, endpoint=at) for word in ("status", "hashkv") if at]
+            saved = (one.endpoint for one in self.voters if one.status)
+            commands = [backup_command(self._shell, endpoint, self._facts.now) for endpoint in saved]
+            commands += [self._ctl("endpoint", word, endpoint=at) for word in ("status", "hashkv") if at]
         yield Trouble("action", "alarm", name, summary, evidence, advice, commands)
 
     def _different(self) -> list[MemberFacts] | None:
@@ -485,6 +529,11 @@ def _refuses_clients(name: str, endpoint: str) -> Trouble:
         " ulimit -Hn) and restart the member.",
         [],
     )
+
+
+def _contents(one: MemberFacts) -> str:
+    keys = "" if one.keys is None else f" and {one.keys:,} keys"
+    return f" {name_of(one)} has revision {one.status.revision:,}{keys}." if one.status else ""
 
 
 def _damage_of(one: MemberFacts) -> CurrentProblem | None:

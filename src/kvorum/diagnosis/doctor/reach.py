@@ -6,6 +6,7 @@ A member at its connection limit refuses gRPC, but still serves its metrics, whi
 """
 
 import asyncio
+import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -14,10 +15,9 @@ from typing import Final, NamedTuple, final
 from kvorum.base.fault_tolerance import BrokenLink, fault_tolerance, links_among
 from kvorum.client import AsyncClient, EtcdError, Tls
 from kvorum.client.address import Address, parse_address
-from kvorum.diagnosis import inspect, limits, metric_lines
+from kvorum.diagnosis import inspect, limits, member_http, metric_lines
 from kvorum.diagnosis.member_http import NoResponseError
-from kvorum.diagnosis.members import LocatedMember
-from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY
+from kvorum.diagnosis.members import LocatedMember, is_denied
 from kvorum.proto import rpc_pb2 as pb
 
 _BROKEN_LINKS_FIELD: Final = 26
@@ -57,8 +57,8 @@ class Reach:
         running = (found.member for found in located if found.status or self.is_connected(found.member.id))
         return links_among([member.id for member in running if not member.is_learner], self.broken)
 
-    def can_lose(self, located: Sequence[LocatedMember]) -> int | None:
-        """Return how many more voters may fail, or None if that is not known."""
+    def can_lose(self, located: Sequence[LocatedMember], failing: Sequence[int] = ()) -> int | None:
+        """Return how many more voters may fail besides ``failing``, or None if that is not known."""
         works = {
             found.member.id: bool(found.status.leader_id)
             if found.status
@@ -66,6 +66,7 @@ class Reach:
             for found in located
             if not found.member.is_learner
         }
+        works |= dict.fromkeys(failing, False)
         if not works or None in works.values():
             return None
         return max(0, fault_tolerance(len(works), [voter for voter in works if works[voter]], self.broken))
@@ -136,12 +137,30 @@ async def full_members(
 
     async def ask(endpoint: str) -> None:
         with suppress(NoResponseError):
-            lines = metric_lines.MetricLines((await metric_lines.fetch(endpoint, tls)).body.decode("latin-1"))
+            lines = await metric_lines.read(endpoint, tls)
             if lines.has_problem("connections"):
                 full.setdefault(lines.member_id(), endpoint)
 
     await asyncio.gather(*map(ask, {one.endpoint for one in unanswered(located, endpoints, tls)}))
     return full
+
+
+async def health_at(addresses: Sequence[Address], tls: Tls | None) -> dict[str, str]:
+    """Return the endpoints that respond to ``/health``, each with the reason why it is unhealthy, or "".
+
+    Such a response shows that the network is not why an endpoint fails to serve gRPC.
+    """
+    health: dict[str, str] = {}
+
+    async def ask(address: Address) -> None:
+        with suppress(NoResponseError, ValueError, KeyError, TypeError):
+            response = await member_http.request(address, tls, "GET", "/health", limits.STATUS_SECONDS)
+            page = json.loads(response.body)
+            is_healthy = page["health"] == "true"
+            health[address.endpoint] = "" if is_healthy else str(page.get("reason") or "unhealthy")
+
+    await asyncio.gather(*map(ask, dict.fromkeys(addresses)))
+    return health
 
 
 async def _can_read(client: AsyncClient, found: LocatedMember) -> bool:
@@ -155,7 +174,7 @@ async def _can_read(client: AsyncClient, found: LocatedMember) -> bool:
         try:
             await client.call("KV/Range", pb.RangeRequest(key=b"\0"), pb.RangeResponse, endpoint=endpoint)
         except EtcdError as error:
-            return error.message in (ERR_PERMISSION_DENIED.message, ERR_USER_EMPTY.message)
+            return is_denied(error.message)
         return True
     with suppress(EtcdError):
         request = pb.MemberListRequest(linearizable=True)
@@ -179,6 +198,5 @@ async def _view_of(client: AsyncClient, endpoint: str, tls: Tls | None) -> PeerV
             broken = [BrokenLink(link.source, link.target, link.stalls) for link in vitals.broken_links]
             return PeerView(connected, broken if vitals.last_field >= _BROKEN_LINKS_FIELD else None)
     with suppress(NoResponseError):
-        page = await metric_lines.fetch(endpoint, tls)
-        return PeerView(metric_lines.MetricLines(page.body.decode("latin-1")).active_peers())
+        return PeerView((await metric_lines.read(endpoint, tls)).active_peers())
     return None
