@@ -109,7 +109,8 @@ def conflict_among(probes: Sequence[Probe]) -> str:
     if _is_ambiguous(instances) or _is_ambiguous(start_times):
         return "Different processes have the same member ID."
     serving = [probe for probe in probes if not probe.problem]
-    if len({tuple(probe.members) for probe in serving if probe.members}) > 1:
+    lists = [probe.members for probe in serving if probe.members]
+    if any(members != lists[0] for members in lists):
         return "Their member lists differ, although they have the same cluster ID."
     statuses = [probe.status for probe in serving if probe.status and probe.status.leader]
     if _is_ambiguous((status.raftTerm, status.leader) for status in statuses):
