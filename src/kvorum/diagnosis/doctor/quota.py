@@ -7,6 +7,7 @@ from kvorum.base.golang import human_bytes
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import MemberFacts
 from kvorum.diagnosis.doctor.findings import Level, Trouble, endpoints_of, name_of
+from kvorum.diagnosis.doctor.key_space import KeySpace
 from kvorum.diagnosis.leases import MIN_TTL_MINUTES
 from kvorum.diagnosis.members import alarms_of, is_corrupt
 from kvorum.diagnosis.other_data import LEASES, V2_KEYS, OtherData
@@ -15,6 +16,18 @@ from kvorum.diagnosis.shell import Shell
 _PATIENT: Final = "10m"
 """With the default timeout of 5 s, the commands that free space would fail on a large database."""
 _ABOUT_PRUNE: Final = "'lease prune' counts the leases that have no keys, and asks before it revokes them."
+_ROOMY_SHARE: Final = 0.5
+"""Data that takes less of the quota needs no compaction: the rest is free pages, or the alarm is old."""
+_USEFUL_SHARE: Final = 0.1
+"""The share of the quota that a compaction must free to be worth the history."""
+_HISTORY_IS_LOST: Final = (
+    "Current values stay, but the history before revision {} is lost: it can no longer be read, watched or"
+    " reverted to."
+)
+_MAKE_ROOM: Final = (
+    "raise --quota-backend-bytes with a rolling restart. Or save a snapshot, delete data that you no"
+    " longer need, and run doctor again, which advises a compaction once that frees enough."
+)
 
 
 def large_other_data(one: MemberFacts) -> list[OtherData]:
@@ -27,7 +40,9 @@ def large_other_data(one: MemberFacts) -> list[OtherData]:
     ]
 
 
-def quota_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Trouble]:
+def quota_findings(
+    members: Sequence[MemberFacts], shell: Shell, keys: KeySpace | None = None
+) -> Iterator[Trouble]:
     """Yield at most one finding, because all members have the same data and the same commands free it."""
     statuses = [one.status for one in members if one.status]
     alarmed = [member_id for member_id, kind in alarms_of(statuses) if kind == "NOSPACE"]
@@ -42,18 +57,16 @@ def quota_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Tro
         evidence.append(f"Besides keys, it stores {', '.join(map(str, others))}.")
     elif not alarmed and share < limits.QUOTA_ACTION_SHARE and _reports_live_data(full):
         return  # that problem names the cause, and dropping the history would not help for long
-    advice = (
-        "The commands show what fills the space, and drop all history. If current data fills it, raise"
-        " --quota-backend-bytes, or delete data and run doctor again."
-    )
+    if keys is not None:
+        history = "" if keys.history_bytes is None else f", and the history {human_bytes(keys.history_bytes)}"
+        evidence.append(f"Current values take {human_bytes(keys.current_bytes)}{history}.")
+    advice, compaction = _compaction(members, full, keys, shell)
     commands = [shell.ctl("du")]
     if any(data.kind == LEASES for data in others) and any(one.keyless_leases for one in members):
         about, prune = _pruning(members, shell)
         advice += about
         commands += prune
-    revision = max(status.revision for status in statuses)
-    if revision > max(one.compact_revision for one in members):
-        commands.append(shell.ctl("compaction", "--physical", str(revision), timeout=_PATIENT))
+    commands += compaction
     voters = [one for one in members if not one.member.is_learner]  # a learner refuses the call
     commands.append(shell.ctl("defrag", timeout=_PATIENT, endpoint=endpoints_of(voters)))
     if any(not one.status for one in voters):
@@ -70,6 +83,43 @@ def quota_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Tro
         level: Level = "action" if share >= limits.QUOTA_ACTION_SHARE else "warning"
         summary = "The quota is nearly full"
         yield Trouble(level, "quota", name_of(full), summary, " ".join(evidence), advice, commands)
+
+
+def _compaction(
+    members: Sequence[MemberFacts], full: MemberFacts, keys: KeySpace | None, shell: Shell
+) -> tuple[str, list[str]]:
+    """Return the advice, and a compaction unless it is useless. If that is unknown, a backup precedes it."""
+    in_use = _bytes_in_use(full)
+    if all(_bytes_in_use(one) < _ROOMY_SHARE * one.quota_bytes for one in members if one.status):
+        return "The data fits in the quota, so the commands keep all keys and their history.", []
+    revision = max(one.status.revision for one in members if one.status)
+    if keys is None or not full.quota_bytes:
+        is_useless = any(problem.kind == "quota-live-data-critical" for problem in full.problems)
+    elif keys.history_bytes is None:  # etcd's other pages hold history, but also its own overhead
+        is_useless = keys.current_bytes >= limits.QUOTA_WARNING_SHARE * min(in_use, full.quota_bytes)
+    else:
+        is_useless = keys.history_bytes < _USEFUL_SHARE * full.quota_bytes
+    if is_useless or revision <= max(1, *(one.compact_revision for one in members)):
+        return f"Current data fills the space, so a compaction would not help. First {_MAKE_ROOM}", []
+    compaction = shell.ctl("compaction", "--physical", str(revision), timeout=_PATIENT)
+    loss = _HISTORY_IS_LOST.format(revision)
+    if keys is not None and keys.history_bytes is not None:
+        return f"The commands show what fills the space, and compact the history. {loss}", [compaction]
+    voters = [one for one in members if one.status and not one.member.is_learner]
+    source = max(voters, key=lambda one: one.status.revision if one.status else 0, default=full).endpoint
+    backup = shell.ctl("snapshot", "save", f"before-compaction-{revision}.db", endpoint=source)
+    advice = (
+        f"The size of the history is unknown, so the commands save a backup before they compact. {loss} If"
+        f" the first command shows that current data fills the space, do not compact, but {_MAKE_ROOM}"
+    )
+    return advice, [f"{backup} && {compaction}"]
+
+
+def _bytes_in_use(member: MemberFacts) -> int:
+    """Return what would count for the quota after a defragmentation."""
+    if member.is_kvorum or member.status is None:
+        return member.used_bytes
+    return member.status.size_in_use_bytes or member.used_bytes
 
 
 def lease_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Trouble]:
@@ -124,7 +174,8 @@ def history_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[T
         "",
         "Nothing compacts the history",
         f"The history has {kept:,} revisions. {last}",
-        "Start the members with --auto-compaction-retention=1h. To compact once:",
+        "Start the members with --auto-compaction-retention=1h, or compact once with this command. "
+        + _HISTORY_IS_LOST.format(revision - limits.KEPT_REVISIONS),
         [shell.ctl("compaction", str(revision - limits.KEPT_REVISIONS))],
     )
 
