@@ -106,7 +106,7 @@ AHEAD = replace(STATUS, leader_id=0, raft_index=10)
         (3, None, [with_log(2, 3, 9, leader_id=0xA3)], "m2 still has a leader"),
         (3, STATUS, [], "m2 still has a leader"),
         (3, None, [with_log(2, 2, 5, member_id=0xB2)], "m2 had newer files"),
-        (3, None, [status(2, problems=[CurrentProblem(kind="directory")])], "newer files back"),
+        (3, None, [status(2, problems=[CurrentProblem(kind="directory")])], "follow that finding"),
         (3, AHEAD, [], "Keep the data of m2"),
         (1, None, [], "never had a leader"),
     ],

@@ -44,13 +44,13 @@ def last_resort(survivors: Sequence[Survivor]) -> str:
             f"{condition} continue from the best survivor, which is {name}: stop it, keep a copy of its data"
             " directory, and start it once with --force-new-cluster. Give that flag to no other member, but"
             " move their data directories away, and make sure that their --initial-cluster has its current"
-            " address."
+            " address. Writes that only the lost members had are lost."
         )
     intact = next((one.name for one in survivors if not one.is_damaged), "")
     instead = f"start {intact} once with --force-new-cluster" if intact else "restore a backup"
     return (
         f"{condition} continue from the best survivor, which is {name} although it is damaged: stop all"
         " members, run `kvorumutl repair --force-new-cluster` on its data directory, start it with the"
-        " result, and start the others with empty directories. If that command reports greater losses,"
-        f" {instead} instead."
+        " result, move the others' data directories away, and start them. Writes that only the lost"
+        f" members had are lost. If that command reports greater losses, {instead} instead."
     )

@@ -17,7 +17,10 @@ _CONDITION: Final = (
     "Act only if a majority of the voters has lost its data permanently. If they are merely down or cut "
     "off, that would split the cluster."
 )
-_MOVE_AWAY: Final = "Move the data directories of all other members away before they start again."
+_MOVE_AWAY: Final = (
+    "Move the data directories of all other members away before they start again. Keep them, because the"
+    " cluster loses the writes that only they have."
+)
 _FIRST_TERM: Final = 1
 """The term of a founding or a restore. It has no leader."""
 
@@ -29,7 +32,7 @@ def better_way(facts: Facts) -> str:
         return ""
     reported = [member.problems for member in facts.members] + [status.problems for status in seen]
     if any(problem.kind == "directory" for problems in reported for problem in problems):
-        return "A member's directory was replaced, so bring its newer files back before you restart it."
+        return "A member's directory was replaced, so follow that finding before you restart any member."
     voters = [one for one in facts.members if not one.member.is_learner]
     led = [name_of(one) for one in voters if one.status and one.status.leader_id]
     led += [one.name for one in seen if one.leader_id and _votes(one)]
@@ -129,7 +132,7 @@ def _procedure(steps: str, best: RepairStatus, seen: Sequence[RepairStatus]) -> 
         )
     if manual := [one for one in seen if not one.auto_join]:
         steps += (
-            f" Stop {_names(manual)} before, and start again with --auto-join and an empty data directory."
+            f" Stop {_names(manual)} before, move the data directory away, and start again with --auto-join."
         )
     return steps
 

@@ -89,7 +89,7 @@ class Member:
                 parts.store.backend.forbid_commits()  # the parts may have loaded half of their state
                 raise
             turns.waiting = self.running.node.background_jobs.precedence.waiting
-            watch = DirectoryWatch(directory, self.running.node.problems)
+            watch = DirectoryWatch(directory, self.config, parts.store, self.running.node.problems)
             self._services.add("checks of the directory", stop=watch.stop)
             await self.running.start(lambda: self._ports.shutdown_clients(self._grace_seconds))
         except (DamageError, DirectoryReplacedError) as error:

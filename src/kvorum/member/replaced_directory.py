@@ -3,61 +3,167 @@
 It reports the problem ``directory``, and serves from its open files until it needs a new one. With
 self-repair it then waits instead of exiting, because its supervisor would restart it on the other files, and
 a majority that did so would continue without its newest writes.
+
+The open files need not be the ones that the operator wants: members that start before their volumes are
+mounted found an empty cluster, with the same IDs. So the problem describes both sets of files, and its advice
+prefers the open ones only if the path leads to no data.
 """
 
 import asyncio
-from contextlib import AsyncExitStack, suppress
-from typing import Final, final
+from contextlib import AsyncExitStack, closing, suppress
+from tempfile import TemporaryDirectory
+from typing import Final, NamedTuple, final
 
+from kvorum.base.golang import human_bytes
+from kvorum.config.settings import Config
+from kvorum.member.migrate.describe_files import describe_store
 from kvorum.member.ports import Ports
 from kvorum.member.self_repair.waiting import Waiting
 from kvorum.member.start.opening import Opening
 from kvorum.net.sockets import ListenError
+from kvorum.runtime.helpers import process
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.runtime.timers import next_period
+from kvorum.storage.mvcc.store import Store
 from kvorum.storage.own_directory import Location, OwnDirectory, Replacement
-from kvorum.telemetry.problem_kinds import IF_OTHER_FILES_ARE_WANTED, KINDS
+from kvorum.telemetry.problem_kinds import BACK_UP_BOTH, IF_OTHER_FILES_ARE_WANTED, KINDS
 from kvorum.telemetry.problems import Problems
 
 _CHECK_SECONDS: Final = 1.0
-_REMEDIES: Final = {
-    Location.BELOW_MOUNT: "The newer files are below the mount, so unmount the volume. To move them onto it"
-    " afterwards, copy them while the member is stopped.",
-    Location.MOVED: "Move the newer files back, or restore the link to them. To keep them at their new path,"
-    " restart the member with that path in --data-dir or --wal-dir.",
-    Location.UNMOUNTED: "Mount the volume with the newer files again.",
-    Location.DELETED: "If no other member has the data, stop all clients that write, and copy the keys out"
-    " with kvorumctl make-mirror while this one still serves. Once it has stopped, only its peers or a backup"
-    " have the newer data.",
+_FIRST_REPORT_SECONDS: Final = 5.0
+"""How long the first report of a serving member waits for the description of the other files."""
+_MAX_READ_BYTES: Final = 256 * 1024 * 1024
+"""A larger database is not read, because its copy and its index could take the member's memory."""
+_READER: Final = "kvorum.member.migrate.describe_files"
+_SEE_STATUS: Final = "kvorumutl status shows the revision and the number of keys"
+_WAYS_BACK: Final = {
+    Location.BELOW_MOUNT: "unmount the volume that covers them",
+    Location.MOVED: "move away whatever is on the path, and move them back or restore the link to them",
+    Location.UNMOUNTED: "mount their volume again",
+    Location.UNKNOWN: "undo the mount or the move",
+    Location.DELETED: "which are gone once it stops, replace the member if the others have a quorum and"
+    " their own files, or else load the export into a new cluster with kvorumctl import, which loses the"
+    " history, leases, users and v2 keys",
 }
 
 
-def _report(problems: Problems, replacement: Replacement | None) -> None:
-    if replacement is None:
-        problems.clear("directory")
-        return
-    kind = KINDS["directory"]
-    if remedy := _REMEDIES.get(replacement.location):
-        kind = kind._replace(advice=f"{remedy} {IF_OTHER_FILES_ARE_WANTED}")
-    problems.report("directory", replacement, kind)
+class _OtherFiles(NamedTuple):
+    """The database and the log that have replaced the member's own. A path is empty if there is none."""
+
+    database: str
+    wal: str
+    database_bytes: int
+    versions: tuple[tuple[int, int, int], ...]
+    """The device, inode and time of each file, which show when they must be read again."""
+
+
+def _find_other_files(directory: OwnDirectory, config: Config) -> _OtherFiles:
+    """Return what is on the replaced paths. Raises OSError if that is unknown."""
+    database, segments = [], []
+    with suppress(FileNotFoundError):
+        if not directory.is_in_place(config.snap_path):
+            database = [config.database_path.stat()]
+    with suppress(FileNotFoundError):
+        if not directory.is_in_place(config.wal_path):
+            segments = [path.stat() for path in sorted(config.wal_path.iterdir()) if path.suffix == ".wal"]
+    return _OtherFiles(
+        str(config.database_path) if database else "",
+        str(config.wal_path) if segments else "",
+        sum(stat.st_size for stat in database),
+        tuple((stat.st_dev, stat.st_ino, stat.st_mtime_ns) for stat in (*database, *segments)),
+    )
+
+
+async def _describe(files: _OtherFiles, config: Config) -> str:
+    """Return the end of a sentence that begins with the files."""
+    size = f"have a database of {human_bytes(files.database_bytes)}"
+    if not files.database:
+        return "have a log, but no database of their own"
+    if files.database_bytes > _MAX_READ_BYTES:
+        return f"{size}, of which {_SEE_STATUS}"
+    try:
+        with TemporaryDirectory(prefix="kvorum-") as scratch:
+            done = await process.run(_READER, [files.database, files.wal, str(config.member_path), scratch])
+    except OSError:
+        return f"{size}, of which {_SEE_STATUS}"
+    if done.code:
+        return f"{size} that the member cannot read; kvorumutl status says more"
+    return f"have {done.first_line.decode()}"
+
+
+@final
+class _Reporter:
+    """Reports a replacement with both sets of files. ``store`` is the member's, and may be closed."""
+
+    def __init__(
+        self, directory: OwnDirectory, config: Config, store: Store | None, problems: Problems
+    ) -> None:
+        self._directory: Final = directory
+        self._config: Final = config
+        self._store: Final = store
+        self._problems: Final = problems
+        self._files: _OtherFiles | None = None
+        self._reading: asyncio.Task[str] | None = None
+
+    def close(self) -> None:
+        """Stop reading the other files, and forget them."""
+        if self._reading is not None:
+            self._reading.cancel()
+        self._reading = None
+
+    async def report(self, replacement: Replacement | None, wait_seconds: float = 0.0) -> None:
+        """Report or clear the problem. If the other files are new, wait that long for their description."""
+        if replacement is None:
+            self.close()
+            self._problems.clear("directory")
+            return
+        other = await self._describe_other_files(wait_seconds)
+        cause = str(replacement)
+        if self._store is not None:
+            cause += f". The open files have {describe_store(self._store)}"
+        cause += f". The files on the path {other}" if other else ". The path leads to no database or log"
+        advice = f"To continue with the member's open files, {_WAYS_BACK[replacement.location]}."
+        if other or replacement.location is Location.DELETED:
+            advice = f"{BACK_UP_BOTH} {advice} {IF_OTHER_FILES_ARE_WANTED}"
+        else:
+            advice += " Do not restart it before that, because it would start without them."
+        self._problems.report("directory", cause, KINDS["directory"]._replace(advice=advice))
+
+    async def _describe_other_files(self, wait_seconds: float) -> str:
+        try:
+            files = await in_own_thread(
+                lambda: _find_other_files(self._directory, self._config), "kvorum-directory", daemon=True
+            )
+        except (OSError, RuntimeError) as error:
+            return f"cannot be read ({error})"
+        if not files.versions:
+            return ""
+        if self._reading is None or (files != self._files and self._reading.done()):
+            self._files, self._reading = files, asyncio.create_task(_describe(files, self._config))
+            await asyncio.wait([self._reading], timeout=wait_seconds)
+        return self._reading.result() if self._reading.done() else "are still being read"
 
 
 @final
 class DirectoryWatch:
     """Keeps the problem of a running member current, from its creation until ``stop``."""
 
-    def __init__(self, directory: OwnDirectory, problems: Problems) -> None:
-        self._task: Final = asyncio.create_task(self._run(directory, problems))
+    def __init__(self, directory: OwnDirectory, config: Config, store: Store, problems: Problems) -> None:
+        self._task: Final = asyncio.create_task(
+            self._run(directory, _Reporter(directory, config, store, problems))
+        )
 
     def stop(self) -> None:
         """End the checks."""
         self._task.cancel()
 
-    async def _run(self, directory: OwnDirectory, problems: Problems) -> None:
-        while True:
-            await next_period(_CHECK_SECONDS)
-            with suppress(RuntimeError):  # the last result stays if no thread can start
-                _report(problems, await in_own_thread(directory.replacement, "kvorum-directory", daemon=True))
+    async def _run(self, directory: OwnDirectory, reporter: _Reporter) -> None:
+        with closing(reporter):
+            while True:
+                await next_period(_CHECK_SECONDS)
+                with suppress(RuntimeError):  # the last result stays if no thread can start
+                    replacement = await in_own_thread(directory.replacement, "kvorum-directory", daemon=True)
+                    await reporter.report(replacement, _FIRST_REPORT_SECONDS)
 
 
 async def wait_until_back(directory: OwnDirectory, stopped: Opening) -> None:
@@ -69,8 +175,11 @@ async def wait_until_back(directory: OwnDirectory, stopped: Opening) -> None:
     if directory.replacement() is None:
         return
     starting, report = stopped.starting, stopped.report
+    store = None if report.node is None else report.node.store
     report.node = None
     async with AsyncExitStack() as stack:
+        reporter = stack.enter_context(closing(_Reporter(directory, starting.config, store, report.problems)))
+        await reporter.report(directory.replacement())
         ports = Ports(starting.config, starting.log, starting.ports.grpc.memory)
         stack.push_async_callback(ports.close)
         stopped.expiry.start()
@@ -85,6 +194,6 @@ async def wait_until_back(directory: OwnDirectory, stopped: Opening) -> None:
             ports.serve_metrics()
         starting.log.warn("the member has stopped serving, and waits until its own directory is back")
         while (replacement := directory.replacement()) is not None:
-            _report(report.problems, replacement)
+            await reporter.report(replacement)
             await asyncio.sleep(_CHECK_SECONDS)
-        _report(report.problems, None)
+        await reporter.report(None)

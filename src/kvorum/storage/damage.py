@@ -11,12 +11,12 @@ from typing import Final
 
 _IN_A_CLUSTER: Final = (
     "in a cluster, start the member with --auto-repair, or remove it and add it again with an empty data"
-    " directory"
+    " directory while the others have a quorum, and keep the old one"
 )
 REMEDY: Final = f"{_IN_A_CLUSTER}; without other members, run `kvorumutl repair`"
 RESTORE_REMEDY: Final = (
     f"{_IN_A_CLUSTER}; without other members, restore a backup into a new directory with"
-    " `kvorumutl snapshot restore` or `kvorumutl archive restore`"
+    " `kvorumutl snapshot restore` or `kvorumutl archive restore`, which loses the writes since that backup"
 )
 """For files of which a repair can make nothing."""
 _BAD_SECTOR: Final = (errno.EIO, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO))

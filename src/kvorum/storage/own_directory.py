@@ -40,7 +40,7 @@ class Replacement(NamedTuple):
 
     def __str__(self) -> str:
         where = f"{self.location.value} {self.new_path}".rstrip()
-        return f"{self.folder} was replaced while the member ran, and the member's newer files {where}"
+        return f"{self.folder} was replaced while the member ran, and the member's open files {where}"
 
 
 class DirectoryReplacedError(OSError):
@@ -126,6 +126,11 @@ class OwnDirectory:
         if self._is_overwritten():  # this is remembered, because it no longer shows once the files are closed
             self._overwritten = Replacement(self._folders[-1].path, Location.DELETED)
         return next(filter(None, map(_OpenFolder.replacement, self._folders)), self._overwritten)
+
+    def is_in_place(self, folder: Path) -> bool:
+        """Return whether the path of one of the folders still leads to the member's own files."""
+        is_replaced = any(own.path == folder and own.replacement() for own in self._folders)
+        return not is_replaced and self._overwritten is None
 
     def release(self) -> None:
         """Stop guarding the paths. ``replacement`` still works."""

@@ -26,16 +26,27 @@ _RENEW: Final = (
 )
 OWN_CERTIFICATE_KINDS: Final = ("certificate-expiry", "certificate-expiry-imminent")
 EXPIRY_KINDS: Final = (*OWN_CERTIFICATE_KINDS, "client-certificate-expiry", "revocation-list-expiry")
+BACK_UP_BOTH: Final = (
+    "Either set of files may have writes that the other lacks. A member that starts without its volume"
+    " begins empty, so neither a later file time nor a higher revision shows which is right. First back up"
+    " both: stop the clients that write, save the keys with kvorumctl export while the cluster still"
+    " serves, and copy the files that are now on the path to another disk."
+)
 IF_OTHER_FILES_ARE_WANTED: Final = (
-    "If you want the files that are now in their place, restart one member at a time, and only while the"
-    " others have a quorum: without one, a restart loses the newer writes."
+    "To continue with the files on the path instead, stop all members, check that each has such files, and"
+    " only then start them and their clients. The cluster then loses the writes that only the open files"
+    " have. Never copy one set over the other."
+)
+_COMPARE_FIRST: Final = (
+    "save a snapshot of each side with kvorumctl snapshot save, and compare their revisions and numbers of"
+    " keys with kvorumutl snapshot status"
 )
 
 KINDS: Final = {
     "archive-changes": Kind(
         "Changes cannot be written to the archive",
-        "If the archive's storage is full, enlarge it, shorten --archive-retention, or use kvorumutl archive"
-        f" prune. {_RETRIES}",
+        "If the archive's storage is full, enlarge it. A shorter --archive-retention or kvorumutl archive"
+        f" prune also frees space, but the moments that they delete can no longer be restored. {_RETRIES}",
     ),
     "archive-clock": Kind(
         "A step of the clock cannot be recorded in the archive",
@@ -53,9 +64,10 @@ KINDS: Final = {
     ),
     "archive-empty-start": _urgent(
         "The cluster has started empty, beside an archive with earlier data",
-        "First check --data-dir and that the volumes are mounted, because their files may be newer. Only "
-        "if the cluster has lost its disks, stop it and use kvorumutl archive restore. If the empty start "
-        "was intended, delete the file archive-empty-start in each member's data directory.",
+        "First check --data-dir and that the volumes are mounted, because their files may be newer. Only"
+        " if the cluster has lost its disks, save a snapshot, stop it and use kvorumutl archive restore,"
+        " which loses the writes since the empty start. If the empty start was intended, delete the file"
+        " archive-empty-start in each member's data directory.",
     ),
     "archive-gap": Kind(
         "The archive has a gap",
@@ -114,8 +126,9 @@ KINDS: Final = {
     "corruption-check": _UNCOMPARED,
     "damage": _urgent(
         "The member's files are damaged",
-        "Check the disk. With --auto-repair, the member gets its data from the others by itself. Otherwise "
-        "replace the member, or run kvorumutl repair if it has no peers.",
+        "Check the disk. With --auto-repair, the member gets its data from the others by itself. Otherwise"
+        " keep a copy of its data directory, and replace the member only while the others have a quorum. If"
+        " it has no peers, run kvorumutl repair, which reports what is lost.",
     ),
     "defragment": Kind(
         "Automatic defragmentation fails",
@@ -123,11 +136,12 @@ KINDS: Final = {
     ),
     "directory": _urgent(
         "The member's directory was replaced while it ran",
-        "Bring the newer files back: unmount the volume that covers them, mount their own volume again, or"
-        f" undo the move. {IF_OTHER_FILES_ARE_WANTED}",
+        f"{BACK_UP_BOTH} To continue with the files that the member had open, undo the mount, the unmount"
+        f" or the move. {IF_OTHER_FILES_ARE_WANTED}",
     ),
     "disarm-nospace": Kind(
-        "The member cannot disarm its NOSPACE alarm", "It retries by itself, or run 'alarm disarm'."
+        "The member cannot disarm its NOSPACE alarm",
+        "It retries by itself, or run kvorumctl doctor for the steps.",
     ),
     "disk-space": _urgent(
         "The member's disk is nearly full",
@@ -136,9 +150,9 @@ KINDS: Final = {
     ),
     "history": _urgent(
         "Another member has a different history",
-        "Self-repair does not choose between histories, so both may be accepting writes. Decide which one to"
-        " keep, stop the members of the other, and move their data directories away; kvorumctl doctor shows"
-        " the steps.",
+        "Self-repair does not choose between histories, so both may be accepting writes. First"
+        f" {_COMPARE_FIRST}. Decide which one to keep, stop the members of the other, and move their data"
+        " directories away. The writes that only they have are then lost.",
     ),
     "job-waiting": Kind(
         "A background job has waited for another one for ten minutes",
@@ -159,13 +173,15 @@ KINDS: Final = {
     ),
     "members-differ": _urgent(
         "The members have different data",
-        "Run kvorumctl scrub --cluster, in which a member that differs from a majority finds itself damaged."
-        " If none does, decide which member is right, and replace the others.",
+        "Run kvorumctl scrub --cluster, in which a member that differs from a majority finds itself"
+        f" damaged. If none does, {_COMPARE_FIRST}. Then decide which member is right, and replace the"
+        " others, which loses the writes that only they have.",
     ),
     "peers": _urgent(
         "The member waits until a majority of its peers is in its cluster",
-        "Start the others with empty directories, or remove those that are permanently gone from peers. If "
-        "they already are a cluster, empty this member's directory instead.",
+        "Start the others, the new ones with empty directories, or remove those that are permanently gone"
+        " from peers. If they already are a cluster, stop this member and move its directory away instead."
+        " Keep that directory, because their cluster does not get its keys.",
     ),
     "peers-file": Kind(
         "The member cannot save what it knows of its peers",
@@ -176,9 +192,11 @@ KINDS: Final = {
     ),
     "quorum": Kind(
         "The member waits for a quorum",
-        "Start the other members. If most addresses have changed, return to the old ones and change one at a"
-        " time. Only if that is impossible, stop all, start the one that stopped last once with"
-        " force_new_cluster=True, move the others' data directories away, and start them when it is ready.",
+        "Start the other members. If most addresses have changed, return to the old ones and change one at"
+        " a time. Only if that is impossible, stop all, and copy their data directories. Choose the member"
+        " whose last entry in kvorumutl dump wal has the highest term, and then the highest index. Start it"
+        " once with force_new_cluster=True, move the others' data directories away, and start them when it"
+        " is ready. Writes that only a missing member has are lost.",
     ),
     "quota-compaction": Kind(
         "The member cannot compact although its quota is near",
@@ -186,12 +204,14 @@ KINDS: Final = {
     ),
     "quota-live-data": Kind(
         "Live data is filling the quota, and compaction cannot free it",
-        "Delete keys, which kvorumctl du helps to find, or raise --quota-backend-bytes on each member.",
+        "Raise --quota-backend-bytes on each member, or save a snapshot and delete keys that you no longer"
+        " need, which kvorumctl du helps to find.",
     ),
     "quota-live-data-critical": _urgent(
         "Live data has nearly filled the quota, so writes are in danger",
-        "Delete keys or raise the quota until the live data takes less than 80% of it. At 90%, compaction"
-        " near the quota ends, and the cluster refuses writes as soon as history has filled the rest.",
+        "Raise the quota, or save a snapshot and delete keys that you no longer need, until the live data"
+        " takes less than 80% of it. At 90%, compaction near the quota ends, and the cluster refuses writes"
+        " as soon as history has filled the rest.",
     ),
     "rate-limits": _urgent(
         "The file of --rate-limits is invalid",
@@ -252,9 +272,11 @@ KINDS: Final = {
     ),
     "v2-differs": _urgent(
         "The members have different v2 keys or indexes",
-        "Settle this before you add or replace a member, which may copy the wrong keys and vote for them. "
-        "Start and upgrade all members: each then takes the v2 keys of a majority. If no majority has the "
-        "same keys, decide which member is right, and remove all that differ from it before you add any.",
+        "Settle this before you add or replace a member, which may copy the wrong keys and vote for them."
+        " First save each member with kvorumutl backup, because a snapshot has no v2 keys. Start and"
+        " upgrade all members: each then takes the v2 keys of a majority. If no majority has the same keys,"
+        " decide which member is right, and remove all that differ from it before you add any. The v2"
+        " writes that only they have are then lost.",
     ),
     "v2-tree": Kind(
         "The member has missed v2 writes, so it refuses requests for v2 keys",

@@ -1,6 +1,7 @@
 """Directories that are replaced under a running member, and volumes that are missing at a start."""
 
 import asyncio
+import re
 import shutil
 import signal
 import subprocess
@@ -11,6 +12,7 @@ import grpc
 import pytest
 
 from kvorum.embed import LoopMember
+from tests.diagnosis.advice import at, paste, wait_finding
 from tests.diagnosis.conftest import doctor as doctor
 from tests.support import peers, process
 from tests.support.waiting import wait_until
@@ -98,9 +100,58 @@ def test_a_member_that_cannot_continue_waits_for_its_own_directory(form, doctor)
     assert probe(member, "/livez")[0] == 200
     assert probe(member, "/readyz") == (503, "The member's directory was replaced while it ran\n")
     assert 'kvorum_problem{kind="directory"} 1' in probe(member, "/metrics")[1]
+    assert re.search(r"open files have revision \d+ and [1-9]", member.wait_log('"problem":"directory"'))
     assert set(findings(doctor, member)) == {"quorum", "directory"}
     replaced.undo()
     assert read(cluster, member, key) == b"newer"
+    assert "Traceback" not in member.log_tail(1000)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", [FAST, REPAIR], ids=["manual", "self-repair"])
+@pytest.mark.parametrize("kept", ["open files", "files on the path"])
+def test_no_write_is_lost_if_the_volumes_arrive_after_an_empty_start(form, doctor, tmp_path, flags, kept):
+    cluster, _ = started(form, 3, flags)
+    members = cluster.members
+    for member in members:
+        member.kill()
+    volumes = [member.data_dir.rename(tmp_path / f"{member.name}-volume") for member in members]
+    cluster.restart_all()
+    for key in (b"first", b"second"):  # the empty cluster gets the higher revision, and more keys
+        cluster.client(members[0]).put(key, b"write")
+    for member, volume in zip(members, volumes, strict=True):
+        member.data_dir.rename(tmp_path / f"{member.name}-open")
+        volume.rename(member.data_dir)
+    sides = "The open files have revision 3 and 2 keys. The files on the path have revision 2 and 1 key."
+    advice = wait_finding(lambda: doctor(at(members[0])), "directory", sides)["advice"]
+    assert advice.index("First back up both") < advice.index("To continue with")
+    paste([f"kvorumctl {at(members[0])} export >open.jsonl"], directory=tmp_path)
+    copies = [copy_of(member) for member in members]
+
+    if kept == "open files":
+        assert "move away whatever is on the path, and move them back" in advice
+        for member in members:
+            mount(member, tmp_path / f"{member.name}-open")
+        wait_until(lambda: "directory" not in findings(doctor, *members), "the problem ends")
+    for member in members:
+        member.stop()
+    cluster.restart_all()
+    if kept == "open files":  # the other side's write must be in its backup
+        assert "account" in paste([f"kvorumutl dump wal {copies[0]}"])
+    else:
+        paste([f"kvorumctl {at(members[0])} import <open.jsonl"], directory=tmp_path)
+        assert {read(cluster, member, b"account") for member in members} == {b"amount=1000"}
+    assert {read(cluster, member, key) for member in members for key in (b"first", b"second")} == {b"write"}
+
+
+@pytest.mark.slow
+def test_files_that_cannot_be_read_are_not_taken_for_empty(form, tmp_path):
+    cluster, _ = started(form, 1)
+    (member,) = cluster.members
+    (tmp_path / "volume/member/snap").mkdir(parents=True)
+    (tmp_path / "volume/member/snap/db").write_bytes(b"damaged" * 10_000)
+    mount(member, tmp_path / "volume")
+    assert "First back up both" in member.wait_log("that the member cannot read")
 
 
 def test_files_that_are_replaced_one_by_one_are_reported(form):
@@ -175,10 +226,10 @@ def test_the_advice_tells_a_mount_from_an_unmount(form):
 
     before = state_of(member.data_dir), state_of(empty)
     change_mounts("mount", "--bind", empty, is_replaced=True)
-    member.wait_log("below the mount, so unmount the volume")
+    member.wait_log("unmount the volume that covers them. Do not restart")
     change_mounts("umount", "--lazy", is_replaced=False)
     change_mounts("umount", "--lazy", is_replaced=True)
-    member.wait_log("Mount the volume with the newer files again")
+    member.wait_log("mount their volume again")
     change_mounts("mount", "--bind", volume, is_replaced=False)
     assert (state_of(member.data_dir), state_of(empty)) == before
 

@@ -78,7 +78,10 @@ def _past_repairs(status: RepairStatus) -> Iterator[Trouble]:
         f"Copies of its former files: {status.set_aside_copies}, with {human_bytes(status.set_aside_bytes)},"
         f" in {status.set_aside_path or 'the folder set-aside of its data directory'}."
     )
-    deletion = "Delete the numbered folders there once you no longer need them. They contain the keys."
+    deletion = (
+        "Delete the numbered folders there once you have a current backup and no longer need them. They"
+        " contain the keys as they were before the repair, which kvorumutl dump keys shows."
+    )
     if count:
         evidence = (
             f"Repairs within a day: {count}, the last one {status.last_repair_age_seconds / 60:.0f} min ago."

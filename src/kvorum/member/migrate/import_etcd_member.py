@@ -112,7 +112,7 @@ def convert_if_needed(data_dir: str, wal_dir: str, log: Logger) -> None:
     if wal_dir and not folders.snap.exists():
         raise TakeoverError(
             f"{wal_dir} has a log, but {folders.snap} is missing: check --data-dir, or remove the log's"
-            " files too, for an empty member"
+            " files too, for an empty member; keep a copy, because the writes in them are then lost"
         )
     with locked(folders.member), etcd_locks(folders):
         if is_etcd_member(folders):  # another process may have been faster

@@ -97,6 +97,7 @@ def check_unchanged(original: MemberFolders, converted: Path) -> None:
     if is_lmdb_file(str(layout.database_file(original.snap))) or _has_changed(original, converted):
         raise TakeoverError(
             f"{original.member} has changed since {converted} was converted from it, so the two differ."
+            " Copy both to another disk first."
             " Check that --wal-dir is that of etcd. If etcd has not run together with other members since,"
             f" move {original.member} away to keep Kvorum's data. Otherwise, or to use a restored backup,"
             f" remove {converted} and its log: that loses the writes that only Kvorum has"

@@ -79,7 +79,7 @@ class OnlySnapshotsError(BootstrapError, DamageError):
         super().__init__(
             f"the database {config.database_path} and the log in {config.wal_path} are missing, but .snap"
             f" files show that the member had data; {RESTORE_REMEDY}, or delete {config.member_path} to start"
-            " empty"
+            " empty, which loses that data"
         )
 
 
@@ -271,7 +271,7 @@ class Bootstrap:
         last = f" (the last start used {self._note.place})" if self._note.place else ""
         return (
             f"check --wal-dir and that its volume is mounted{last}, restore the member's directory as a"
-            " whole, or start with an empty one"
+            " whole, or move it away to start empty, without its data"
         )
 
     def open_store(self, path: str, beside_loop: bool = True) -> Store:

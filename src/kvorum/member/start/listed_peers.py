@@ -125,7 +125,8 @@ class ListedPeers:
                 fault = "are copies of one member" if is_copy else "belong to different clusters"
                 return (
                     f"the data directories of {one.name} and {self._name} {fault}; keep the one with the data"
-                    " that you need, and empty the other, so that its member joins"
+                    " that you need, which `kvorumutl status` helps to find, and move the other away, so that"
+                    " its member joins without those keys"
                 )
         return ""
 

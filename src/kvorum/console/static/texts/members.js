@@ -45,9 +45,9 @@ export const texts = {
   alarm: (kind, name) => `Alarm ${kind}${name ? ` of ${name}` : ""}`,
   alarms: {
     NOSPACE:
-      "The database has reached its quota, so the cluster refuses puts. Compact, defragment each member, and then disarm the alarm.",
+      "The database has reached its quota, so the cluster refuses puts. A compaction helps only if history fills the quota. The overview shows the steps.",
     CORRUPT:
-      "The members have different data, so the cluster refuses writes. Replace the damaged member, and then disarm the alarm.",
+      "The members have different data, so the cluster refuses writes. The alarm does not prove which one is wrong, so keep all data directories, and follow the steps in the overview.",
   },
   disarm: "Disarm",
   disarmTitle: (kind) => `Disarm the alarm ${kind}?`,

@@ -247,10 +247,10 @@ class Repair:
         others = sorted({*confchange.restore(state).members, *members} - {sources.ids.NodeID})
         if others and not self._options.force_new_cluster:
             raise DataDirError(
-                f"this member has peers ({', '.join(map(hex_id, others))}), which have its data: start it "
-                "with --auto-repair, or remove it from the cluster and add it again with an empty "
-                "directory. Only if the other members are permanently lost, run this command again with "
-                "--force-new-cluster"
+                f"this member has peers ({', '.join(map(hex_id, others))}), which have its data if they have"
+                " a quorum: start it with --auto-repair, or remove it from the cluster, move this"
+                " directory away, and add it again. Only if the other members are permanently lost, run"
+                " this command again with --force-new-cluster, which loses the writes that only they had"
             )
 
     def _complete(self, base: Base, sources: Sources, rebuilder: Rebuilder) -> SnapshotMetadata:

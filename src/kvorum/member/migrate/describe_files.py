@@ -1,0 +1,50 @@
+"""Describes the data in a member's files without changing them, in a separate process.
+
+The database alone may lack the last writes, so the rest of the log is applied to a temporary copy. A running
+member uses this for the files that have replaced its own (``member/replaced_directory.py``). They may be
+damaged, which can crash their reader.
+"""
+
+import shutil
+import sys
+import time
+from pathlib import Path
+
+from kvorum.base.limits import INITIAL_MAP_BYTES
+from kvorum.member.migrate.member_folders import MemberFolders
+from kvorum.runtime.helpers.child import end_with_member
+from kvorum.server.checks.replay import Replica
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
+from kvorum.storage.mvcc.store import Store
+from kvorum.telemetry.logging import Logger
+
+
+def describe_store(store: Store) -> str:
+    """Return the revision and the number of keys."""
+    count = len(store.index)
+    return f"revision {store.revision} and {count} key{'' if count == 1 else 's'}"
+
+
+def _describe_files(database: str, wal: str, member: Path, scratch: Path) -> str:
+    """Describe a database with its log. ``wal`` is empty if there is none."""
+    with CommittedReader(database, INITIAL_MAP_BYTES, None) as view:
+        view.copy_to(str(scratch / "db"))
+    store = Store.open(str(scratch / "db"), clock=time.monotonic, synced=False)
+    if not wal:
+        return f"{describe_store(store)}, but no log of their own"
+    log = MemberFolders(member, Path(wal)).read_log()
+    if not log.snapshot.metadata.index <= store.consistent_index <= log.last_index:
+        return f"{describe_store(store)}, and a log that does not continue their database"
+    ids = log.metadata
+    replica = Replica(
+        store, Logger([]), cluster_id=ids.ClusterID, member_id=ids.NodeID, max_learners=sys.maxsize
+    )
+    for entry in log.entries[store.consistent_index - log.snapshot.metadata.index :]:
+        replica.apply((entry,))
+        store.commit_if_due(time.monotonic())
+    return describe_store(store)
+
+
+if __name__ == "__main__":
+    end_with_member(lambda: shutil.rmtree(sys.argv[4], ignore_errors=True), niceness=0)
+    sys.stdout.write(_describe_files(sys.argv[1], sys.argv[2], Path(sys.argv[3]), Path(sys.argv[4])))
