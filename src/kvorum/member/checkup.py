@@ -1,11 +1,13 @@
 """The service ``kvorumpb.Checkup``: the facts about this member that ``kvorumctl doctor`` judges."""
 
+import secrets
 import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.api.audit.file import AuditFile
 from kvorum.api.gate import OWN_SERVICES, Gate
+from kvorum.api.load.failed_work import FailedWorkReporter
 from kvorum.api.v3.service import Methods
 from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.base.urls import Url, is_loopback
@@ -46,6 +48,7 @@ class CheckupService:
         expiry: ExpiryMonitor,
         *,
         repair: RepairReporter,
+        work: FailedWorkReporter,
         writer: WalWriter,
         syncs: SlowSyncs,
         archiver: "Archiver | None",
@@ -58,6 +61,7 @@ class CheckupService:
         self._gate: Final = gate
         self._expiry: Final = expiry
         self._repair: Final = repair
+        self._work: Final = work
         self._writer: Final = writer
         self._syncs: Final = syncs
         self._archiver: Final = archiver
@@ -65,6 +69,7 @@ class CheckupService:
         self._peers: Final = peers
         self._ignores_v3_auth: Final = ignores_v3_auth
         self._started: Final = node.timers.time()
+        self._instance: Final = secrets.randbits(64) or 1
 
     def register(self, methods: Methods) -> None:
         """Register the handler."""
@@ -93,6 +98,7 @@ class CheckupService:
         response.repair.CopyFrom(self._repair.status(is_root=response.is_root))
         self._add_other_data(response)
         self._add_settings(response)
+        response.failed_work.extend(await self._work.report(is_root=response.is_root))
         await call.write(response.SerializeToString())
 
     def _numbers(self) -> pb.VitalsResponse:
@@ -101,7 +107,8 @@ class CheckupService:
         of_cpu, of_disk = causes_of(slow, node.ready.timeline.stalls)
         compacted = node.background_jobs.compaction_times.last_ended or self._started
         response = pb.VitalsResponse(
-            last_field=35,
+            last_field=37,
+            instance=self._instance,
             quota_bytes=config.quota_bytes,
             quota_used_bytes=node.store.backend.quota_used_bytes,
             compact_revision=node.store.compact_revision,

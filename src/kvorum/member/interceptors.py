@@ -7,6 +7,7 @@ from kvorum.api.caller import Callers
 from kvorum.api.gate import Gate
 from kvorum.api.load.budgets import Budgets
 from kvorum.api.load.interceptor import LoadCounter
+from kvorum.api.load.outcomes import WorkOutcomes
 from kvorum.api.v3.interceptors.call_reports import HandlingTimes, SlowLog
 from kvorum.api.v3.interceptors.read_times import ReadTimes
 from kvorum.api.v3.interceptors.request_checks import RequestChecks
@@ -47,6 +48,7 @@ class MemberInterceptors:
 
             audit = AuditLog(audit_file, callers, requests, node.lessor)
         self.meter: Final = Meter()
+        self.outcomes: Final = WorkOutcomes(callers, requests, node.position, clock)
         self.load: Final = LoadCounter(
             callers, requests, Budgets(clock), None if audit is None else audit.rate_limited
         )
@@ -70,6 +72,7 @@ class MemberInterceptors:
         if audit is not None:
             node.leases.observe_expiry = audit.expiry
         ordered = [
+            self.outcomes,  # it only counts, and must see the calls that any of the others refuses
             # 1. Rate limits and the load. A flood is refused before it costs anything else, and calls that a
             #    later check refuses count as well.
             self.load,

@@ -139,6 +139,8 @@ class Ports:
                 self._room_check = loop.call_later(_CHECK_SECONDS, check_room)
                 cause = f"too many open files: the limit allows {limit.for_clients} connections"
                 problems.report("connections", cause)
+                for host, count in limit.by_host().most_common(1):  # the doctor cannot connect to ask
+                    self._log.warn("this host has the most connections", host=host, connections=count)
 
         limit.on_full = report
 

@@ -147,6 +147,9 @@ class Interceptor:
         """
         return True
 
+    def refused(self, call: CallRecord, code: int, error: str) -> None:
+        """See a unary call that is refused while it arrives. Neither ``begin`` nor ``end`` is called."""
+
     def sent(self, call: CallRecord, size: int, weight: int) -> None:
         """See sampled responses on a stream, or the events of a long poll."""
 

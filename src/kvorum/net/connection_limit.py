@@ -52,15 +52,15 @@ class QuietConnection(Protocol):
     def idle_bytes(self) -> int:
         """Return an estimate of its memory."""
 
+    def extra_info(self, name: str) -> Any:
+        """Return what its transport knows."""
+
     def evict(self) -> None:
         """Close it at once. It is then no longer quiet."""
 
 
 class UsedConnection(QuietConnection, Protocol):
     """A connection that has had a request."""
-
-    def extra_info(self, name: str) -> Any:
-        """Return what its transport knows."""
 
     def activity(self) -> object:
         """Return a hashable description of its open calls, which tells the programs of one host apart."""
@@ -163,6 +163,8 @@ class ConnectionLimit:
         """Called when a connection has found no room."""
         self.on_leak: Callable[[str], None] = lambda _: None
         """Called with the host whose connections take the most memory, before some are closed."""
+        self.closed_quiet: Final[Counter[str]] = Counter()
+        """The quiet connections that each shortage has closed. Its reader resets it."""
         self._counts: Final[list[Callable[[], int]]] = []
         self._sources: Final[list[Callable[[], Iterable[QuietConnection]]]] = []
         self._quiet_bytes: Final = quiet_bytes
@@ -184,6 +186,15 @@ class ConnectionLimit:
         """The number of open connections."""
         return sum(count() for count in self._counts)
 
+    def connections(self) -> list[QuietConnection]:
+        """Return the connections of clients, without those inside the process."""
+        return [one for source in self._sources for one in source() if one.idle_bytes()]
+
+    def by_host(self) -> Counter[str]:
+        """Return the number of each host's TCP connections."""
+        addresses = (one.extra_info("peername") for one in self.connections())
+        return Counter(address[0] for address in addresses if isinstance(address, tuple))
+
     def has_room(self, *, for_peers: bool) -> bool:
         """Return whether one more connection may be accepted."""
         return self.used < (self.maximum if for_peers else self.for_clients)
@@ -199,6 +210,7 @@ class ConnectionLimit:
         victims = _victims(self._quiet(), self.used, now, is_urgent=is_urgent)
         for connection in victims[: 1 + self.used // _CLOSED_SHARES]:
             count_closed("open_files")
+            self.closed_quiet["open_files"] += 1
             connection.evict()
         if not victims:
             self._search_at = now + _SEARCH_PAUSE_SECONDS
@@ -264,6 +276,7 @@ class ConnectionLimit:
         victims = _victims(quiet, len(quiet), asyncio.get_running_loop().time(), is_urgent=True)
         for connection in victims:
             excess -= connection.idle_bytes()
+            self.closed_quiet["memory"] += 1
             count_closed("memory")
             connection.evict()
             if excess <= 0:

@@ -503,6 +503,10 @@ class ProtocolDetector(asyncio.Protocol):
         if self._transport is not None:
             self._transport.abort()
 
+    def extra_info(self, name: str) -> object:
+        """Return what the transport knows."""
+        return None if self._transport is None else self._transport.get_extra_info(name)
+
     def quiet_since(self) -> float:
         """Return since when the server has only waited for the client, or infinity."""
         return self.since - self.queued_seconds

@@ -11,7 +11,7 @@ class VitalsRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class VitalsResponse(_message.Message):
-    __slots__ = ("quota_bytes", "compact_revision", "uncompacted_seconds", "slow_syncs", "slow_sync_seconds", "stalled_seconds", "elections", "archive_lag_seconds", "archive_max_lag_seconds", "is_root", "certificates", "open_client_urls", "open_peer_urls", "problems", "peers", "other_data", "keyless_leases", "lost_audit_lines", "audit_loss_age_seconds", "is_auth_enabled", "v2_ignores_auth", "quota_used_bytes", "encrypts_archive", "last_field", "repair", "broken_links", "max_learners", "max_request_bytes", "max_txn_ops", "heartbeat_interval_ms", "election_timeout_ms", "auth_token_type", "peers_with_other_token", "slow_sync_cpu_seconds", "slow_sync_disk_seconds")
+    __slots__ = ("quota_bytes", "compact_revision", "uncompacted_seconds", "slow_syncs", "slow_sync_seconds", "stalled_seconds", "elections", "archive_lag_seconds", "archive_max_lag_seconds", "is_root", "certificates", "open_client_urls", "open_peer_urls", "problems", "peers", "other_data", "keyless_leases", "lost_audit_lines", "audit_loss_age_seconds", "is_auth_enabled", "v2_ignores_auth", "quota_used_bytes", "encrypts_archive", "last_field", "repair", "broken_links", "max_learners", "max_request_bytes", "max_txn_ops", "heartbeat_interval_ms", "election_timeout_ms", "auth_token_type", "peers_with_other_token", "slow_sync_cpu_seconds", "slow_sync_disk_seconds", "instance", "failed_work")
     QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
     COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
     UNCOMPACTED_SECONDS_FIELD_NUMBER: _ClassVar[int]
@@ -47,6 +47,8 @@ class VitalsResponse(_message.Message):
     PEERS_WITH_OTHER_TOKEN_FIELD_NUMBER: _ClassVar[int]
     SLOW_SYNC_CPU_SECONDS_FIELD_NUMBER: _ClassVar[int]
     SLOW_SYNC_DISK_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    INSTANCE_FIELD_NUMBER: _ClassVar[int]
+    FAILED_WORK_FIELD_NUMBER: _ClassVar[int]
     quota_bytes: int
     compact_revision: int
     uncompacted_seconds: float
@@ -82,7 +84,43 @@ class VitalsResponse(_message.Message):
     peers_with_other_token: _containers.RepeatedScalarFieldContainer[int]
     slow_sync_cpu_seconds: float
     slow_sync_disk_seconds: float
-    def __init__(self, quota_bytes: _Optional[int] = ..., compact_revision: _Optional[int] = ..., uncompacted_seconds: _Optional[float] = ..., slow_syncs: _Optional[int] = ..., slow_sync_seconds: _Optional[float] = ..., stalled_seconds: _Optional[float] = ..., elections: _Optional[int] = ..., archive_lag_seconds: _Optional[float] = ..., archive_max_lag_seconds: _Optional[float] = ..., is_root: _Optional[bool] = ..., certificates: _Optional[_Iterable[_Union[CertificateInUse, _Mapping]]] = ..., open_client_urls: _Optional[_Iterable[str]] = ..., open_peer_urls: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ..., peers: _Optional[_Iterable[_Union[PeerConnection, _Mapping]]] = ..., other_data: _Optional[_Iterable[_Union[StoredRecords, _Mapping]]] = ..., keyless_leases: _Optional[int] = ..., lost_audit_lines: _Optional[int] = ..., audit_loss_age_seconds: _Optional[float] = ..., is_auth_enabled: _Optional[bool] = ..., v2_ignores_auth: _Optional[bool] = ..., quota_used_bytes: _Optional[int] = ..., encrypts_archive: _Optional[bool] = ..., last_field: _Optional[int] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., broken_links: _Optional[_Iterable[_Union[BrokenPeerLink, _Mapping]]] = ..., max_learners: _Optional[int] = ..., max_request_bytes: _Optional[int] = ..., max_txn_ops: _Optional[int] = ..., heartbeat_interval_ms: _Optional[int] = ..., election_timeout_ms: _Optional[int] = ..., auth_token_type: _Optional[str] = ..., peers_with_other_token: _Optional[_Iterable[int]] = ..., slow_sync_cpu_seconds: _Optional[float] = ..., slow_sync_disk_seconds: _Optional[float] = ...) -> None: ...
+    instance: int
+    failed_work: _containers.RepeatedCompositeFieldContainer[FailedWork]
+    def __init__(self, quota_bytes: _Optional[int] = ..., compact_revision: _Optional[int] = ..., uncompacted_seconds: _Optional[float] = ..., slow_syncs: _Optional[int] = ..., slow_sync_seconds: _Optional[float] = ..., stalled_seconds: _Optional[float] = ..., elections: _Optional[int] = ..., archive_lag_seconds: _Optional[float] = ..., archive_max_lag_seconds: _Optional[float] = ..., is_root: _Optional[bool] = ..., certificates: _Optional[_Iterable[_Union[CertificateInUse, _Mapping]]] = ..., open_client_urls: _Optional[_Iterable[str]] = ..., open_peer_urls: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ..., peers: _Optional[_Iterable[_Union[PeerConnection, _Mapping]]] = ..., other_data: _Optional[_Iterable[_Union[StoredRecords, _Mapping]]] = ..., keyless_leases: _Optional[int] = ..., lost_audit_lines: _Optional[int] = ..., audit_loss_age_seconds: _Optional[float] = ..., is_auth_enabled: _Optional[bool] = ..., v2_ignores_auth: _Optional[bool] = ..., quota_used_bytes: _Optional[int] = ..., encrypts_archive: _Optional[bool] = ..., last_field: _Optional[int] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., broken_links: _Optional[_Iterable[_Union[BrokenPeerLink, _Mapping]]] = ..., max_learners: _Optional[int] = ..., max_request_bytes: _Optional[int] = ..., max_txn_ops: _Optional[int] = ..., heartbeat_interval_ms: _Optional[int] = ..., election_timeout_ms: _Optional[int] = ..., auth_token_type: _Optional[str] = ..., peers_with_other_token: _Optional[_Iterable[int]] = ..., slow_sync_cpu_seconds: _Optional[float] = ..., slow_sync_disk_seconds: _Optional[float] = ..., instance: _Optional[int] = ..., failed_work: _Optional[_Iterable[_Union[FailedWork, _Mapping]]] = ...) -> None: ...
+
+class FailedWork(_message.Message):
+    __slots__ = ("kind", "seconds", "how", "is_limited", "is_at_limit", "error", "most_affected", "holder", "held", "held_by_all")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    SECONDS_FIELD_NUMBER: _ClassVar[int]
+    HOW_FIELD_NUMBER: _ClassVar[int]
+    IS_LIMITED_FIELD_NUMBER: _ClassVar[int]
+    IS_AT_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    MOST_AFFECTED_FIELD_NUMBER: _ClassVar[int]
+    HOLDER_FIELD_NUMBER: _ClassVar[int]
+    HELD_FIELD_NUMBER: _ClassVar[int]
+    HELD_BY_ALL_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    seconds: _containers.RepeatedCompositeFieldContainer[WorkCounts]
+    how: str
+    is_limited: bool
+    is_at_limit: bool
+    error: str
+    most_affected: str
+    holder: str
+    held: int
+    held_by_all: int
+    def __init__(self, kind: _Optional[str] = ..., seconds: _Optional[_Iterable[_Union[WorkCounts, _Mapping]]] = ..., how: _Optional[str] = ..., is_limited: _Optional[bool] = ..., is_at_limit: _Optional[bool] = ..., error: _Optional[str] = ..., most_affected: _Optional[str] = ..., holder: _Optional[str] = ..., held: _Optional[int] = ..., held_by_all: _Optional[int] = ...) -> None: ...
+
+class WorkCounts(_message.Message):
+    __slots__ = ("age_seconds", "failed", "total")
+    AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    FAILED_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    age_seconds: float
+    failed: int
+    total: int
+    def __init__(self, age_seconds: _Optional[float] = ..., failed: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
 
 class RepairStatus(_message.Message):
     __slots__ = ("name", "state", "member_id", "cluster_id", "leader_id", "last_term", "last_index", "is_damaged", "members", "auto_join", "auto_repair", "auto_remove_after_seconds", "force_new_cluster", "stays_learner", "recent_repairs", "last_repair_age_seconds", "set_aside_copies", "set_aside_bytes", "set_aside_path", "problems", "waiting", "advice", "survivor", "former_id", "empty_join_age_seconds")

@@ -2,4 +2,6 @@
 
 ``net/metering.py`` chooses requests, ``interceptor.py`` counts them in a ``table.py`` and asks
 ``budgets.py``. ``service.py`` reports the tables. Each member counts and limits only its own clients.
+
+``outcomes.py`` counts the work that the member fails, and ``failed_work.py`` reports it to the doctor.
 """

@@ -59,6 +59,7 @@ class LoadService:
         self._begun: Final = deque([self._loop.time()], LOAD_SECONDS + 1)
         """When each of the tables began."""
         self._timer = self._loop.call_later(until_next_period(self._loop, 1), self._next_second)
+        self.on_second: Callable[[], None] = lambda: None
         self._following: asyncio.Task[None] | None = None
 
     def register(self, methods: Methods, hides_v2: Callable[[], bool]) -> None:
@@ -92,6 +93,7 @@ class LoadService:
     def _next_second(self) -> None:
         self._meter.next_second()
         self._load.next_second()
+        self.on_second()
         self._begun.append(self._loop.time())
         self._timer = self._loop.call_later(until_next_period(self._loop, 1), self._next_second)
 

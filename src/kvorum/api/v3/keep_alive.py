@@ -129,6 +129,7 @@ class _KeepAliveStream(StreamListener):
 
     def _renew(self) -> bool:
         """Make the first attempt. Returns False if the stream has to wait for its results."""
+        self.call.waiting_since = self.call.connection.engine.now
         ttls = self._service.leases.renew_if_alone(self.lease_ids)
         if ttls is None:
             self._service.next_attempt().join(self)
@@ -144,6 +145,8 @@ class _KeepAliveStream(StreamListener):
                 break
             start = self._header + self._id_fields[len(responses)]
             responses.append(start + _TTL_TAG + varint(ttl) if ttl else start)
+        if len(responses) == len(self.ttls):
+            self.call.waiting_since = 0.0
         if responses and self.call.write_batch(responses):
             self.lease_ids = self.lease_ids[len(responses) :]
             self._id_fields = self._id_fields[len(responses) :]

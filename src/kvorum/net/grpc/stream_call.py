@@ -94,6 +94,7 @@ class StreamCall(GrpcCall):
         "incomplete",
         "is_half_closed",
         "task",
+        "waiting_since",
     )
 
     def __init__(
@@ -106,6 +107,8 @@ class StreamCall(GrpcCall):
         self.phase = RECEIVING
         self.chain: Final[Chain] = request.plan.chain
         self.has_watches = False
+        self.waiting_since = 0.0
+        """Since when the client has waited for a response, if the handler records that, or 0."""
         self.incomplete = IncompleteMessage()
         self.task: asyncio.Task[None] | None = None
         self.started = connection.engine.now

@@ -300,6 +300,10 @@ class UnaryCall(GrpcCall):
         self._drop_incomplete()
         self.phase = ANSWERED
         self.connection.call_counters.failed[code] += 1
+        self.message = b""
+        plan: CallPlan = self.request.plan
+        for interceptor in plan.chain.all:
+            interceptor.refused(self, code, message)
         self._send_status(code, message)
 
     def cancel(self) -> None:

@@ -16,6 +16,9 @@ from kvorum.net.calls import NO_RESPONSE, CallRecord, Chain
 from kvorum.net.http1.forms import Values, parse_query
 from kvorum.net.metering import LARGE_BYTES, Tally
 
+_FIRST_FAILURE: Final = 429
+"""Lower statuses are successes or mistakes of the client."""
+
 TEXT_PLAIN: Final = ("Content-Type", "text/plain; charset=utf-8")
 APPLICATION_JSON: Final = ("Content-Type", "application/json")
 NO_SNIFF: Final = ("X-Content-Type-Options", "nosniff")
@@ -189,9 +192,10 @@ class HttpRequest(CallRecord):
 
     def pass_response(self, chain: Chain, status: int, size: int) -> None:
         """Show the response to the interceptors, also one that is dropped, or the head of a stream."""
+        is_unusual = status >= _FIRST_FAILURE or size >= LARGE_BYTES
         if self.cancelled:
             self.pass_late_end(chain, status, "", NO_RESPONSE, size)
-        elif self.weight or self.is_charged or size >= LARGE_BYTES or self.started < chain.meter.slow_before:
+        elif self.weight or self.is_charged or is_unusual or self.started < chain.meter.slow_before:
             self.pass_end(chain.all, status, "", NO_RESPONSE, size)
         elif chain.at_end:
             self.pass_end(chain.at_end, status, "", NO_RESPONSE, size)

@@ -444,6 +444,10 @@ class PendingHandshake(asyncio.Protocol):
             count_closed("tls_handshake_time")
             self.refuse(f"read tcp {self.endpoints()}: i/o timeout")
 
+    def extra_info(self, name: str) -> object:
+        """Return what the transport knows."""
+        return None if self._transport is None else self._transport.get_extra_info(name)
+
     def quiet_since(self) -> float:
         """Return since when the server has only waited for the client, or infinity."""
         return self._queue.quiet_since(self)

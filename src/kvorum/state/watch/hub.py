@@ -129,6 +129,7 @@ class WatchHub:
         "header",
         "max_response_bytes",
         "memory",
+        "on_failed",
         "on_ready",
         "on_unsynced",
         "partly_read",
@@ -194,6 +195,7 @@ class WatchHub:
         self._ready: list[WatchStream] = []
         self.queued_events = 0
         """Number of events in all streams' queues."""
+        self.on_failed: Callable[[WatchStream, str], None] = lambda *_: None  # not for mistakes of clients
         self.streams: Final[dict[WatchStream, None]] = {}
         self.watchers = self.slow_watchers = 0
         """How many there are. Slow watchers are blocked or catching up."""
@@ -268,6 +270,7 @@ class WatchHub:
         self._mark_synced(watcher)
         if reason:
             stream.push(response.failed(self.current_header(), watcher.id, reason))
+            self.on_failed(stream, reason)
         else:
             stream.push(response.compacted(self.header(0), watcher.id, self._history.compact_revision))
         stream.answer_progress()

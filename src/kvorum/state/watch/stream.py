@@ -197,6 +197,8 @@ class WatchStream:
         Go's client shares a stream between watches, and would end the watch with that ID.
         """
         hub = self._hub
+        if reason == errors.ERR_REQUEST_TOO_MANY_REQUESTS.message:
+            hub.on_failed(self, reason)
         self.push(response.refused(hub.header(hub.revision), INVALID_WATCH_ID, reason))
         return INVALID_WATCH_ID
 
