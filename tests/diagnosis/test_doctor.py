@@ -193,7 +193,7 @@ def test_a_standby_learner_takes_the_vote_of_a_lost_member():
 def test_what_an_older_release_does_not_report_is_not_checked(last_field):
     one = member(1)
     _add_kvorums(one, STATUS, VitalsResponse(is_root=True, last_field=last_field))
-    assert ["leases" in group.checks for group in report(one).unchecked] == ([] if last_field else [True])
+    assert any("leases" in group.checks for group in report(one).unchecked) == (not last_field)
 
 
 @pytest.mark.parametrize(

@@ -103,8 +103,10 @@ HASH_SECONDS: Final = 30.0
 """How long a member may take to hash its keys."""
 HASHED_BYTES: Final = 500_000_000
 """The largest database that is hashed without the alarm CORRUPT. A hash reads all of it from the disk."""
-REPEATEDLY_HASHED_BYTES: Final = 2_000_000
-"""The same for the console, which repeats the checks every few seconds."""
+REPEATEDLY_READ_BYTES: Final = 2_000_000
+"""The largest database that the console's checks read whole, because it repeats them every few seconds."""
+BALANCER_CONNECTIONS: Final = 5
+"""The connections that are opened to find the members behind a load balancer."""
 CONFIRM_CONFLICT_SECONDS: Final = 1.0
 """The endpoints must still contradict each other after this time."""
 LEAKED_LEASES: Final = 10_000

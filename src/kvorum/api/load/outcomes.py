@@ -30,7 +30,7 @@ _GIVEN_UP: Final = "given up by the client after a long wait"
 
 _KEPT_SECONDS: Final = 60
 _PATIENCE_SECONDS: Final = 0.4
-"""A client that leaves earlier has not given the member a fair chance."""
+"""A client that leaves earlier, and well before its deadline, has probably just stopped."""
 _FAILURES_PER_SECOND: Final = 32
 """Further failures of a kind in one second are counted without their clients and errors, to bound memory."""
 _TEXT_CHARACTERS: Final = 128
@@ -126,7 +126,7 @@ class WorkOutcomes(Interceptor):
         code, error = _status_of(call) if isinstance(call, HttpRequest) else (call.code, call.error)
         if code in (errors.CANCELLED, errors.DEADLINE_EXCEEDED):
             since = waiting_since(call)
-            if since and self._clock() - since >= _PATIENCE_SECONDS:
+            if since and self._clock() - since >= _patience_of(call):
                 self.count_failure(call, _GIVEN_UP, "")
         elif code and (how := _how_failed(code, error)):
             self.count_failure(call, how, error)
@@ -178,6 +178,13 @@ def waiting_since(call: CallRecord) -> float:
     if isinstance(call, UnaryCall) and (call.method.endswith(_BLOCKING) or call in call.connection.waiting):
         return 0.0
     return call.started
+
+
+def _patience_of(call: CallRecord) -> float:
+    """Return after how long a cancellation is a timeout. A client cancels shortly before its deadline."""
+    if isinstance(call, UnaryCall) and call.deadline is not None:
+        return min(_PATIENCE_SECONDS, (call.deadline - call.started) / 2)
+    return _PATIENCE_SECONDS
 
 
 def _name_of(path: str) -> str:

@@ -4,7 +4,6 @@ from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
 from kvorum.diagnosis.doctor.checks import judge
 from kvorum.diagnosis.doctor.facts import gather
-from kvorum.diagnosis.limits import REPEATEDLY_HASHED_BYTES
 
 
 async def examine(call: PageCall) -> Answer:
@@ -22,7 +21,7 @@ async def examine(call: PageCall) -> Answer:
     other_data: ``kind``, ``records`` and ``size_bytes`` of what takes much space besides the keys.
     quota: ``member``, ``used_bytes`` and ``bytes`` of the fullest member, or null.
     """
-    facts = await gather(call.client, call.cluster.endpoints, call.cluster.tls, REPEATEDLY_HASHED_BYTES)
+    facts = await gather(call.client, call.cluster.endpoints, call.cluster.tls, is_repeated=True)
     # The files and names are those of the console, which its users need not know.
     own = [
         one._replace(use=one.use.replace("caller", "console"), file="", subject="")

@@ -157,7 +157,9 @@ class _Cluster:
 
     def findings(self) -> Iterator[Trouble]:
         members = self._facts.members
-        yield from quota_findings(members, self._shell)
+        # Any endpoint may have measured the keys, so the sizes count only if all are of this cluster.
+        keys = next((one.key_space for one in members if one.key_space), None)
+        yield from quota_findings(members, self._shell, None if self._facts.given.foreign else keys)
         for one in members:
             yield from self._syncs(one)
             yield from self._lag(one)
@@ -178,6 +180,8 @@ class _Cluster:
     # --- members ------------------------------------------------------------------------------------------
 
     def _lag(self, one: MemberFacts) -> Iterator[Trouble]:
+        if self._facts.comparison.conflict:
+            return  # the indexes of different logs cannot be compared
         if one.behind_entries and one.status and one.status.leader_id:
             is_far = one.behind_entries >= limits.FAR_BEHIND_ENTRIES and not one.member.is_learner
             yield Trouble(

@@ -23,6 +23,7 @@ from kvorum.client import (
 )
 from kvorum.client.address import Address, parse_address
 from kvorum.diagnosis import inspect, leases, limits, metric_lines, other_data, repair_status
+from kvorum.diagnosis.doctor.key_space import KeySpace, measure_keys
 from kvorum.diagnosis.doctor.probes import Comparison, compare
 from kvorum.diagnosis.doctor.reach import Reach, full_members, health_at, reach_of, unanswered
 from kvorum.diagnosis.leases import LeaseSample
@@ -102,6 +103,8 @@ class MemberFacts:
     other_data: Sequence[OtherData] = ()
     keyless_leases: int = 0
     """For etcd, this is a lower bound."""
+    key_space: KeySpace | None = None
+    """One voter has it, if the quota may be a finding."""
     lease_sample: LeaseSample | None = None
     """One voter has it, if leases without keys may be a finding."""
     keys: int | None = None
@@ -163,12 +166,13 @@ class Facts(NamedTuple):
 
 
 async def gather(
-    client: AsyncClient,
-    endpoints: Sequence[Address],
-    tls: Tls | None,
-    max_hashed_bytes: int = limits.HASHED_BYTES,
+    client: AsyncClient, endpoints: Sequence[Address], tls: Tls | None, *, is_repeated: bool = False
 ) -> Facts:
-    """Return the facts. Raises EtcdError if the cluster refuses the caller."""
+    """Return the facts, without the costly ones if ``is_repeated``.
+
+    Raises:
+        EtcdError: The cluster refuses the caller.
+    """
     own = await asyncio.to_thread(expiries_in, "caller", fspath(tls.cert), fspath(tls.ca)) if tls else []
     client = client.with_timeout(limits.STATUS_SECONDS)
     answers = await ask_endpoints(client, endpoints)
@@ -187,7 +191,7 @@ async def gather(
     located = [one for one in located if one.member.id]
     committed = max((one.status.raft_index for one in located if one.status), default=0)
     comparison, health, members, reach, full, seen = await asyncio.gather(
-        compare(client, _readable(answers, located), tls, max_hashed_bytes),
+        compare(client, _readable(answers, located), tls, is_repeated),
         health_at([at for at in unanswered(located, endpoints, tls) if _is_silent(answers.get(at, ""))], tls),
         asyncio.gather(*(_of_member(client, one, tls, committed) for one in located)),
         reach_of(client, located, tls),
@@ -199,7 +203,7 @@ async def gather(
     for one in members:
         one.is_given = any(one.endpoint == address.endpoint for address in endpoints)
     await asyncio.gather(_add_etcds_leases(client, members), _add_hashes(client, members, tls))
-    await _add_lease_sample(client, members)
+    await _add_uses_of_space(client, members, is_repeated)
     facts = Facts(time.time(), members, own, reach=replace(reach, full=full), given=given, sightings=seen)
     return _with_silent(facts._replace(comparison=comparison), answers, health)
 
@@ -232,13 +236,15 @@ def _with_silent(facts: Facts, answers: Mapping[Address, Status | str], health: 
     return facts._replace(silent=silent, only_http=only_http)
 
 
-async def _add_lease_sample(client: AsyncClient, members: Sequence[MemberFacts]) -> None:
-    """List the leases only if a finding may name them, because the list can be long."""
+async def _add_uses_of_space(client: AsyncClient, members: Sequence[MemberFacts], is_repeated: bool) -> None:
+    """Measure the keys and list the leases only if a finding may need them, because both take long."""
     voters = [one for one in members if one.status and not one.member.is_learner]
     count = max((one.keyless_leases for one in members), default=0)
     is_full = alarms_of(one.status for one in members if one.status) or any(
         one.used_bytes >= limits.QUOTA_WARNING_SHARE * one.quota_bytes > 0 for one in members
     )
+    if voters and is_full and (not is_repeated or voters[0].used_bytes <= limits.REPEATEDLY_READ_BYTES):
+        voters[0].key_space = await measure_keys(client)
     if voters and count >= (1 if is_full else limits.LEAKED_LEASES):
         try:
             patient = client.with_timeout(limits.SIZES_SECONDS)

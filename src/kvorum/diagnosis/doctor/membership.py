@@ -525,8 +525,8 @@ def _refuses_clients(name: str, endpoint: str) -> Trouble:
         name,
         f"{name or endpoint} has reached its connection limit, and refuses new clients",
         f"Its metrics at {endpoint} report that. The other checks need a connection to it.",
-        "Find the client that leaks connections, or raise the hard limit of open files (LimitNOFILE,"
-        " ulimit -Hn) and restart the member.",
+        "Find the client that leaks connections: the member's log names the host that has the most. Or raise"
+        " the hard limit of open files (LimitNOFILE, ulimit -Hn) and restart the member.",
         [],
     )
 

@@ -15,13 +15,15 @@ from kvorum.base.golang import human_bytes
 from kvorum.client import AsyncClient, EtcdError, ListedMember, Tls
 from kvorum.diagnosis import inspect, limits, metric_lines
 from kvorum.diagnosis.member_http import NoResponseError
-from kvorum.diagnosis.members import is_denied, listed_in, problem_of, without_advice
+from kvorum.diagnosis.members import is_among, is_denied, listed_in, problem_of, without_advice
 from kvorum.errors import RESOURCE_EXHAUSTED
 from kvorum.proto import rpc_pb2 as pb
 
 OTHER_CLUSTER_ID: Final = "Their cluster IDs differ."
 OTHER_DATA: Final = "They have different data at the same revision."
 STALE_READ: Final = "A linearizable read at one has missed a revision that another had already returned."
+BEHIND_BALANCER: Final = "New connections to the same endpoint reach members of different clusters."
+_START_TIME: Final = "process_start_time_seconds"
 _NEEDS_ROOT: Final = "only root may compare the hashes of the data"
 
 
@@ -66,13 +68,13 @@ class Comparison(NamedTuple):
 
 
 async def compare(
-    client: AsyncClient, endpoints: Sequence[str], tls: Tls | None, max_hashed_bytes: int
+    client: AsyncClient, endpoints: Sequence[str], tls: Tls | None, is_repeated: bool
 ) -> Comparison:
     """Probe the endpoints. A conflict must last, because an election or a restart causes one for a moment."""
-    found = await _compare_once(client, endpoints, tls, max_hashed_bytes)
+    found = await _compare_once(client, endpoints, tls, is_repeated)
     if found.conflict not in ("", OTHER_CLUSTER_ID):
         await asyncio.sleep(limits.CONFIRM_CONFLICT_SECONDS)
-        found = await _compare_once(client, endpoints, tls, max_hashed_bytes)
+        found = await _compare_once(client, endpoints, tls, is_repeated)
     if found.conflict:
         await asyncio.gather(*(_count_keys(client, probe) for probe in found.probes))
     if found.conflict == OTHER_DATA and all(probe.keys == 0 for probe in found.probes):
@@ -81,11 +83,15 @@ async def compare(
 
 
 async def _compare_once(
-    client: AsyncClient, endpoints: Sequence[str], tls: Tls | None, max_hashed_bytes: int
+    client: AsyncClient, endpoints: Sequence[str], tls: Tls | None, is_repeated: bool
 ) -> Comparison:
     probes = await asyncio.gather(*(_probe(client, endpoint, tls) for endpoint in endpoints))
     serving = [probe for probe in probes if not probe.problem]
-    if (conflict := conflict_among(probes)) or len(serving) < 2:
+    conflict = conflict_among(probes)
+    if not conflict and not is_repeated:
+        is_split = await asyncio.gather(*(_leads_to_several_clusters(probe, tls) for probe in serving))
+        conflict = BEHIND_BALANCER if any(is_split) else ""
+    if conflict or len(serving) < 2:
         return Comparison(probes, conflict)
     newest = max(probe.revision for probe in serving)
     term = max(map(_term_of_leader, serving))
@@ -95,7 +101,8 @@ async def _compare_once(
         return Comparison(probes, "One still serves in a term that has ended for another.")
     if any(0 < probe.revision < newest for probe in serving):
         return Comparison(probes, STALE_READ)
-    why_unhashed = await _add_hashes(client, serving, newest, max_hashed_bytes)
+    max_bytes = limits.REPEATEDLY_READ_BYTES if is_repeated else limits.HASHED_BYTES
+    why_unhashed = await _add_hashes(client, serving, newest, max_bytes)
     differs = _is_ambiguous(probe.data_hash for probe in serving if probe.data_hash)
     return Comparison(probes, OTHER_DATA if differs else "", why_unhashed)
 
@@ -116,6 +123,20 @@ def conflict_among(probes: Sequence[Probe]) -> str:
     if _is_ambiguous((status.raftTerm, status.leader) for status in statuses):
         return "They follow different leaders in the same term."
     return ""
+
+
+async def _leads_to_several_clusters(probe: Probe, tls: Tls | None) -> bool:
+    """Open more connections to an endpoint that no member advertises, because it may be a load balancer."""
+    if any(is_among(probe.endpoint, member.client_urls) for member in probe.members):
+        return False
+    start_times = []
+    with suppress(NoResponseError):
+        for _ in range(limits.BALANCER_CONNECTIONS):
+            lines = await metric_lines.read(probe.endpoint, tls)
+            if lines.member_id():
+                start_times.append((lines.member_id(), lines.total(_START_TIME)))
+    unlisted = {member_id for member_id, _ in start_times} - {member.id for member in probe.members}
+    return _is_ambiguous(start_times) or bool(probe.members and unlisted)
 
 
 def _term_of_leader(probe: Probe) -> int:
@@ -151,7 +172,7 @@ async def _identify(client: AsyncClient, probe: Probe, tls: Tls | None) -> None:
     with suppress(NoResponseError):
         lines = await metric_lines.read(probe.endpoint, tls)
         if lines.member_id():
-            probe.start_time = lines.member_id(), lines.total("process_start_time_seconds")
+            probe.start_time = lines.member_id(), lines.total(_START_TIME)
 
 
 async def _add_status(client: AsyncClient, probe: Probe) -> None:

@@ -8,7 +8,7 @@ from typing import Final
 
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
 from kvorum.diagnosis.doctor.findings import Trouble, backup_command, name_of
-from kvorum.diagnosis.doctor.probes import OTHER_CLUSTER_ID, OTHER_DATA, STALE_READ, Probe
+from kvorum.diagnosis.doctor.probes import BEHIND_BALANCER, OTHER_CLUSTER_ID, OTHER_DATA, STALE_READ, Probe
 from kvorum.diagnosis.members import ALARM, is_among
 from kvorum.diagnosis.shell import Shell
 
@@ -43,6 +43,12 @@ def conflict_findings(facts: Facts, shell: Shell) -> Iterator[Trouble]:
         )
     evidence = " ".join([conflict, *map(_side, probes)])
     backups = [backup_command(shell, probe.endpoint, facts.now) for probe in probes]
+    if conflict == BEHIND_BALANCER:
+        backups = []
+        advice = (
+            "Stop the clients, because their writes go to different clusters. Then run doctor with the"
+            " address of each server behind the load balancer or host name, so that it can show each side."
+        )
     yield Trouble("action", check, "", summary, evidence, advice, backups)
 
 
