@@ -86,6 +86,7 @@ ETCD_ALONE = runs("c", state=FOREIGN, end=0, term=0, marks=(), members=listing("
 UNREAD = PeerStatus(name="c", peer_urls=(url("c"),), state="starting", files=FileState.UNREAD, cluster_id=7)
 SECOND_CLUSTER = runs("d", "d", cluster_id=8, members=listing("d"))
 FORCED_COPY = forced("c", peer_urls=(url("d"),))
+MOVED_SURVIVOR = replace(FORCED_COPY, members=listing("c", c="d"))
 WITH_LEARNER = *listing("a"), MemberInfo(IDS["b"], (url("b"),), "b", is_learner=True)
 SAW_MORE_OF_C = {IDS["c"]: Promise(2, 0, 10, 10)}
 
@@ -151,6 +152,17 @@ EXAMPLES = [
       for files in ("intact", "copy", "outdated", "damaged")),
     example("nor do files without a readable member list", "REPLACING Wait",
             starts("a", "damaged", members=()), forced("c"), says="--force-new-cluster after entry 10"),
+    *(example(f"{files} files do not start beside a survivor at a new address", "REMOVED Wait",
+              starts("a", files), starts("b"), MOVED_SURVIVOR, silent="c", says="has removed a")
+      for files in ("intact", "copy", "outdated")),
+    example("nor do they complete a majority", "REMOVED Wait", starts("a"), runs("b"), MOVED_SURVIVOR),
+    example("not even once the survivor is silent", "REMOVED Wait",
+            starts("a"), runs("b"), silent="cd", state=RepairState.REMOVED, says="Bring back the forced"),
+    example("a running minority stops for it", "ENDED Restart", runs("a"), starts("b"), MOVED_SURVIVOR),
+    example("a drill at an old address stops no election", "RUNNING Wait", runs("a"), runs("b"), FORCED_COPY),
+    example("nor a rolling restart", "RUNNING Start", starts("a"), runs("b"), runs("c"), FORCED_COPY),
+    example("a member that was forced after its removal has no claim", "RUNNING Start",
+            *(starts(name, members=listing("ab")) for name in "ab"), forced("c", is_removed=True)),
     example("etcd does not say whether the member may return", "RUNNING Wait",
             runs("a"), ETCD_ALONE, silent="b", told_removed=0),
     example("so the others get some time to say that", "ENDED StayOut",
@@ -196,7 +208,7 @@ EXAMPLES = [
             starts("c", at="d"), *QUORUM, runs("c", "a")),
     example("that clone does not take over later", "CLONE Wait",
             starts("c", at="d"), *QUORUM, silent="c", state=RepairState.CLONE),
-    example("a forced copy at another address is not followed", "OTHER_HISTORY Wait",
+    example("a forced copy at another address is not followed", "REMOVED Wait",
             starts("a"), FORCED_COPY, silent="bc", says="c was started with"),
     example("nor joined", "EMPTY Wait", empty("a"), FORCED_COPY, says="member update"),
     example("the copy of an only voter leaves its learner alone", "CLONE Wait",

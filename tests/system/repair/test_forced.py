@@ -122,3 +122,31 @@ def test_a_majority_stops_for_a_survivor_that_it_has_removed_as_unreachable(form
         member.resume()
     for member in site:
         assert f"{survivor.name} was started with --force-new-cluster" in wait_removed(member)
+
+
+@pytest.mark.slow
+def test_a_member_that_knows_of_a_survivor_at_a_new_address_does_not_vote(form):
+    cluster, before = started(form)
+    lost, second, third = cluster.members
+    survivor = cluster.make(process.kvorum(), ["--name=m1"])
+    cluster.gone.append(survivor)
+    cluster.kill_all()
+    mount(survivor, copy_of(lost))
+    for member in (survivor, second, third):
+        member.initial_cluster = lost.initial_cluster.replace(lost.peer_url, survivor.peer_url)
+    force(survivor).wait_ready()
+    cluster.client(survivor).member_update(before["m1"], survivor.peer_url)
+    cluster.client(survivor).put(b"later", b"write")
+    for member in (second, third, second):
+        member.kill()
+        member.start(wait=False).wait_log(f"which has removed {member.name}")
+
+    survivor.kill()
+    second.wait_log("Bring back the forced member")
+    third.kill()
+    third.start(wait=False).wait_log("the cluster has no quorum")
+    survivor.start()
+    for member in (second, third):
+        wipe(member)
+    for member in (second, third):
+        assert read(cluster, member.start(), b"later") == b"write"

@@ -18,13 +18,19 @@ from kvorum.telemetry.logging import hex_id
 
 RETRIES: Final = "It retries by itself. Check the members that the cause names."
 REPEATED_FORCE: Final = (
-    "the last start had it, too; to force the cluster again, stop the member, delete member/identity in its"
-    " data directory, and start it with the flag"
+    "the last start had it, too; to force the cluster again, stop the member, back up its data directory,"
+    " delete member/identity in it, and start it with the flag; writes that only other members have are lost"
 )
 UNCERTAIN_FORCE: Final = (
     "refusing --force-new-cluster, because it may be left over from an earlier start: member/identity in the"
     " data directory is damaged, or records a forced start before a copy or a move. If the flag is left"
-    " over, remove it. To force the cluster now, delete that file and start again"
+    " over, remove it. To force the cluster now, back up the data directory, delete that file and start"
+    " again; writes that only other members have are then lost"
+)
+
+_BACK_UP: Final = (
+    "back up both sides, with `kvorumctl snapshot save` or by copying a stopped member's data directory, and"
+    " compare their revisions and numbers of keys with `kvorumutl snapshot status` or `kvorumutl verify`."
 )
 
 
@@ -37,7 +43,7 @@ class RemedyKind(Enum):
     )
     CONFIRM_COPY = (
         "If the files of {} were copied after the member's last stop, delete member/identity in"
-        " the data directory."
+        " the data directory. With an earlier copy, that can lose the writes made since."
     )
     FOUND = (
         f"{FIRST_START} If this is a new cluster and the empty members still wait, as they do beside etcd,"
@@ -53,17 +59,26 @@ class RemedyKind(Enum):
         "Only if a majority of the voters has lost its data permanently, choose a survivor as the guide"
         " 'Disaster recovery' describes."
     )
-    REPAIR = "Keep all data directories, and run `kvorumutl repair` on one of them, or restore a backup."
+    REPAIR = (
+        "Keep all data directories, and run `kvorumutl repair` on one of them, or restore a backup, which"
+        " loses the writes made since."
+    )
     FINISH = (
         "No data is discarded. If you are restoring a backup or mounting volumes, continue with the remaining"
         " members. If an address now belongs to an unrelated cluster, remove it from --initial-cluster."
     )
     CHOOSE = (
-        "Otherwise decide which history to keep, stop all members of any other one, move their data"
-        " directories away, and start them again. Writes that only they have are then lost."
+        f"Otherwise {_BACK_UP} Then decide which history to keep, stop all members of any other one, move"
+        " their data directories away, and start them again. Writes that only they have are then lost."
     )
-    RESTART = "If the members that do not respond are permanently gone, restart {}."
-    EMPTY = "If the cluster has the right data, stop {}, move its data directory away, and start it."
+    RESTART = (
+        "If the members that do not respond are permanently gone, restart {}. Writes that only they have are"
+        " then lost."
+    )
+    EMPTY = (
+        f"First {_BACK_UP} If the cluster has the right data, stop {{}}, move its data directory away, and"
+        " start it. Writes that only this member has are then lost."
+    )
     UPDATE_MEMBER = (
         "If {} is meant to run at its new address, announce that with `kvorumctl member update ID"
         " --peer-urls URL`."
@@ -124,7 +139,8 @@ def refusal_of_force(with_leader: Sequence[PeerStatus]) -> str:
         f"refusing --force-new-cluster, because the cluster {hex_id(with_leader[0].cluster_id)} has a live"
         f" leader, according to {members}. To stay in that cluster, remove the flag now, because a restart"
         " with it takes effect whenever there is no leader. To continue from this"
-        " member instead, stop those members first. To get a separate cluster with the same data, use"
+        " member instead, back up the cluster and stop those members first; writes that only they have are"
+        " then lost. To get a separate cluster with the same data, use"
         " `kvorumctl snapshot save` and `kvorumutl snapshot restore`"
     )
 
@@ -181,6 +197,7 @@ def removed_by(remover: PeerStatus, own: PeerStatus) -> Explanation:
     join = Remedy(RemedyKind.EMPTY, (own.name,), text)
     if own.is_removed:
         return Explanation("an operator has removed it", (join,))
+    join = join._replace(text=f"Before you give up either side's writes, {_BACK_UP} {text}")
     if remover is own:
         cause = "a peer has reported its removal, but none confirms that any longer"
         text = f"If the report came from a drill's copy that has stopped, restart {own.name} with its files."
@@ -208,9 +225,20 @@ def continued_without(own: PeerStatus, silent: Mapping[tuple[str, ...], str]) ->
     return Explanation(cause, remedies)
 
 
+def forced_peer_is_gone(own: PeerStatus, silent: Mapping[tuple[str, ...], str]) -> Explanation:
+    """Explain that a member keeps waiting although the cluster that has removed it no longer responds."""
+    cause = "a member that no longer responds was started with --force-new-cluster, which has removed it"
+    text = (
+        f"Bring back the forced member. Only if that one was a drill or is permanently lost, restart"
+        f" {own.name} with its files. The writes that only the forced side has are then lost."
+    )
+    restart = Remedy(RemedyKind.RESTART, (own.name,), text)
+    return Explanation("; ".join(filter(None, [cause, silence(silent)])), (restart,))
+
+
 def explain(evidence: Evidence, silent: Mapping[tuple[str, ...], str]) -> Explanation:
     """Return why a member has no quorum that it could follow."""
-    if forced := next((peer for peer in evidence.other_history if peer.fork_from(evidence.own)), None):
+    if forced := evidence.forced_peer:
         return removed_by(forced, evidence.own)
     if several := several_histories(evidence):
         return several

@@ -162,6 +162,27 @@ class Evidence:
         return None
 
     @property
+    def forced_peer(self) -> PeerStatus | None:
+        """A member of a cluster that was forced without this one, also where Raft does not dial it.
+
+        If each side has removed the other, they are two clusters, and neither has a claim on the other.
+        """
+        forced = [peer for peer in self.other_history if peer.fork_from(self.own)]
+        if not forced or self.own.is_only_voter or any(peer.is_removed for peer in forced):
+            return None
+        return forced[0]
+
+    @property
+    def is_forced_out(self) -> bool:
+        """Whether a forced start has removed this member, and no majority of its old history runs.
+
+        Members that have yet to start do not count, because their start is what would split the cluster.
+        """
+        if self.forced_peer is None or self.own.leader or self.quorum:
+            return False
+        return not majority_among([member for member in (self.own, *self.same_history) if member.is_running])
+
+    @property
     def must_rejoin(self) -> bool:
         """Whether its own history has removed this member automatically, and lets it join under a new ID."""
         return any(member.lets_return(self.own) for member in (self.own, *self.same_history))

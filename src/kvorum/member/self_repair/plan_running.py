@@ -52,7 +52,7 @@ def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decisio
             return become(
                 RepairState.ENDED, Restart("the member with the most complete log no longer responds")
             )
-    elif evidence.is_left_behind:
+    elif evidence.is_left_behind or evidence.is_forced_out:
         return become(RepairState.ENDED, Restart(explain(evidence, seen.silent).cause))
     if not own.leader:
         return become(state, Wait(explain(evidence, seen.silent)))

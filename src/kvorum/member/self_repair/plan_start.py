@@ -53,12 +53,16 @@ _NEED_REPAIR: Final = (FileState.DAMAGED, FileState.OUTDATED)
 def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decision:
     """Return the next state and the actions of a member that has read its files."""
     own = seen.own
+    if state is RepairState.REMOVED:
+        return _stay_removed(seen, evidence)
     if evidence.original is not None:
         return become(RepairState.CLONE, Wait(advice.original_runs(own)))
     if entry := _entry_at_other_address(state, evidence):
         return become(RepairState.CLONE, Wait(advice.copy_at_other_address(entry, evidence, seen.silent)))
     if not own.has_usable_files or evidence.must_rejoin:
         return _replace(state, seen, evidence)
+    if evidence.is_forced_out:
+        return _stay_removed(seen, evidence)
     if own.files is FileState.OUTDATED:
         return _replace(state, seen, evidence) if evidence.quorum else _recover(seen, evidence)
     if _waits_for_own_history(state, evidence):
@@ -74,6 +78,13 @@ def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decisio
     if seen.age < SUCCESSOR_AGE and evidence.awaits_successor:
         return become(state)
     return become(RepairState.RUNNING, Start())
+
+
+def _stay_removed(seen: Observation, evidence: Evidence) -> Decision:
+    """Keep a removed member from voting, also while the survivor is down or unreachable (rule 3)."""
+    own, forced = seen.own, evidence.forced_peer
+    why = advice.removed_by(forced, own) if forced else advice.forced_peer_is_gone(own, seen.silent)
+    return become(RepairState.REMOVED, Wait(why))
 
 
 def _entry_at_other_address(state: RepairState, evidence: Evidence) -> MemberInfo | None:

@@ -17,6 +17,7 @@ Every decision follows from five rules, which ``docs/operating/repair.md`` state
 | ``UNCONFIRMED`` | has a copy or outdated files | a quorum runs without it, or all voters respond |
 | ``REPLACING`` | needs a new ID | a quorum that has all its data admits it |
 | ``OTHER_HISTORY`` | has another history than the serving members | a majority of its own history responds |
+| ``REMOVED`` | was removed by a forced start at a new address | an operator empties or restarts it |
 | ``CLONE`` | is a copy at another address | ``member update`` names that address |
 | ``RECOVERING`` | runs, but votes only for the most complete log | it has caught up with a leader |
 | ``RUNNING`` | runs | it needs a repair |

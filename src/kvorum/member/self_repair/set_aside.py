@@ -70,8 +70,9 @@ class SetAside:
         for folder in folders:
             if folder.is_symlink() or os.path.ismount(folder):
                 return (
-                    f"{folder} is a mount point or a link, so the member cannot set its files aside: delete"
-                    f" all files below {config.member_path}, or mount the volumes at --data-dir and --wal-dir"
+                    f"{folder} is a mount point or a link, so the member cannot set its files aside: mount"
+                    " the volumes at --data-dir and --wal-dir, or, while the other members serve, back up and"
+                    f" then delete all files below {config.member_path}"
                 )
         return ""
 

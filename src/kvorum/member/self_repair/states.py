@@ -28,6 +28,7 @@ class RepairState(Enum):
     UNCONFIRMED = "unconfirmed"
     REPLACING = "replacing"
     OTHER_HISTORY = "other history"
+    REMOVED = "removed"
     CLONE = "clone"
     RECOVERING = "recovering"
     RUNNING = "running"
@@ -39,6 +40,7 @@ _WITH_FILES: Final = (
     RepairState.UNCONFIRMED,
     RepairState.REPLACING,
     RepairState.OTHER_HISTORY,
+    RepairState.REMOVED,
     RepairState.CLONE,
     *WITH_RAFT,
 )
@@ -50,6 +52,7 @@ TRANSITIONS: Final[Mapping[RepairState, tuple[RepairState, ...]]] = {
     RepairState.UNCONFIRMED: (RepairState.UNREAD, *_WITH_FILES),
     RepairState.REPLACING: (RepairState.UNREAD, *_WITH_FILES),
     RepairState.OTHER_HISTORY: (RepairState.UNREAD, *_WITH_FILES),
+    RepairState.REMOVED: (RepairState.UNREAD,),
     RepairState.CLONE: (RepairState.UNREAD, *_WITH_FILES),
     RepairState.RECOVERING: (RepairState.RUNNING,),
     RepairState.RUNNING: (),

@@ -2,6 +2,7 @@
 
 Such a member may wait for days: without a node for its admission, or with one for a quorum. After a moment,
 its client port answers probes over HTTP/1.1. It closes gRPC connections, so that clients use other members.
+A member without the flags does the same once it finds that it has lost a part of its log.
 """
 
 import asyncio

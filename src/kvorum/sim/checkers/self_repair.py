@@ -39,6 +39,7 @@ _DOUBTING: Final = (
     RepairState.UNCONFIRMED,
     RepairState.REPLACING,
     RepairState.OTHER_HISTORY,
+    RepairState.REMOVED,
     RepairState.CLONE,
 )
 

@@ -124,7 +124,7 @@ class Rounds:
             waits_for_directory=host.waits_for_directory
             or (bool(waiting) and 2 * (len(reached) - len(waiting)) <= len(hosts.members)),
             waits_beside_other_history=(done.is_forked or done.has_new_ids)
-            and state is RepairState.OTHER_HISTORY,
+            and state in (RepairState.OTHER_HISTORY, RepairState.REMOVED),
             exits_as_removed=host.exits_as_removed,
             has_joined_empty=host.id != first_id and host.name in done.lost | done.unmounted,
             is_beside_refused_force=bool(done.forced_beside_leader)

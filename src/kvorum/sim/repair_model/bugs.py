@@ -104,6 +104,7 @@ BUGS: Final = {
     "idle-quorum-yields": _bug("rule 3", 1, "restore", _concludes("is_left_behind", _is_idle_beside_other)),
     "no-alarm": _bug("rule 3", 1, "clone", (plan_running, "histories_beside_leader", _always(None))),
     "nobody-yields": _bug("rule 3", 2, "down, force", (planner, "_final_remover", _always(None))),
+    "removal-is-ignored": _bug("rule 3", 1, "site", _concludes("is_forced_out", _always(False))),
     "clone-takes-over": _bug("rule 4", 1, "address", (plan_start, "_entry_at_other_address", _always(None))),
     "restarts-on-older-files": _bug(
         "rule 5",

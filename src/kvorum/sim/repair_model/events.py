@@ -50,7 +50,7 @@ def possible(world: ModelWorld, bound: SearchBound) -> Iterator[Move]:
     for host in hosts:
         effects = list(_on_process(world, host, bound))
         if host in with_data:
-            effects += [*_on_member(world, host), *_on_spare_host(world, host)]
+            effects += [*_on_member(world, host), *_on_spare_host(world, host, bound)]
         for text, effect in effects:
             yield text.format(f"host {host.place + 1}"), partial(effect, world, host)
     places = world.founders
@@ -136,7 +136,7 @@ def _on_member(world: ModelWorld, host: ModelHost) -> Iterator[tuple[str, _Effec
         yield "reuse: {} is removed and emptied, and starts a cluster of its own", _reuse
 
 
-def _on_spare_host(world: ModelWorld, host: ModelHost) -> Iterator[tuple[str, _Effect]]:
+def _on_spare_host(world: ModelWorld, host: ModelHost, bound: SearchBound) -> Iterator[tuple[str, _Effect]]:
     if world.spare.name:
         return
     spare = f"host {world.spare.place + 1}"
@@ -156,6 +156,8 @@ def _on_spare_host(world: ModelWorld, host: ModelHost) -> Iterator[tuple[str, _E
             lambda world, host: _clone(world, _drilled(world, host)),
         )
         yield f"test cluster: a copy of {{}} is forced on {spare}, with a new name and token", _force_copy
+        if bound.events == 1 or bound.kinds:  # it would enlarge the long searches by more than half
+            yield f"site: all hosts fail, and the files of {{}} are forced on {spare}", _lose_site
 
 
 def wipe(world: ModelWorld, host: ModelHost) -> ModelWorld:
@@ -250,6 +252,13 @@ def _clone(world: ModelWorld, host: ModelHost) -> ModelWorld:
         is_clone=True,
     )
     return members.boot(world, clone)
+
+
+def _lose_site(world: ModelWorld, host: ModelHost) -> ModelWorld:
+    site = [peer for peer in world.hosts if peer.is_up and not peer.is_outside]
+    world = _on_each(world, site, ModelWorld.stopped)
+    world = _clone(_lose(world, host), host)
+    return members.force(world, world.spare._replace(is_clone=False))
 
 
 def _drilled(world: ModelWorld, host: ModelHost) -> ModelHost:

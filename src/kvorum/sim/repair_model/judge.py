@@ -51,6 +51,7 @@ Even a healthy majority may need the operator to follow advice, in these cases:
 - A directory is at an address that it does not list.
 - The majority depends on copies, while another voter has lost data.
 - A member waits for its own history, and a host is lost.
+- A member has learned that a forced start has removed it.
 - The quorum has forgotten the hash of a member's last commit.
 """
 
@@ -203,9 +204,20 @@ def deciding(world: ModelWorld, host: ModelHost, decision: Decision) -> None:
     if is_serving and decision.state not in WITH_RAFT:
         is_removed = any(disk.member_id in other.log.removed for other in world.disks())
         _forbid(not is_removed, "rule 3: a member of a serving quorum stops, although none has removed it")
+    if not host.has_raft and decision.state in WITH_RAFT:
+        _forbid(_would_split(world, host), "rule 3: a member starts although it knows of its removal")
     if host.is_clone and disk.member_id in disk.log.members and disk.log.voters != {disk.member_id}:
         enters = decision.state in WITH_RAFT or any(isinstance(action, Join) for action in decision.actions)
         _forbid(enters, "rule 4: a copy takes a member's place without member update")
+
+
+def _would_split(world: ModelWorld, host: ModelHost) -> bool:
+    """Return whether a member's flags lead to a survivor that has removed it, and no old member runs."""
+    disk, peers = host.disk, world.reached_by(host)
+    if disk.log.removed or any(peer.has_raft and not have_parted(disk, peer.disk) for peer in peers):
+        return False
+    listed = [peer.disk for peer in peers if peer.place in host.contacts]
+    return any(one.cluster_id == disk.cluster_id and one.log.returning.get(disk.member_id) for one in listed)
 
 
 def staying_out(world: ModelWorld, host: ModelHost) -> None:
@@ -330,6 +342,8 @@ def _may_need_advice(world: ModelWorld, hosts: Sequence[ModelHost]) -> bool:
     is_proof_forgotten = any(0 < host.disk.commit < first_mark for host in hosts)
     spare = world.spare
     has_old_address = bool(spare.disk.commit) and URLS[spare.place] not in spare.disk.log.addresses
+    if any(host.state is RepairState.REMOVED for host in hosts):
+        return True
     return has_old_address or is_restoring or waits_for_lost_host or is_proof_forgotten
 
 
