@@ -16,6 +16,7 @@ from kvorum.api.http.debug import Profiles, install_vars
 from kvorum.api.http.health import HealthHandlers
 from kvorum.api.http.version_and_metrics import install_metrics, install_version
 from kvorum.api.json.handlers import JsonGateway
+from kvorum.api.load.failed_work import FailedWorkReporter
 from kvorum.api.load.service import LoadService
 from kvorum.api.v3.inspect import InspectService
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
@@ -40,6 +41,8 @@ from kvorum.member.start.bootstrap import MemberParts
 from kvorum.member.start.catch_up_check import CatchUpCheck
 from kvorum.member.start.files import MemberFiles
 from kvorum.member.start.listed_peers import ListedPeers
+from kvorum.member.start.lone_member import warn_if_always_alone
+from kvorum.member.start.lost_log import report_lost_log
 from kvorum.member.start.opening import Opening
 from kvorum.member.starting import StartingMember
 from kvorum.member.v2_api import V2Api, discovery_service
@@ -51,6 +54,7 @@ from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.tls.identity import common_name
 from kvorum.runtime.system.background_thread import BackgroundThread
 from kvorum.runtime.system.cpu_wait import waited_for_cpu
+from kvorum.runtime.tasks import Tasks
 from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision, Periodic
 from kvorum.server.near_quota.compactor import QuotaCompactor
 from kvorum.server.observe.raft_trace import RaftTracer
@@ -166,7 +170,8 @@ class RunningMember:
         add("cluster", start=partial(self._join_cluster, catch_up_check, opening.repair))
         if listed is not None:
             add("peer address", start=partial(listed.settle, self._failed))
-        add("times of revisions", start=clock.start, stop=partial(self._unless_failed, clock.stop))
+        add("times of revisions", start=clock.start, stop=clock.abandon)
+        add("times of the last revisions", stop=partial(self._unless_failed, clock.stop))
         add("leadership", stop=partial(self._unless_failed, cluster.leader_transfer.before_stop))
         if archiving is not None:  # it uploads the last changes while the member still has its peers
             source = self._transport.callbacks.source
@@ -189,9 +194,16 @@ class RunningMember:
         repair.begin(self._ports.peer_http, self.driver, self._cluster_services, self._scrubber.verify_files)
         self._ports.serve_peers()
         self._ports.serve_metrics()
-        node = self.node
-        await Publisher(self.config, node.proposer.propose, node.cluster, self._failed, self.log).publish()
+        config, node, checks = self.config, self.node, Tasks(self.log)
+        if not config.manages_membership:  # self-repair handles a lost log itself
+            checks.spawn(report_lost_log(self._parts.raft, node.problems, self._opening.begin_waiting))
+        try:
+            await Publisher(config, node.proposer.propose, node.cluster, self._failed, self.log).publish()
+        finally:
+            await checks.stop()
         catch_up_check.finish()
+        if not config.follows_peers:  # ``ListedPeers`` is stricter
+            warn_if_always_alone(config, node, lambda: repair.status().is_restored, self.log)
         await repair.wait_for_promotion()
 
     def _serve_clients(self) -> None:
@@ -216,7 +228,17 @@ class RunningMember:
         if self.config.features.is_enabled("StopGRPCServiceOnDefrag"):
             self.node.background_jobs.defragmenter.on_change = set_status
 
-    def _install_checkup(self, grpc: GrpcServer, gate: Gate, v2: V2Api | None) -> None:
+    def _report_failed_work(self, load: LoadService, of: MemberInterceptors) -> FailedWorkReporter:
+        node, ports = self.node, self._ports
+        work = FailedWorkReporter(
+            of.outcomes, ports.grpc, ports.connection_limit, node.watch_hub, node.position, node.timers.time
+        )
+        load.on_second = work.next_second
+        return work
+
+    def _install_checkup(
+        self, grpc: GrpcServer, gate: Gate, v2: V2Api | None, work: FailedWorkReporter
+    ) -> None:
         node, ignores_v3_auth = self.node, None if v2 is None else v2.access.ignores_v3_auth
         job_checks = JobChecks(
             node,
@@ -235,6 +257,7 @@ class RunningMember:
             gate,
             self._opening.expiry,
             repair=self._opening.report,
+            work=work,
             writer=self._writer,
             syncs=self._syncs,
             archiver=self._archiver,
@@ -359,8 +382,8 @@ class RunningMember:
             check_member_change=None if v2 is None else v2.membership.check_call,
         )
         self._install_health(grpc)
-        self._install_checkup(grpc, gate, v2)
         load = self._install_load(gate, v2, interceptors)
+        self._install_checkup(grpc, gate, v2, self._report_failed_work(load, interceptors))
         self._install_console(grpc, v3.streams)
         audit = self._starting.audit
         AuditService(audit, lambda: gate.users.enabled or v2 is None or not v2.access.enabled).register(grpc)

@@ -265,6 +265,7 @@ class Driver:
         self._stopped = self.node.proposer.is_stopped = True
         self._apply_queue.stop()
         self.watch_driver.stop()
+        self.snapshots.stop()
         self.node.background_jobs.stop()
         self._fail_waiting_calls()
 

@@ -72,7 +72,7 @@ class Opening:
         config, ports, tls = self._config, self.starting.ports, self.starting.security.to_peers
         self.expiry.start()
         if config.manages_membership:
-            self._waiting = Waiting(ports, self.report, self.expiry)
+            self.begin_waiting()
         if self.repair.decides_start:
             # A disk that cannot be written must end the start before the cluster changes its members for it.
             make_private(config.data_dir, Logger(()), synced=not config.unsafe_no_fsync)
@@ -116,6 +116,11 @@ class Opening:
     def _stop_serving(self) -> None:
         self.end_waiting()
         self._tasks.spawn(self.starting.ports.shutdown_clients(0))
+
+    def begin_waiting(self) -> None:
+        """Answer probes and ``doctor`` although the member serves no clients yet."""
+        if self._waiting is None:
+            self._waiting = Waiting(self.starting.ports, self.report, self.expiry)
 
     def end_waiting(self) -> None:
         """Stop answering as a member that waits, because it serves clients now or stops."""

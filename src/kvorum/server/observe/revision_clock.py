@@ -86,6 +86,10 @@ class RevisionClock:
                 if self._writing is not None:
                     await asyncio.wait([self._writing], timeout=_STOP_SECONDS)
 
+    def abandon(self) -> None:
+        """Stop without using the store or the file again, as a member that has failed must."""
+        self._is_running = False
+
     def span_of(self, revision: int) -> tuple[int, int]:
         """Return the earliest and the latest time of a revision. 0 means that a time is unknown."""
         now = self._read_clock()

@@ -131,7 +131,7 @@ class Snapshots:
         self._log: Final = log
         self._problems: Final = problems
         self._timers: Final = timers
-        self._has_loop = False
+        self._has_loop = self._is_stopped = False
         self._in_flight: Final = in_flight
         self._index = last_index
         self._truncated_to = last_index
@@ -301,6 +301,10 @@ class Snapshots:
         if not self._has_loop:
             self._report_loops()
 
+    def stop(self) -> None:
+        """End the checks of followers, whose progress no longer changes once the member has stopped."""
+        self._is_stopped = True
+
     def _report_loops(self) -> None:
         """Report the followers that many snapshots have not brought up to the log, until that ends."""
         causes = [
@@ -311,7 +315,7 @@ class Snapshots:
         ]
         self._problems.update("snapshot-loop", "; ".join(causes))
         self._has_loop = bool(causes)
-        if causes:
+        if causes and not self._is_stopped:
             self._timers.call_later(_LOOP_CHECK_SECONDS, self._report_loops)
 
     def _catch_up_bytes(self) -> int:
