@@ -171,6 +171,14 @@ KINDS: Final = {
         "Old log files cannot be compressed or deleted",
         "Check the disk and the permissions of their directory. The next rotation retries.",
     ),
+    "lost-log": _urgent(
+        "The member has lost a part of its log, and cannot follow its leader",
+        "Stop it now, because the next leader would append to its files even if they come from a restore. If"
+        " you are restoring the whole cluster, stop and restore the other members too. If its newer files"
+        " still exist, correct --data-dir or the mount. Otherwise check that the others serve without it,"
+        " and back them up with kvorumctl snapshot save. Then move its data directory away and keep it, run"
+        " kvorumctl member remove and member add for it, and start it with --initial-cluster-state existing.",
+    ),
     "members-differ": _urgent(
         "The members have different data",
         "Run kvorumctl scrub --cluster, in which a member that differs from a majority finds itself"

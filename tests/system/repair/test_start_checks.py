@@ -61,7 +61,7 @@ def test_a_lost_log_is_a_problem_until_it_ends(form, ending):
     member.start(wait=False).wait_log("has lost a part of its log")
     (problem,) = json.loads(probe(member, "/self-repair")[1])["problems"]
     assert problem["is_urgent"]
-    assert 'kvorum_problem{kind="join"} 1' in probe(member, "/metrics")[1]
+    assert 'kvorum_problem{kind="lost-log"} 1' in probe(member, "/metrics")[1]
     if ending == "replacement":
         member.stop()
         cluster.remove(member, through=leader)
@@ -70,4 +70,4 @@ def test_a_lost_log_is_a_problem_until_it_ends(form, ending):
         leader.stop()
         member.wait_ready()
     assert read(cluster, member, b"later") == b"write"
-    assert 'kvorum_problem{kind="join"} 1' not in probe(member, "/metrics")[1]
+    assert 'kvorum_problem{kind="lost-log"} 1' not in probe(member, "/metrics")[1]

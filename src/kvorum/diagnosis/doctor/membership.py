@@ -280,7 +280,7 @@ class Membership:
         """Yield a finding for a member that has data, but serves no clients. The others report themselves."""
         if seen.status.state in (BLANK, RETIRED) or not self.has_quorum:
             return
-        if any(problem.kind == "directory" for problem in seen.status.problems):
+        if any(problem.kind in ("directory", "lost-log") for problem in seen.status.problems):
             return
         name, evidence = (
             name_of(one),

@@ -13,7 +13,7 @@ from kvorum.diagnosis.members import ALARM, is_among
 from kvorum.diagnosis.shell import Shell
 
 _STOPS_CLUSTER: Final = ("quorum", "alarm")
-_STOPS_MEMBER: Final = ("member", "connections", "join", "directory", "quorum", "repair")
+_STOPS_MEMBER: Final = ("member", "connections", "join", "directory", "lost-log", "quorum", "repair")
 """The checks whose findings already say that the cluster, or a member, does not serve."""
 _CHOOSE: Final = (
     "Each side may have writes that exist nowhere else, and a higher revision does not show which is right."

@@ -79,7 +79,7 @@ def _predecessors(request: JoinRequest, view: LeaderView) -> list[MemberInfo]:
     """Return the members that must go first."""
     if request.former_id in view.removed and request.former_id not in view.own.returning:
         raise JoinRefusedError(
-            f"an operator has removed the member {hex_id(request.former_id)}: empty its data directory "
+            f"an operator has removed the member {hex_id(request.former_id)}: move its data directory away "
             "if it should join again"
         )
     old = []
