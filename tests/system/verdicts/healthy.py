@@ -60,7 +60,7 @@ def behind_balancer(site, stage=Site.form):
     lines += [f"server {one.name} {one.endpoint}" for one in site.members]
     (site.directory / "haproxy.cfg").write_text("\n".join([*lines, ""]))
     _put_in_front(site, front, [peers.program("haproxy"), "-db", "-f", "haproxy.cfg"])
-    site.if_advised("endpoints of the members|members' (own )?endpoints", site.endpoints.clear)
+    site.if_advised("doctor with the address of each", site.endpoints.clear)
 
 
 def _put_in_front(site, front, command):

@@ -39,7 +39,7 @@ class Trial:
                     follow(site, report, self.story)
                 except (AssertionError, subprocess.TimeoutExpired) as error:
                     self.faults.append(FAILED_REMEDY)
-                    self.story.append(f"The remedy has failed: {error}")
+                    self.story += [site.cluster.tails(15), f"The remedy has failed: {error}"]
 
     def transcript(self):
         return "".join(
