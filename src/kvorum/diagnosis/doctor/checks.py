@@ -128,7 +128,7 @@ def judge(facts: Facts, shell: Shell) -> Diagnosis:
         _unchecked(facts, membership),
         [_summary(one, membership) for one in facts.members],
         name_of(membership.leader) if membership.leader else "",
-        None if facts.comparison.conflict and not facts.given.foreign else membership.can_lose,
+        None if facts.comparison.has_hidden_split else membership.can_lose,
         max(map(large_other_data, facts.members), key=len, default=[]),
     )
 
@@ -180,7 +180,7 @@ class _Cluster:
     # --- members ------------------------------------------------------------------------------------------
 
     def _lag(self, one: MemberFacts) -> Iterator[Trouble]:
-        if self._facts.comparison.conflict:
+        if self._facts.comparison.has_hidden_split:
             return  # the indexes of different logs cannot be compared
         if one.behind_entries and one.status and one.status.leader_id:
             is_far = one.behind_entries >= limits.FAR_BEHIND_ENTRIES and not one.member.is_learner

@@ -66,13 +66,18 @@ class Comparison(NamedTuple):
     conflict: str = ""
     why_unhashed: str = ""
 
+    @property
+    def has_hidden_split(self) -> bool:
+        """Whether the sides have one cluster ID, so that the other checks mix up their members."""
+        return self.conflict not in ("", OTHER_CLUSTER_ID)
+
 
 async def compare(
     client: AsyncClient, endpoints: Sequence[str], tls: Tls | None, is_repeated: bool
 ) -> Comparison:
     """Probe the endpoints. A conflict must last, because an election or a restart causes one for a moment."""
     found = await _compare_once(client, endpoints, tls, is_repeated)
-    if found.conflict not in ("", OTHER_CLUSTER_ID):
+    if found.has_hidden_split:
         await asyncio.sleep(limits.CONFIRM_CONFLICT_SECONDS)
         found = await _compare_once(client, endpoints, tls, is_repeated)
     if found.conflict:

@@ -8,7 +8,7 @@ from typing import Final
 
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
 from kvorum.diagnosis.doctor.findings import Trouble, backup_command, name_of
-from kvorum.diagnosis.doctor.probes import BEHIND_BALANCER, OTHER_CLUSTER_ID, OTHER_DATA, STALE_READ, Probe
+from kvorum.diagnosis.doctor.probes import BEHIND_BALANCER, OTHER_DATA, STALE_READ, Probe
 from kvorum.diagnosis.members import ALARM, is_among
 from kvorum.diagnosis.shell import Shell
 
@@ -19,8 +19,9 @@ _CHOOSE: Final = (
     "Each side may have writes that exist nowhere else, and a higher revision does not show which is right."
     " Stop the clients, and save a backup of each with the commands below. Then choose the side to keep, and"
     " copy the keys that you need from the others. Replace their members one at a time: stop the member, move"
-    " its data directory aside, and add it to the side that you keep. If that side cannot have a quorum"
-    " without them, restore its backup on all hosts instead."
+    " its data directory aside, and add it to the side that you keep, after 'member remove' if that side"
+    " still lists it. If that side cannot have a quorum without them, restore its backup on all hosts"
+    " instead."
 )
 
 
@@ -66,8 +67,7 @@ def _side(probe: Probe) -> str:
 
 def safe_despite_conflict(facts: Facts, cause: Trouble) -> Trouble:
     """Withhold a remedy that assumes one cluster, because it might discard the only copy of some writes."""
-    is_mixed_up = facts.comparison.conflict not in ("", OTHER_CLUSTER_ID)
-    if is_mixed_up and (cause.commands or cause.check == "survivor"):
+    if facts.comparison.has_hidden_split and (cause.commands or cause.check == "survivor"):
         return cause._replace(advice="Resolve the first finding, and then run doctor again.", commands=[])
     return cause
 
