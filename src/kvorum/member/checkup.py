@@ -81,6 +81,7 @@ class CheckupService:
         response, config, users = self._numbers(), self._config, self._gate.users
         if not users.enabled or users.refuses_admin(self._gate.user_of(call)) is None:
             response.is_root = True
+            response.auth_revision = self._node.auth.store.revision
             response.v2_ignores_auth = self._ignores_v3_auth()
             for expiry in self._expiry.certificates(time.time()):
                 response.certificates.add(
@@ -107,7 +108,7 @@ class CheckupService:
         of_cpu, of_disk = causes_of(slow, node.ready.timeline.stalls)
         compacted = node.background_jobs.compaction_times.last_ended or self._started
         response = pb.VitalsResponse(
-            last_field=37,
+            last_field=38,
             instance=self._instance,
             quota_bytes=config.quota_bytes,
             quota_used_bytes=node.store.backend.quota_used_bytes,

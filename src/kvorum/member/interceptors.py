@@ -47,6 +47,7 @@ class MemberInterceptors:
             from kvorum.api.audit.calls import AuditLog  # imported late, because few members need it
 
             audit = AuditLog(audit_file, callers, requests, node.lessor)
+            node.leases.observe_expiry = audit.expiry
         self.meter: Final = Meter()
         self.outcomes: Final = WorkOutcomes(callers, requests, node.position, clock)
         self.load: Final = LoadCounter(
@@ -65,12 +66,9 @@ class MemberInterceptors:
             threshold_seconds=min(config.warning_apply_duration.seconds, unary_seconds),
             heartbeat_seconds=node.options.heartbeat_seconds,
         )
-        self.durations: Final = (
-            Durations("grpc_server_handling_seconds") if config.metrics == "extensive" else None
-        )
+        is_extensive = config.metrics == "extensive"
+        self.durations: Final = Durations("grpc_server_handling_seconds") if is_extensive else None
         node.times.apply.was_slow = self.slow_calls.move
-        if audit is not None:
-            node.leases.observe_expiry = audit.expiry
         ordered = [
             self.outcomes,  # it only counts, and must see the calls that any of the others refuses
             # 1. Rate limits and the load. A flood is refused before it costs anything else, and calls that a

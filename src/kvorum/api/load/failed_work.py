@@ -4,7 +4,6 @@ It adds to the counts of ``outcomes.py`` what no call's status shows: refused wa
 calls that still wait.
 """
 
-import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from typing import Final, TypeVar, final
@@ -17,6 +16,7 @@ from kvorum.net.grpc.connection import GrpcCall
 from kvorum.net.grpc.server import GrpcServer, StreamCall
 from kvorum.net.tls.identity import CERTIFICATE_NAME
 from kvorum.proto.checkup_pb2 import FailedWork
+from kvorum.runtime.tasks import checkpoint, lanes
 from kvorum.server.position import MemberPosition
 from kvorum.state.watch.hub import WatchHub
 from kvorum.state.watch.stream import WatchStream
@@ -25,7 +25,7 @@ from kvorum.telemetry.work_kinds import CONNECTIONS, IDLE_CONNECTIONS, STREAMS, 
 
 _T = TypeVar("_T")
 
-_ITEMS_PER_TURN: Final = 1000
+_STEP_ITEMS: Final = 1000
 _HANGING_SECONDS: Final = 5.0
 _HANGING: Final = f"still unanswered after {_HANGING_SECONDS:g} s"
 _CLOSED: Final = "closed at a limit"
@@ -181,11 +181,11 @@ class FailedWorkReporter:
 
 
 async def _in_steps(items: Iterable[_T]) -> AsyncIterator[_T]:
-    """Yield items with pauses for other work. In a lane, the report would wait behind the overload."""
+    """Yield items with pauses for other work. All reports together take turns with the clients."""
     for number, item in enumerate(items, 1):
         yield item
-        if not number % _ITEMS_PER_TURN:
-            await asyncio.sleep(0)
+        if not number % _STEP_ITEMS:
+            await checkpoint(lanes().requests, _in_steps)
 
 
 def _commonest(failures: Counter[WorkFailure], text_of: Callable[[WorkFailure], str]) -> str:

@@ -23,8 +23,9 @@ from kvorum.client import (
 )
 from kvorum.client.address import Address, parse_address
 from kvorum.diagnosis import inspect, leases, limits, metric_lines, other_data, repair_status
+from kvorum.diagnosis.doctor.balancers import look_behind
 from kvorum.diagnosis.doctor.key_space import KeySpace, measure_keys
-from kvorum.diagnosis.doctor.probes import Comparison, compare
+from kvorum.diagnosis.doctor.probes import DIFFERENT_HISTORIES, Agreement, compare
 from kvorum.diagnosis.doctor.reach import Reach, full_members, health_at, reach_of, unanswered
 from kvorum.diagnosis.leases import LeaseSample
 from kvorum.diagnosis.member_http import NoResponseError
@@ -152,7 +153,7 @@ class Facts(NamedTuple):
     """The members that answer only over HTTP, because they wait, or because no login is possible."""
     with_leader: Sequence[str] = ()
     """The endpoints that were asked for ``leaderless``, and have a leader."""
-    comparison: Comparison = Comparison()
+    agreement: Agreement = Agreement()
     silent: Mapping[str, str] = MappingProxyType({})
     """The addresses that should serve gRPC but do not, with the reasons: the caller's endpoints, and
     advertised URLs at which ``/health`` reports a failure."""
@@ -162,7 +163,7 @@ class Facts(NamedTuple):
     @property
     def is_behind_proxy(self) -> bool:
         """Whether the endpoints are gRPC proxies, which hide the members."""
-        return not self.members and bool(self.comparison.probes)
+        return not self.members and bool(self.agreement.probes)
 
 
 async def gather(
@@ -190,7 +191,7 @@ async def gather(
         return Facts(time.time(), (), own, error.message, leaderless, Reach(full=full), given, seen, led)
     located = [one for one in located if one.member.id]
     committed = max((one.status.raft_index for one in located if one.status), default=0)
-    comparison, health, members, reach, full, seen = await asyncio.gather(
+    agreement, health, members, reach, full, seen = await asyncio.gather(
         compare(client, _readable(answers, located), tls, is_repeated),
         health_at([at for at in unanswered(located, endpoints, tls) if _is_silent(answers.get(at, ""))], tls),
         asyncio.gather(*(_of_member(client, one, tls, committed) for one in located)),
@@ -204,8 +205,13 @@ async def gather(
         one.is_given = any(one.endpoint == address.endpoint for address in endpoints)
     await asyncio.gather(_add_etcds_leases(client, members), _add_hashes(client, members, tls))
     await _add_uses_of_space(client, members, is_repeated)
+    if is_corrupt(one.status for one in members if one.status):
+        if agreement.conflict in DIFFERENT_HISTORIES:  # the alarm's finding shows the sides, and the remedy
+            agreement = agreement._replace(conflict="")
+    elif not is_repeated:
+        agreement = await look_behind(client, agreement, tls)
     facts = Facts(time.time(), members, own, reach=replace(reach, full=full), given=given, sightings=seen)
-    return _with_silent(facts._replace(comparison=comparison), answers, health)
+    return _with_silent(facts._replace(agreement=agreement), answers, health)
 
 
 def _is_silent(answer: Status | str) -> bool:
@@ -274,8 +280,8 @@ async def _add_hashes(client: AsyncClient, members: Sequence[MemberFacts], tls: 
     Each hashes up to its own revision. At a common one, a member that lacks the newest writes looks healthy.
     """
 
-    async def add(facts: MemberFacts, status: Status) -> None:
-        request = pb.HashKVRequest(revision=status.revision)
+    async def add(facts: MemberFacts) -> None:
+        request = pb.HashKVRequest()
         try:
             found = await client.with_timeout(limits.HASH_SECONDS).call(
                 "Maintenance/HashKV", request, pb.HashKVResponse, endpoint=facts.endpoint
@@ -283,12 +289,12 @@ async def _add_hashes(client: AsyncClient, members: Sequence[MemberFacts], tls: 
         except EtcdError as error:
             facts.unchecked["hash"] = error.message
         else:
-            facts.data_hash = found.compact_revision, found.hash
+            facts.data_hash = max(0, found.compact_revision), found.hash
         with suppress(NoResponseError):  # a range cannot count them during the alarm
             facts.keys = int((await metric_lines.read(facts.endpoint, tls)).total(_KEYS))
 
     if is_corrupt(one.status for one in members if one.status):
-        await asyncio.gather(*(add(one, one.status) for one in members if one.status))
+        await asyncio.gather(*(add(one) for one in members if one.status))
 
 
 async def _lacks_leader(endpoint: str, tls: Tls | None) -> bool | None:

@@ -15,14 +15,17 @@ from kvorum.base.golang import human_bytes
 from kvorum.client import AsyncClient, EtcdError, ListedMember, Tls
 from kvorum.diagnosis import inspect, limits, metric_lines
 from kvorum.diagnosis.member_http import NoResponseError
-from kvorum.diagnosis.members import is_among, is_denied, listed_in, problem_of, without_advice
-from kvorum.errors import RESOURCE_EXHAUSTED
+from kvorum.diagnosis.members import is_denied, listed_in, problem_of, without_advice
+from kvorum.errors import ERR_USER_EMPTY, RESOURCE_EXHAUSTED
 from kvorum.proto import rpc_pb2 as pb
 
 OTHER_CLUSTER_ID: Final = "Their cluster IDs differ."
 OTHER_DATA: Final = "They have different data at the same revision."
 STALE_READ: Final = "A linearizable read at one has missed a revision that another had already returned."
-BEHIND_BALANCER: Final = "New connections to the same endpoint reach members of different clusters."
+OTHER_COMPACTION: Final = "They have compacted their histories at different revisions."
+OTHER_USERS: Final = "They have different auth revisions, so their users or roles differ."
+DIFFERENT_HISTORIES: Final = (OTHER_DATA, STALE_READ, OTHER_COMPACTION, OTHER_USERS)
+"""The conflicts that can also arise among the members of one Raft cluster."""
 _START_TIME: Final = "process_start_time_seconds"
 _NEEDS_ROOT: Final = "only root may compare the hashes of the data"
 
@@ -37,7 +40,7 @@ class DataHash(NamedTuple):
 
 @final
 @dataclass
-class Probe:
+class EndpointProbe:
     """What a client finds at an endpoint. Behind a proxy, each field may come from another member."""
 
     endpoint: str
@@ -53,16 +56,18 @@ class Probe:
     """Each is a member ID with a number that tells two processes apart. etcd reports only the second."""
     is_restricted: bool = False
     """Whether the caller is known to lack the root role."""
+    auth_revision: int = 0
+    """0 if it is not known."""
     data_hash: DataHash | None = None
     keys: int | None = None
     """They are counted only if the endpoints disagree."""
 
 
 @final
-class Comparison(NamedTuple):
+class Agreement(NamedTuple):
     """The probes, a sentence about how they contradict each other, and why their data was not compared."""
 
-    probes: Sequence[Probe] = ()
+    probes: Sequence[EndpointProbe] = ()
     conflict: str = ""
     why_unhashed: str = ""
 
@@ -74,45 +79,46 @@ class Comparison(NamedTuple):
 
 async def compare(
     client: AsyncClient, endpoints: Sequence[str], tls: Tls | None, is_repeated: bool
-) -> Comparison:
+) -> Agreement:
     """Probe the endpoints. A conflict must last, because an election or a restart causes one for a moment."""
     found = await _compare_once(client, endpoints, tls, is_repeated)
-    if found.has_hidden_split:
+    before = _uneven_revisions(found.probes)
+    if found.has_hidden_split or before:
         await asyncio.sleep(limits.CONFIRM_CONFLICT_SECONDS)
         found = await _compare_once(client, endpoints, tls, is_repeated)
+    if not found.conflict:  # a member that only lagged has caught up, because it has served a read since
+        lasting = [text for text, now in _uneven_revisions(found.probes).items() if before.get(text) == now]
+        found = found._replace(conflict=lasting[0] if lasting else "")
     if found.conflict:
         await asyncio.gather(*(_count_keys(client, probe) for probe in found.probes))
     if found.conflict == OTHER_DATA and all(probe.keys == 0 for probe in found.probes):
-        return Comparison(found.probes)  # the releases of etcd hash a store without keys differently
+        return Agreement(found.probes)  # the releases of etcd hash a store without keys differently
     return found
 
 
 async def _compare_once(
     client: AsyncClient, endpoints: Sequence[str], tls: Tls | None, is_repeated: bool
-) -> Comparison:
+) -> Agreement:
     probes = await asyncio.gather(*(_probe(client, endpoint, tls) for endpoint in endpoints))
     serving = [probe for probe in probes if not probe.problem]
     conflict = conflict_among(probes)
-    if not conflict and not is_repeated:
-        is_split = await asyncio.gather(*(_leads_to_several_clusters(probe, tls) for probe in serving))
-        conflict = BEHIND_BALANCER if any(is_split) else ""
     if conflict or len(serving) < 2:
-        return Comparison(probes, conflict)
+        return Agreement(probes, conflict)
     newest = max(probe.revision for probe in serving)
     term = max(map(_term_of_leader, serving))
-    await asyncio.gather(*(_read_with_retry(client, probe) for probe in serving))
+    await asyncio.gather(*(read_with_retry(client, probe) for probe in serving))
     serving = [probe for probe in serving if not probe.problem]
     if any(0 < _term_of_leader(probe) < term for probe in serving):
-        return Comparison(probes, "One still serves in a term that has ended for another.")
+        return Agreement(probes, "One still serves in a term that has ended for another.")
     if any(0 < probe.revision < newest for probe in serving):
-        return Comparison(probes, STALE_READ)
+        return Agreement(probes, STALE_READ)
     max_bytes = limits.REPEATEDLY_READ_BYTES if is_repeated else limits.HASHED_BYTES
     why_unhashed = await _add_hashes(client, serving, newest, max_bytes)
     differs = _is_ambiguous(probe.data_hash for probe in serving if probe.data_hash)
-    return Comparison(probes, OTHER_DATA if differs else "", why_unhashed)
+    return Agreement(probes, OTHER_DATA if differs else "", why_unhashed)
 
 
-def conflict_among(probes: Sequence[Probe]) -> str:
+def conflict_among(probes: Sequence[EndpointProbe]) -> str:
     """Return why these endpoints cannot be one Raft cluster, or ""."""
     if len({probe.status.header.cluster_id for probe in probes if probe.status}) > 1:
         return OTHER_CLUSTER_ID
@@ -130,21 +136,16 @@ def conflict_among(probes: Sequence[Probe]) -> str:
     return ""
 
 
-async def _leads_to_several_clusters(probe: Probe, tls: Tls | None) -> bool:
-    """Open more connections to an endpoint that no member advertises, because it may be a load balancer."""
-    if any(is_among(probe.endpoint, member.client_urls) for member in probe.members):
-        return False
-    start_times = []
-    with suppress(NoResponseError):
-        for _ in range(limits.BALANCER_CONNECTIONS):
-            lines = await metric_lines.read(probe.endpoint, tls)
-            if lines.member_id():
-                start_times.append((lines.member_id(), lines.total(_START_TIME)))
-    unlisted = {member_id for member_id, _ in start_times} - {member.id for member in probe.members}
-    return _is_ambiguous(start_times) or bool(probe.members and unlisted)
+def _uneven_revisions(probes: Sequence[EndpointProbe]) -> dict[str, list[int]]:
+    """Return the compaction and auth revisions if they differ, by the conflict that this would mean."""
+    found = {
+        OTHER_COMPACTION: [probe.data_hash.revisions[0] for probe in probes if probe.data_hash],
+        OTHER_USERS: [probe.auth_revision for probe in probes if probe.auth_revision and not probe.problem],
+    }
+    return {conflict: revisions for conflict, revisions in found.items() if len(set(revisions)) > 1}
 
 
-def _term_of_leader(probe: Probe) -> int:
+def _term_of_leader(probe: EndpointProbe) -> int:
     return probe.status.raftTerm if probe.status and probe.status.leader else 0
 
 
@@ -156,39 +157,44 @@ def _is_ambiguous(pairs: Iterable[tuple[Hashable, Hashable]]) -> bool:
     return any(len(found) > 1 for found in values.values())
 
 
-async def _probe(client: AsyncClient, endpoint: str, tls: Tls | None) -> Probe:
-    probe = Probe(endpoint)
-    await asyncio.gather(_identify(client, probe, tls), _add_status(client, probe))
-    if probe.status and not probe.status.leader:
-        probe.problem = "it has no leader"
-    else:
-        await _read_with_retry(client, probe)
+async def _probe(client: AsyncClient, endpoint: str, tls: Tls | None) -> EndpointProbe:
+    probe = EndpointProbe(endpoint)
+    await add_identity(client, probe)
+    await asyncio.gather(add_start_time(probe, tls), read_with_retry(client, probe))
     return probe
 
 
-async def _identify(client: AsyncClient, probe: Probe, tls: Tls | None) -> None:
-    """Take the member ID from the same response, because a proxy may send each call elsewhere."""
+async def add_identity(client: AsyncClient, probe: EndpointProbe) -> None:
+    """Add the status, and what a member of Kvorum says about itself and the caller."""
+    await _add_status(client, probe)
     with suppress(EtcdError):
         vitals = await inspect.vitals(client, probe.endpoint)
-        probe.is_restricted = not vitals.is_root
+        probe.is_restricted, probe.auth_revision = not vitals.is_root, vitals.auth_revision
         if vitals.instance and vitals.repair.member_id:
             probe.instance = vitals.repair.member_id, vitals.instance
-            return
-    with suppress(NoResponseError):
-        lines = await metric_lines.read(probe.endpoint, tls)
-        if lines.member_id():
-            probe.start_time = lines.member_id(), lines.total(_START_TIME)
 
 
-async def _add_status(client: AsyncClient, probe: Probe) -> None:
+async def add_start_time(probe: EndpointProbe, tls: Tls | None) -> None:
+    """Identify the process by its metrics, unless it has reported its instance."""
+    if probe.instance is None:
+        with suppress(NoResponseError):
+            lines = await metric_lines.read(probe.endpoint, tls)
+            if lines.member_id():
+                probe.start_time = lines.member_id(), lines.total(_START_TIME)
+
+
+async def _add_status(client: AsyncClient, probe: EndpointProbe) -> None:
     probe.status = None
     with suppress(EtcdError):
         request, response = pb.StatusRequest(), pb.StatusResponse
         probe.status = await client.call("Maintenance/Status", request, response, endpoint=probe.endpoint)
 
 
-async def _read_with_retry(client: AsyncClient, probe: Probe) -> None:
+async def read_with_retry(client: AsyncClient, probe: EndpointProbe) -> None:
     """Retry a read that fails, as a client does after an election."""
+    if probe.status and not probe.status.leader:
+        probe.problem = "it has no leader"
+        return
     for _ in range(2):
         probe.problem, probe.revision, probe.members = "", 0, ()
         try:
@@ -199,11 +205,11 @@ async def _read_with_retry(client: AsyncClient, probe: Probe) -> None:
             return
 
 
-async def _read(client: AsyncClient, probe: Probe) -> None:
+async def _read(client: AsyncClient, probe: EndpointProbe) -> None:
     """Read the member list, which needs no permission, and then a key. Raises EtcdError.
 
-    etcd 3.4 and the gRPC proxy list members without a quorum. But etcd confirms the quorum before it checks
-    the permission for a key, so its refusal also shows that it serves.
+    etcd 3.4 lists members without a quorum, but confirms it before it checks the permission for a key, so its
+    refusal also shows that it serves. Behind a gRPC proxy, a refusal leaves both facts unknown.
     """
     at = probe.endpoint
     request = pb.MemberListRequest(linearizable=True)
@@ -217,14 +223,17 @@ async def _read(client: AsyncClient, probe: Probe) -> None:
             probe.revision = found.header.revision
         except EtcdError as error:
             is_rate_limited = error.code == RESOURCE_EXHAUSTED
-            if not (is_denied(error.message) or is_rate_limited):
+            is_anonymous_at_proxy = error.message == ERR_USER_EMPTY.message and not probe.members
+            if is_anonymous_at_proxy or not (is_denied(error.message) or is_rate_limited):
                 raise
     await _add_status(client, probe)
     if not probe.revision and probe.status and probe.status.header.member_id == listed.header.member_id:
         probe.revision = probe.status.header.revision
 
 
-async def _add_hashes(client: AsyncClient, probes: Sequence[Probe], revision: int, max_bytes: int) -> str:
+async def _add_hashes(
+    client: AsyncClient, probes: Sequence[EndpointProbe], revision: int, max_bytes: int
+) -> str:
     """Hash the keys at a revision that all have. Returns why not all hashes can be compared, or ""."""
     if any(probe.is_restricted or not probe.status for probe in probes):
         return _NEEDS_ROOT
@@ -236,13 +245,13 @@ async def _add_hashes(client: AsyncClient, probes: Sequence[Probe], revision: in
     # 0 stands for the current revision, which can also be hashed after a compaction at that revision.
     request = pb.HashKVRequest(revision=0 if all(one.revision == revision for one in probes) else revision)
     reason = await _hash_all(client, probes, request)
-    if reason and not request.revision:  # a write may have arrived in between
+    if len({probe.data_hash.revisions[1] for probe in probes if probe.data_hash}) > 1:  # a write has arrived
         reason = await _hash_all(client, probes, pb.HashKVRequest(revision=revision))
     return reason
 
 
-async def _hash_all(client: AsyncClient, probes: Sequence[Probe], request: pb.HashKVRequest) -> str:
-    async def add(probe: Probe) -> str:
+async def _hash_all(client: AsyncClient, probes: Sequence[EndpointProbe], request: pb.HashKVRequest) -> str:
+    async def add(probe: EndpointProbe) -> str:
         try:
             found = await client.with_timeout(limits.HASH_SECONDS).call(
                 "Maintenance/HashKV", request, pb.HashKVResponse, endpoint=probe.endpoint
@@ -256,10 +265,10 @@ async def _hash_all(client: AsyncClient, probes: Sequence[Probe], request: pb.Ha
     if errors := [error for error in await asyncio.gather(*map(add, probes)) if error]:
         return errors[0]
     is_comparable = len({probe.data_hash.revisions for probe in probes if probe.data_hash}) <= 1
-    return "" if is_comparable else "the members have compacted at different revisions"
+    return "" if is_comparable else "a compaction ran during the check"
 
 
-async def _count_keys(client: AsyncClient, probe: Probe) -> None:
+async def _count_keys(client: AsyncClient, probe: EndpointProbe) -> None:
     with suppress(EtcdError):
         request = pb.RangeRequest(key=b"\0", range_end=b"\0", count_only=True, serializable=True)
         patient = client.with_timeout(limits.SIZES_SECONDS if probe.status else limits.STATUS_SECONDS)

@@ -20,6 +20,8 @@ _ROOMY_SHARE: Final = 0.5
 """Data that takes less of the quota needs no compaction: the rest is free pages, or the alarm is old."""
 _USEFUL_SHARE: Final = 0.1
 """The share of the quota that a compaction must free to be worth the history."""
+_MARGIN_SHARE: Final = 0.02
+"""When the quota is used up, this share is enough, because writes then work again."""
 _HISTORY_IS_LOST: Final = (
     "Current values stay, but the history before revision {} is lost: it can no longer be read, watched or"
     " reverted to."
@@ -98,7 +100,10 @@ def _compaction(
     elif keys.history_bytes is None:  # etcd's other pages hold history, but also its own overhead
         is_useless = keys.current_bytes >= limits.QUOTA_WARNING_SHARE * min(in_use, full.quota_bytes)
     else:
-        is_useless = keys.history_bytes < _USEFUL_SHARE * full.quota_bytes
+        margin = _MARGIN_SHARE * full.quota_bytes
+        is_urgent = in_use >= limits.QUOTA_ACTION_SHARE * full.quota_bytes
+        ends_outage = is_urgent and keys.history_bytes >= margin + max(0, in_use - full.quota_bytes)
+        is_useless = keys.history_bytes < _USEFUL_SHARE * full.quota_bytes and not ends_outage
     if is_useless or revision <= max(1, *(one.compact_revision for one in members)):
         return f"Current data fills the space, so a compaction would not help. First {_MAKE_ROOM}", []
     compaction = shell.ctl("compaction", "--physical", str(revision), timeout=_PATIENT)

@@ -6,10 +6,11 @@ A symptom is a finding whether or not its cause is known. ``client_work.py`` has
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from kvorum.diagnosis.doctor.balancers import BEHIND_BALANCER, SOME_CONNECTIONS
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
 from kvorum.diagnosis.doctor.findings import Trouble, backup_command, name_of
-from kvorum.diagnosis.doctor.probes import BEHIND_BALANCER, OTHER_DATA, STALE_READ, Probe
-from kvorum.diagnosis.members import ALARM, is_among
+from kvorum.diagnosis.doctor.probes import DIFFERENT_HISTORIES, EndpointProbe
+from kvorum.diagnosis.members import ALARM, is_among, is_denied
 from kvorum.diagnosis.shell import Shell
 
 _STOPS_CLUSTER: Final = ("quorum", "alarm")
@@ -27,13 +28,13 @@ _CHOOSE: Final = (
 
 def conflict_findings(facts: Facts, shell: Shell) -> Iterator[Trouble]:
     """Yield a finding if the endpoints are not one cluster. It shows all sides, and chooses none."""
-    probes, conflict = facts.comparison.probes, facts.comparison.conflict
+    probes, conflict = facts.agreement.probes, facts.agreement.conflict
     if facts.given.foreign:
         own, foreign = ", ".join(facts.given.verified), ", ".join(facts.given.foreign)
         conflict = f"The cluster ID at {foreign} is not that at {own}. The other findings cover only {own}."
     if not conflict:
         return
-    if conflict in (OTHER_DATA, STALE_READ):
+    if conflict in DIFFERENT_HISTORIES:
         check, summary, advice = "history", "The members have different histories", _CHOOSE
     else:
         check, summary = "endpoints", "The endpoints belong to different clusters"
@@ -53,11 +54,13 @@ def conflict_findings(facts: Facts, shell: Shell) -> Iterator[Trouble]:
     yield Trouble("action", check, "", summary, evidence, advice, backups)
 
 
-def _side(probe: Probe) -> str:
+def _side(probe: EndpointProbe) -> str:
     parts = [f"revision {probe.status.header.revision:,}"] if probe.status else []
     parts.append("an unknown number of keys" if probe.keys is None else f"{probe.keys:,} keys")
     if probe.data_hash:
         parts.append(f"hash {probe.data_hash.value}")
+    if probe.auth_revision > 1:
+        parts.append(f"auth revision {probe.auth_revision}")
     if probe.members:
         parts.append(f"members {' '.join(sorted(one.name or f'{one.id:x}' for one in probe.members))}")
     if probe.problem:
@@ -67,7 +70,7 @@ def _side(probe: Probe) -> str:
 
 def safe_despite_conflict(facts: Facts, cause: Trouble) -> Trouble:
     """Withhold a remedy that assumes one cluster, because it might discard the only copy of some writes."""
-    if facts.comparison.has_hidden_split and (cause.commands or cause.check == "survivor"):
+    if facts.agreement.has_hidden_split and (cause.commands or cause.check == "survivor"):
         return cause._replace(advice="Resolve the first finding, and then run doctor again.", commands=[])
     return cause
 
@@ -78,14 +81,14 @@ def read_findings(facts: Facts, causes: Sequence[Trouble], shell: Shell) -> Iter
         return
     stopped = {one.member for one in causes if one.member and one.check in _STOPS_MEMBER}
     waiting = {seen.endpoint: seen.status.name for seen in facts.sightings}
-    failures = {probe.endpoint: probe.problem for probe in facts.comparison.probes if probe.problem}
+    failures = {probe.endpoint: probe.problem for probe in facts.agreement.probes if probe.problem}
     for endpoint, problem in (failures | dict(facts.silent)).items():
-        member = _member_at(facts, endpoint)
+        member = None if problem.startswith(SOME_CONNECTIONS) else _member_at(facts, endpoint)
         name = name_of(member) if member else waiting.get(endpoint, "")
         if name not in stopped and endpoint not in facts.reach.full.values():
             yield _failed_read(endpoint, name, problem, shell)
     if not facts.members:
-        yield from _alarms_behind_proxy(facts.comparison.probes)
+        yield from _alarms_behind_proxy(facts.agreement.probes)
 
 
 def _member_at(facts: Facts, endpoint: str) -> MemberFacts | None:
@@ -97,7 +100,11 @@ def _member_at(facts: Facts, endpoint: str) -> MemberFacts | None:
 
 def _failed_read(endpoint: str, name: str, problem: str, shell: Shell) -> Trouble:
     advice = "If no other finding explains it, look for the cause in the member's log."
-    if not name:
+    if is_denied(problem):
+        advice = "The cluster requires authentication, so run doctor again with --user."
+    elif problem.startswith(SOME_CONNECTIONS):
+        advice = "Check the servers and health checks of the load balancer. It must use only ready voters."
+    elif not name:
         advice = (
             "Check the address, and the member or proxy behind it. If it is a mistake, or belongs to a former"
             " member, remove it from the endpoints, also for your clients."
@@ -113,7 +120,7 @@ def _failed_read(endpoint: str, name: str, problem: str, shell: Shell) -> Troubl
     )
 
 
-def _alarms_behind_proxy(probes: Sequence[Probe]) -> Iterator[Trouble]:
+def _alarms_behind_proxy(probes: Sequence[EndpointProbe]) -> Iterator[Trouble]:
     errors = (error for probe in probes if probe.status for error in probe.status.errors)
     for alarm in sorted({found[2] for found in map(ALARM.match, errors) if found}):
         yield Trouble(
