@@ -17,26 +17,23 @@ from pathlib import Path
 from typing import Final
 
 from kvorum import ETCD_VERSION, __version__
-from kvorum.runtime.quick_imports import quick_imports
-
-with quick_imports():
-    from kvorum.base.golang import quote
-    from kvorum.cluster.discovery.errors import FullClusterError
-    from kvorum.config.flag_table import DOCUMENTED, FLAGS
-    from kvorum.config.flags import CommandLine, Flag, FlagError, parse_command_line
-    from kvorum.config.settings import UNSET_ADVERTISE_CLIENT_URLS, Config, ConfigError, ShadowedVariableError
-    from kvorum.config.sources import load
-    from kvorum.runtime import garbage
-    from kvorum.runtime.system import kept_files
-    from kvorum.runtime.system.build import build_kind
-    from kvorum.runtime.system.mounts import wait_for_mounts
-    from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, AddressSpaceError, require_64_bits
-    from kvorum.runtime.system.process_name import drop_interpreter_from_command_line
-    from kvorum.runtime.system.signals import handle_signals_like_go
-    from kvorum.runtime.system.standard_streams import open_standard_streams
-    from kvorum.telemetry.log_outputs import FdOutput
-    from kvorum.telemetry.logging import WARN, Logger, capture_standard_logging
-    from kvorum.telemetry.redaction import without_credentials, without_secrets
+from kvorum.base.golang import quote
+from kvorum.cluster.discovery.errors import FullClusterError
+from kvorum.config.flag_table import DOCUMENTED, FLAGS
+from kvorum.config.flags import CommandLine, Flag, FlagError, parse_command_line
+from kvorum.config.settings import UNSET_ADVERTISE_CLIENT_URLS, Config, ConfigError, ShadowedVariableError
+from kvorum.config.sources import load
+from kvorum.runtime import garbage
+from kvorum.runtime.system import kept_files
+from kvorum.runtime.system.build import build_kind
+from kvorum.runtime.system.mounts import wait_for_mounts
+from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, AddressSpaceError, require_64_bits
+from kvorum.runtime.system.process_name import drop_interpreter_from_command_line
+from kvorum.runtime.system.signals import handle_signals_like_go
+from kvorum.runtime.system.standard_streams import open_standard_streams
+from kvorum.telemetry.log_outputs import FdOutput
+from kvorum.telemetry.logging import WARN, Logger, capture_standard_logging
+from kvorum.telemetry.redaction import without_credentials, without_secrets
 
 USAGE: Final = """Usage:
 
@@ -299,7 +296,7 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
 
         return run_proxy(config, log)
     require_64_bits()  # --proxy has no effect on the directory of a member
-    with quick_imports():
+    with garbage.paused():  # imports leave little garbage
         kept_files.keep(log.warn)  # first, so that the imports need not search folders
         from kvorum.member.process.lifecycle import run
 

@@ -36,34 +36,30 @@ def test_a_founder_that_waits_for_others_does_not_make_them_wait(tmp_path):
 COUNTING = """
 import json, os, sys
 
-before, methods = set(sys.modules), []
-sys.addaudithook(lambda event, args: event == "compile" and methods.append("__create_fn__" in str(args[0])))
+before = set(sys.modules)
 from kvorum.main import main
 from kvorum.runtime.system import systemd
 
 def report():
     with open(os.environ["REPORT"], "w") as file:
-        json.dump([list(sys.modules.keys() - before), sum(methods)], file)
+        json.dump(list(sys.modules.keys() - before), file)
     os.write(2, b'{"level":"info","msg":"counted"}\\n')
 
 systemd.notify_ready = report
 main()
 """
 NEEDLESS = {
-    "argparse", "cryptography", "decimal", "difflib", "email", "html", "importlib.metadata", "websockets",
+    "cryptography", "decimal", "difflib", "html", "websockets",
     "kvorum.archive.archiver", "kvorum.client", "kvorum.cluster.discovery.v2",
 }  # fmt: skip
 MOST_OWN_MODULES = 610
-MOST_COMPILATIONS = 110
-"""Compiling every method of every dataclass takes more than 500. From Python 3.13 on, a class needs one."""
 
 
 @pytest.mark.long
-def test_a_default_start_imports_and_compiles_only_what_it_needs(tmp_path, start_member):
+def test_a_default_start_imports_only_what_it_needs(tmp_path, start_member):
     report = tmp_path / "report"
     program = Program("kvorum", ("env", f"REPORT={report}", sys.executable, "-c", COUNTING))
     start_member(program).wait_log("counted")
-    modules, compilations = json.loads(report.read_text())
+    modules = json.loads(report.read_text())
     assert not NEEDLESS.intersection(modules)
     assert sum(name.startswith("kvorum.") for name in modules) <= MOST_OWN_MODULES
-    assert 0 < compilations <= MOST_COMPILATIONS

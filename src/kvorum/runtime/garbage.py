@@ -85,13 +85,6 @@ def freeze(generation: int | None = 1) -> None:
         gc.freeze()
 
 
-def skip_young_collection() -> None:
-    """Move all objects to the oldest generation without scanning them, unless some may be frozen."""
-    if not _owns_process and not gc.get_freeze_count():
-        gc.freeze()
-        gc.unfreeze()
-
-
 def collect_young() -> None:
     """Scan the objects that were created since the last collection."""
     gc.collect(0)

@@ -23,7 +23,6 @@ from typing import Final, final
 from kvorum.member.process import clock_steps
 from kvorum.member.process.parent_exit import remove_at_end
 from kvorum.runtime import garbage
-from kvorum.runtime.quick_imports import quick_imports
 from kvorum.runtime.system import kept_files
 
 LENGTH_BYTES: Final = 4
@@ -151,7 +150,7 @@ def serve(descriptor: int, directory: str) -> bool:
     clock_steps.install()
     server = ForkServer(socket.socket(fileno=descriptor))
     garbage.own_process()
-    with quick_imports():
+    with garbage.paused():  # imports leave little garbage
         kept_files.keep()  # once for all members, whose modules are those of this moment
         for name in _LOADED:
             with suppress(ImportError):  # uvloop does not exist for every platform

@@ -42,13 +42,14 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import IO, Final, final
 
+from crc32c import crc32c
+
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
 from kvorum.base.pieces import Keep, Piece
 from kvorum.errors import DATA_LOSS, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.runtime.memory import MemoryBudget
 from kvorum.runtime.system.disk_space import disk_space
-from kvorum.storage.crc import crc32c
 from kvorum.storage.own_directory import is_replaced
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
 from kvorum.telemetry.logging import Logger

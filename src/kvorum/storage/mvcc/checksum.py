@@ -12,7 +12,7 @@ only record without a checksum, because earlier releases must be able to read it
 from struct import Struct, unpack
 from typing import Final
 
-from kvorum.storage.crc import crc32c
+from crc32c import crc32c
 
 CHECKSUM_BYTES: Final = 4
 RESIDUE: Final = 0x48674BC7

@@ -31,8 +31,9 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import TYPE_CHECKING, Final, NamedTuple, final
 
+from crc32c import crc32c
+
 from kvorum.base.tables import V2_TABLE_PREFIX
-from kvorum.storage.crc import crc32c
 from kvorum.storage.mvcc.backend import (
     CONSISTENT_INDEX,
     KEY_TABLE,

@@ -22,8 +22,8 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final, final
 
 import lmdb
+from crc32c import crc32c
 
-from kvorum.storage.crc import crc32c
 from kvorum.storage.mvcc.checksum import (
     CHECKSUM_BYTES,
     KEY_TABLE,

@@ -17,8 +17,9 @@ from collections.abc import Iterator
 from itertools import accumulate, chain, pairwise
 from typing import BinaryIO, Final, final
 
+from crc32c import crc32c
+
 from kvorum.raft.codec import encode_conf_state
-from kvorum.storage.crc import crc32c
 from kvorum.storage.mvcc.backend import take_batch
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.snapshot.schema import BUCKETS, SnapshotPosition

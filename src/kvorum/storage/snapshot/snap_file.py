@@ -12,13 +12,14 @@ import time
 from collections.abc import Callable, Collection
 from typing import Final, NamedTuple, final
 
+from crc32c import crc32c
+
 from kvorum.proto import snap_pb2
 from kvorum.proto.wire import varint
 from kvorum.raft.codec import CodecError, decode_snapshot, encode_snapshot
 from kvorum.raft.types import Snapshot, SnapshotMetadata
 from kvorum.runtime import failpoint
 from kvorum.runtime.out_of_memory import raise_if_out_of_memory
-from kvorum.storage.crc import crc32c
 from kvorum.storage.damage import reading
 from kvorum.storage.wal.disk import Disk, OsDisk
 from kvorum.storage.wal.record import WalSnapshot

@@ -7,8 +7,9 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Final, final
 
+from crc32c import crc32c
+
 from kvorum.proto.wire import read_varint
-from kvorum.storage.crc import crc32c
 from kvorum.storage.wal.record import FRAME_BYTES, METADATA_TYPE, SNAPSHOT_TYPE
 
 BLOCK_BYTES: Final = 64 * 1024

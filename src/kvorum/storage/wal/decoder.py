@@ -17,9 +17,10 @@ can look like a torn write. Then acknowledged records would be cut off. So Kvoru
 
 from typing import Final, final
 
+from crc32c import crc32c
+
 from kvorum.proto.wire import read_varint, varint
 from kvorum.raft.codec import CodecError
-from kvorum.storage.crc import crc32c
 from kvorum.storage.wal.content import SegmentContent, content_of
 from kvorum.storage.wal.record import (
     CRC_TYPE,

@@ -20,10 +20,11 @@ from collections.abc import Sequence
 from struct import Struct
 from typing import Final, final
 
+from crc32c import crc32c
+
 from kvorum.proto.wire import SHORT, SHORT_VARINTS, read_varint, varint
 from kvorum.raft.codec import CodecError, encode_conf_state, encode_hard_state, entry_head
 from kvorum.raft.types import ConfState, Entry, HardState
-from kvorum.storage.crc import crc32c
 
 METADATA_TYPE: Final = 1
 ENTRY_TYPE: Final = 2

@@ -15,8 +15,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final, final
 
+from crc32c import crc32c
+
 from kvorum.runtime import failpoint
-from kvorum.storage.crc import crc32c
 from kvorum.storage.damage import REMEDY, reading
 from kvorum.storage.wal.content import SegmentContent
 from kvorum.storage.wal.disk import Disk, OsDisk

@@ -21,6 +21,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from crc32c import crc32c
+
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.base.urls import parse_cluster, parse_urls
@@ -32,7 +34,6 @@ from kvorum.runtime.helpers import process
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.runtime.system.platforms import require_64_bits
 from kvorum.storage import layout
-from kvorum.storage.crc import crc32c
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file

@@ -15,10 +15,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple, final
 
+from crc32c import crc32c
+
 from kvorum.base.limits import MAX_PLAUSIBLE_TERM, WAL_SEGMENT_BYTES
 from kvorum.raft.codec import CodecError, decode_entry
 from kvorum.raft.types import ENTRY_CONF_CHANGE_V2, ENTRY_NORMAL, Entry, HardState
-from kvorum.storage.crc import crc32c
 from kvorum.storage.wal.content import SegmentContent, content_of
 from kvorum.storage.wal.decoder import DamagedRecordError, SegmentDecoder
 from kvorum.storage.wal.errors import CorruptWalError

@@ -18,6 +18,8 @@ from contextlib import suppress
 from functools import cache
 from typing import Final
 
+from crc32c import crc32c
+
 from kvorum.base.keyset import name_of
 from kvorum.proto.go_messages import parse_from_go
 from kvorum.proto.rpc_pb2 import LeaseGrantRequest
@@ -26,7 +28,6 @@ from kvorum.raft.codec import encode_conf_state
 from kvorum.state import request_numbers
 from kvorum.state.apply.operations import DeleteOp, PutOp
 from kvorum.state.lease import codec
-from kvorum.storage.crc import crc32c
 from kvorum.storage.mvcc import keyvalue
 from kvorum.storage.mvcc.backend import CONF_STATE, CONSISTENT_INDEX, KEY_TABLE, META_TABLE, TERM
 from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES, RESIDUE, seal, start_of
