@@ -194,7 +194,7 @@ def rotate(path: Path, config: RotationConfig, lines: int) -> RotatingFileOutput
     output = RotatingFileOutput(str(path), config, clock=Clock())
     for number in range(lines):
         output.write(INFO, f"{number}".encode() * 1 + b"." * (MEGABYTE // 2) + b"\n")
-    output.wait_for_cleanup()
+    output._cleanups.join()
     assert output.dropped == 0
     return output
 
@@ -255,7 +255,7 @@ def test_a_failed_compression_leaves_neither_a_part_nor_surplus_files(tmp_path: 
     output = RotatingFileOutput(str(tmp_path / "etcd.log"), config, clock=Clock())
     for _ in range(2):
         output.write(INFO, b"." * MEGABYTE)
-    output.wait_for_cleanup()
+    output._cleanups.join()
     assert sorted(path.name for path in tmp_path.iterdir()) == [unreadable.name, "etcd.log"]
 
 
@@ -271,7 +271,7 @@ def test_a_rotation_does_not_wait_for_the_compression(tmp_path: Path) -> None:
     with ThreadPoolExecutor(1) as pool, slow.open("wb"):
         for _ in range(3):
             pool.submit(output.write, INFO, b"." * MEGABYTE).result(timeout=20)
-    output.wait_for_cleanup()
+    output._cleanups.join()
     assert [path.suffix for path in sorted(tmp_path.iterdir())] == [".gz"] * 5 + [".log"]
 
 

@@ -209,19 +209,6 @@ def needs_right_data(path: str, has_wrong_users: bool) -> bool:
     return has_wrong_users or (path.startswith((*DATA_METHODS, _AUTH, _CLUSTER)) and path not in _LOGINS)
 
 
-def rule_of_route(path: str) -> str | None:
-    """Return the rule of an HTTP route, or None."""
-    rule = ROUTE_RULES.get(path)
-    if rule is not None:
-        return rule
-    above = path.rstrip("/")
-    while above := above.rpartition("/")[0]:
-        rule = ROUTE_RULES.get(above + "/")
-        if rule is not None:
-            return rule
-    return None
-
-
 class TokenNotAppliedError(Exception):
     """The call's token comes from a log entry that this member has not applied yet."""
 

@@ -282,10 +282,6 @@ class RotatingFileOutput:
             fd, self._fd = self._fd, -1
             os.close(fd)
 
-    def wait_for_cleanup(self) -> None:
-        """Wait until the files rotated so far are compressed and surplus ones are deleted."""
-        self._cleanups.join()
-
     def _open(self) -> None:
         self._fd = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, _ROTATED_MODE)
         self._size = os.fstat(self._fd).st_size

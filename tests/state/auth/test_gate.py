@@ -19,7 +19,6 @@ from kvorum.api.gate import (
     USER,
     V2_KEYS,
     V2_ROOT,
-    rule_of_route,
 )
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as election
@@ -86,6 +85,19 @@ def users(inside: Inside) -> Iterator[Users]:
 
 def test_every_method_has_a_rule(inside: Inside) -> None:
     assert set(inside.member._ports.grpc.methods.paths) <= set(RPC_RULES)
+
+
+def rule_of_route(path: str) -> str | None:
+    """Return the rule of an HTTP route, or None."""
+    rule = ROUTE_RULES.get(path)
+    if rule is not None:
+        return rule
+    above = path.rstrip("/")
+    while above := above.rpartition("/")[0]:
+        rule = ROUTE_RULES.get(above + "/")
+        if rule is not None:
+            return rule
+    return None
 
 
 def test_every_route_of_every_port_has_a_rule(inside: Inside) -> None:

@@ -123,7 +123,6 @@ def test_only_a_primary_renews_leases_and_returns_their_ttls() -> None:
     leases.demote()
     assert ended == [False]
     assert leases.expired(1000.0) == []
-    assert leases.next_expiry_at is None
     assert leases.renew(1, 0.0) is None
     with pytest.raises(NotPrimaryError):
         leases.time_to_live(1, 0.0)

@@ -188,7 +188,7 @@ class StoreAgainstModel(RuleBasedStateMachine):
     def promises_hold(self) -> None:
         self.store.check_invariants()
         assert self.store.index == self.model.index
-        assert self.store.has_ttl_keys == any(entry.expires for entry in self.model.entries.values())
+        assert bool(self.store.next_expiry) == any(entry.expires for entry in self.model.entries.values())
 
     @invariant()
     def history_is_what_happened(self) -> None:

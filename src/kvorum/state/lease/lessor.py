@@ -452,11 +452,6 @@ class Lessor:
         """Return whether ``expired`` has returned a lease that is not revoked yet."""
         return name_of(lease_id) in self._expired
 
-    @property
-    def next_expiry_at(self) -> float | None:
-        """A lower bound of the next expiry; None if no lease expires."""
-        return self._deadlines.next_at()
-
     def due_checkpoints(
         self, now: float, is_outdated: Callable[[int], bool] = lambda _: False
     ) -> list[tuple[int, int]]:

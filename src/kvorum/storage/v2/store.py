@@ -204,11 +204,6 @@ class V2Store:
         return self.hub.watch(clean(path), recursive, stream, since or self.index + 1, self.index)
 
     @property
-    def has_ttl_keys(self) -> bool:
-        """Whether any node expires."""
-        return len(self._ttl) > 0
-
-    @property
     def next_expiry(self) -> int:
         """When the next node expires, or 0."""
         node = self._ttl.first()
