@@ -13,7 +13,7 @@ from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.forward import LeaderClient, UnknownOutcomeError
 from kvorum.cluster.leader_transfer import ERR_TIMEOUT_LEADER_TRANSFER, LeaderTransfer
 from kvorum.cluster.membership import Cluster
-from kvorum.cluster.remote_lease_renewal import BATCH_PATH, LEASES_PATH, RENEW_SINGLY, LeaderLeases
+from kvorum.cluster.remote_lease_renewal import BATCH_PATH, LEASES_PATH, RENEW_SINGLY
 from kvorum.errors import EtcdError
 from kvorum.net.http1.client_connection import NotSentError, RequestError
 from kvorum.proto.rpc_pb2 import (
@@ -113,7 +113,7 @@ class Follower:
         self.to_leader = LeaderClient(
             self.cluster, self, self.network, self.clock, timeout_seconds=TIMEOUT_SECONDS
         )
-        self.leader_leases = LeaderLeases(self.to_leader)
+        self.member_id = LOCAL
         self.lessor = Lessor(MemoryTable(), minimum_ttl=2)
         self.leases = Leases(
             self.lessor,
@@ -130,7 +130,9 @@ class Follower:
             iter(range(9)).__next__,
             TIMEOUT_SECONDS,
         )
-        self.leases.leader_leases = self.leader_leases
+        self.leases.connect(self.to_leader)
+        assert self.leases.renewals.remote is not None
+        self.remote = self.leases.renewals.remote
 
     def propose(self, number: int, body: bytes, done: Done) -> None:
         raise AssertionError("nothing is proposed here")
@@ -175,8 +177,8 @@ def paths(follower: Follower) -> list[tuple[str, int]]:
 def test_one_renewal() -> None:
     async def scenario(follower: Follower) -> None:
         follower.network.ttls = {7: 30}
-        assert await follower.leases.renew(7) == 30
-        assert await follower.leases.renew_all([8]) == [0]
+        assert await follower.leases.renewals.ask([7]) == [30]
+        assert await follower.leases.renewals.ask([8]) == [0]
         assert paths(follower) == [(BATCH_PATH, 1), (BATCH_PATH, 1)], "it never waits for single requests"
 
     run(scenario)
@@ -187,10 +189,10 @@ def test_renewals_are_collected_while_a_request_is_being_sent() -> None:
         network = follower.network
         network.ttls = {number: 100 + number for number in range(20)}
         network.held = asyncio.Event()
-        first = asyncio.ensure_future(follower.leases.renew_all([1, 2, 3]))
+        first = asyncio.ensure_future(follower.leases.renewals.ask([1, 2, 3]))
         await settle()
-        others = [asyncio.ensure_future(follower.leases.renew_all([n, 99])) for n in range(4, 14)]
-        others.append(asyncio.ensure_future(follower.leases.renew_all([15, 15])))
+        others = [asyncio.ensure_future(follower.leases.renewals.ask([n, 99])) for n in range(4, 14)]
+        others.append(asyncio.ensure_future(follower.leases.renewals.ask([15, 15])))
         await settle()
         network.held.set()
         assert await first == [101, 102, 103]
@@ -208,7 +210,7 @@ def test_the_renewals_of_a_cancelled_call_are_not_sent() -> None:
         follower.network.held = asyncio.Event()
         calls = []
         for lease_ids in ([1], [2, 3, 4], [5]):
-            calls.append(asyncio.ensure_future(follower.leases.renew_all(lease_ids)))
+            calls.append(asyncio.ensure_future(follower.leases.renewals.ask(lease_ids)))
             await settle()
         calls.pop(1).cancel()
         await settle()
@@ -226,7 +228,7 @@ def test_cancelled_calls_take_no_turns_from_others() -> None:
     async def scenario(follower: Follower) -> None:
         follower.network.held = asyncio.Event()
         count = 32 * most_steps("requests")
-        calls = [asyncio.ensure_future(follower.leases.renew_all([1])) for _ in range(count)]
+        calls = [asyncio.ensure_future(follower.leases.renewals.ask([1])) for _ in range(count)]
         await settle()
         follower.network.held.set()
         await calls[1]
@@ -243,10 +245,10 @@ def test_batches_are_limited() -> None:
     async def scenario(follower: Follower) -> None:
         many = list(range(1, limits.MAX_LEASES_PER_REQUEST + 1))
         follower.network.ttls = dict.fromkeys(many, 5)
-        both = await asyncio.gather(follower.leases.renew_all(many), follower.leases.renew_all([1, 2]))
+        both = await asyncio.gather(follower.leases.renewals.ask(many), follower.leases.renewals.ask([1, 2]))
         assert list(both) == [[5] * len(many), [5, 5]]
         assert paths(follower) == [(BATCH_PATH, len(many)), (BATCH_PATH, 2)]
-        assert await follower.leases.renew_all([*many, 0]) == [*[5] * len(many), 0]
+        assert await follower.leases.renewals.ask([*many, 0]) == [*[5] * len(many), 0]
         assert paths(follower)[2:] == [(BATCH_PATH, len(many)), (BATCH_PATH, 1)]
 
     run(scenario)
@@ -254,7 +256,7 @@ def test_batches_are_limited() -> None:
 
 def test_renewals_of_many_streams_need_one_round_trip() -> None:
     async def scenario(follower: Follower) -> None:
-        await asyncio.gather(*(follower.leader_leases.renew_many([lease]) for lease in range(1, 1201)))
+        await asyncio.gather(*(follower.leases.renewals.ask([lease]) for lease in range(1, 1201)))
         assert paths(follower) == [(BATCH_PATH, 1200)]
 
     run(scenario)
@@ -264,7 +266,7 @@ def test_leases_that_must_wait_are_renewed_singly() -> None:
     async def scenario(follower: Follower) -> None:
         follower.network.ttls = {1: 10, 2: 20, 3: 30}
         follower.network.slow = {2}
-        assert await follower.leases.renew_all([1, 2, 3]) == [10, 20, 30]
+        assert await follower.leases.renewals.ask([1, 2, 3]) == [10, 20, 30]
         assert paths(follower) == [(BATCH_PATH, 3), (LEASES_PATH, 1)]
 
     run(scenario)
@@ -274,8 +276,8 @@ def test_a_leader_without_batches_gets_single_requests() -> None:
     async def scenario(follower: Follower) -> None:
         follower.network.ttls = {1: 10, 2: 20}
         follower.network.takes_batches = False
-        assert await follower.leases.renew_all([1, 2, 3]) == [10, 20, 0]
-        assert await follower.leases.renew_all([1, 2]) == [10, 20]
+        assert await follower.leases.renewals.ask([1, 2, 3]) == [10, 20, 0]
+        assert await follower.leases.renewals.ask([1, 2]) == [10, 20]
         assert paths(follower) == [(BATCH_PATH, 3), *[(LEASES_PATH, 1)] * 5], "it is asked for batches once"
 
     run(scenario)
@@ -288,11 +290,11 @@ def test_a_leader_that_etcd_has_left_gets_batches_again() -> None:
     async def scenario(follower: Follower) -> None:
         follower.network.ttls = {1: 10, 2: 20}
         follower.network.takes_batches = False
-        assert await follower.leases.renew_all([1, 2]) == [10, 20]
+        assert await follower.leases.renewals.ask([1, 2]) == [10, 20]
         follower.network.takes_batches = True
         for _ in range(1001):
-            assert await follower.leases.renew_all([1, 2]) == [10, 20]
-        assert await follower.leases.renew_all([1, 2]) == [10, 20]
+            assert await follower.leases.renewals.ask([1, 2]) == [10, 20]
+        assert await follower.leases.renewals.ask([1, 2]) == [10, 20]
         assert paths(follower)[-2:] == [(BATCH_PATH, 2)] * 2
 
     run(scenario)
@@ -304,13 +306,13 @@ def test_clients_take_turns_at_a_leader_without_batches() -> None:
         follower.network.takes_batches = False
         many = list(range(1, 301))
         flood = asyncio.gather(
-            follower.leases.renew_all(many, "first"),
-            *(follower.leases.time_to_live(1, False, "first") for _ in many),
+            follower.leases.renewals.ask(many, "first"),
+            *(follower.leases.queries.ask([1], "first") for _ in many),
         )
         while len(follower.network.posted) < 10:
             await settle()
-        assert await follower.leases.renew(1, "second") == 10
-        assert (await follower.leases.time_to_live(1, False, "second")).TTL == -1
+        assert await follower.leases.renewals.ask([1], "second") == [10]
+        assert (await follower.leases.queries.ask([1], "second"))[0].TTL == -1
         assert len(follower.network.posted) < 100, "most requests of the first client still wait"
         await flood
 
@@ -323,9 +325,9 @@ def test_a_url_that_drops_packets_delays_only_one_request() -> None:
     async def scenario(follower: Follower) -> None:
         network = follower.network
         network.ttls, network.silent = {7: 30}, {"http://10.0.0.2:1"}
-        renewal = asyncio.ensure_future(follower.leader_leases.renew(7))
+        renewal = asyncio.ensure_future(follower.remote.ask_singly(7))
         await follower.forward(0.4)
-        assert (renewal.result(), await follower.leader_leases.renew(7)) == (30, 30)
+        assert (renewal.result(), await follower.remote.ask_singly(7)) == (30, 30)
         assert [url[-1] for url, _, _ in network.posted] == ["1", "2", "2"]
 
     run(scenario)
@@ -337,12 +339,12 @@ def test_a_web_server_at_one_url_does_not_answer_for_a_slow_leader(wrong: str, s
     async def scenario(follower: Follower) -> None:
         network = follower.network
         network.ttls, network.web_servers, network.held = {7: 30}, {wrong: status}, asyncio.Event()
-        renewal = asyncio.ensure_future(follower.leader_leases.renew(7))
+        renewal = asyncio.ensure_future(follower.remote.ask_singly(7))
         await follower.forward(0.4)
         network.held.set()
-        assert (await renewal, await follower.leader_leases.renew(7)) == (30, 30)
+        assert (await renewal, await follower.remote.ask_singly(7)) == (30, 30)
         network.down = {"http://10.0.0.2:1", "http://10.0.0.2:2"}
-        assert await follower.leader_leases.renew(7) is None, "the lease is not gone"
+        assert await follower.remote.ask_singly(7) is None, "the lease is not gone"
 
     run(scenario)
 
@@ -350,9 +352,9 @@ def test_a_web_server_at_one_url_does_not_answer_for_a_slow_leader(wrong: str, s
 def test_a_url_that_has_worked_may_begin_to_answer_with_errors() -> None:
     async def scenario(follower: Follower) -> None:
         follower.network.ttls = {7: 30}
-        assert await follower.leader_leases.renew(7) == 30
+        assert await follower.remote.ask_singly(7) == 30
         follower.network.web_servers = {"http://10.0.0.2:1": 502}
-        assert await follower.leader_leases.renew(7) == 30
+        assert await follower.remote.ask_singly(7) == 30
 
     run(scenario)
 
@@ -362,8 +364,8 @@ def test_a_url_that_leads_to_a_follower_does_not_answer_for_the_leader() -> None
 
     async def scenario(follower: Follower) -> None:
         follower.network.ttls, follower.network.followers = {7: 30}, {"http://10.0.0.2:1"}
-        assert await follower.leader_leases.renew(7) == 30
-        assert await follower.leader_leases.renew_many([7]) == [30]
+        assert await follower.remote.ask_singly(7) == 30
+        assert await follower.leases.renewals.ask([7]) == [30]
 
     run(scenario)
 
@@ -374,10 +376,10 @@ def test_requests_begin_with_the_first_url_while_no_other_has_answered() -> None
     async def scenario(follower: Follower) -> None:
         network = follower.network
         follower.leader, network.down = 3, {"http://10.0.0.3:2380"}
-        assert await follower.leader_leases.renew(7) is None
+        assert await follower.remote.ask_singly(7) is None
         follower.leader, network.held = LEADER, asyncio.Event()
         for _ in range(2):
-            renewal = asyncio.ensure_future(follower.leader_leases.renew(7))
+            renewal = asyncio.ensure_future(follower.remote.ask_singly(7))
             await settle()
             renewal.cancel()
             await settle()
@@ -395,7 +397,7 @@ def test_a_member_that_was_elected_again_meanwhile_asks_its_lessor_later() -> No
         leader = ElectedAgain()
         leader.leader = LOCAL
         leader.lessor.promote(0.0, leader.lease_clock.time())
-        asking = asyncio.ensure_future(leader.leases.time_to_live(7, keys=False))
+        asking = asyncio.ensure_future(leader.leases.queries.ask([7]))
         await leader.forward(TIMEOUT_SECONDS + 1)
         assert isinstance(asking.exception(), errors.ERR_TIMEOUT)
 
@@ -407,7 +409,7 @@ def test_renewals_move_to_the_next_leader() -> None:
         network = follower.network
         network.ttls = {1: 10, 2: 20}
         network.down = {"http://10.0.0.2:1", "http://10.0.0.2:2"}
-        renewals = asyncio.ensure_future(follower.leases.renew_all([1, 2]))
+        renewals = asyncio.ensure_future(follower.leases.renewals.ask([1, 2]))
         await follower.forward(0.2)
         assert not renewals.done()
         assert {url for url, _, _ in network.posted} == network.down, "by all of its URLs"
@@ -427,7 +429,7 @@ def test_renewals_are_done_here_if_this_member_becomes_the_leader() -> None:
     async def scenario(follower: Follower) -> None:
         follower.network.status = 400
         follower.lessor.grant(1, 10, 0.0)
-        renewals = asyncio.ensure_future(follower.leases.renew_all([1, 2]))
+        renewals = asyncio.ensure_future(follower.leases.renewals.ask([1, 2]))
         await follower.forward(0.2)
         follower.leader = LOCAL
         follower.lessor.promote(1.0, follower.clock.time())
@@ -445,8 +447,8 @@ def test_renewals_time_out(leader: int, error: EtcdError, lease_ids: list[int]) 
     async def scenario(follower: Follower) -> None:
         follower.leader = leader
         follower.network.status = 408
-        renewals = asyncio.ensure_future(follower.leases.renew_all(lease_ids))
-        looking = asyncio.ensure_future(follower.leases.time_to_live(1, keys=True))
+        renewals = asyncio.ensure_future(follower.leases.renewals.ask(lease_ids))
+        looking = asyncio.ensure_future(follower.leases.queries.ask([1]))
         await follower.forward(TIMEOUT_SECONDS - 0.5)
         assert not renewals.done()
         await follower.forward(0.6)
@@ -458,13 +460,27 @@ def test_renewals_time_out(leader: int, error: EtcdError, lease_ids: list[int]) 
     run(scenario)
 
 
-def test_calls_return_when_their_batch_is_cancelled() -> None:
+def test_renewals_do_not_wait_for_a_former_leader_that_hangs() -> None:
     async def scenario(follower: Follower) -> None:
-        follower.network.held = asyncio.Event()
-        asked = [asyncio.ensure_future(follower.leader_leases.renew_many([n, n])) for n in (1, 2)]
+        follower.network.ttls, follower.network.silent = {1: 10}, {"http://10.0.0.2:1", "http://10.0.0.2:2"}
+        asked = asyncio.gather(*(follower.leases.renewals.ask([n, n]) for n in (1, 2)))
         await settle()
-        follower.leader_leases.close()
-        assert await asyncio.gather(*asked) == [[None, None]] * 2
+        follower.leader = 3
+        follower.leases.interrupt()
+        await follower.forward(0.2)
+        assert asked.result() == [[10, 10], [0, 0]]
+
+    run(scenario)
+
+
+def test_an_answer_does_not_count_if_the_term_has_changed_meanwhile() -> None:
+    async def scenario(follower: Follower) -> None:
+        follower.network.ttls, follower.network.held = {7: 30}, asyncio.Event()
+        asked = asyncio.ensure_future(follower.remote.ask([7]))
+        await settle()
+        follower.log_end = (2, 0)
+        follower.network.held.set()
+        assert (await asked, await follower.remote.ask([7])) == (None, [30])
 
     run(scenario)
 

@@ -149,7 +149,7 @@ def test_a_replaced_leader_that_still_runs_serves_no_read_and_shortens_no_lease(
         old = leader.require().node
         await propose(leader, request_numbers.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=5))
         await asyncio.sleep(3)
-        assert await old.leases.renew_if_leader([7]) == [5]
+        assert await old.leases.renewals.answer_as_leader([7]) == [5]
         promised = cluster.loop.time() + 5
         reject(cluster, leader, followers)
         assert await election_seconds(cluster, followers) < EARLY_SECONDS
@@ -157,7 +157,7 @@ def test_a_replaced_leader_that_still_runs_serves_no_read_and_shortens_no_lease(
         assert old.position.is_leader, "two members believe that they lead"
         read: asyncio.Future[EtcdError | None] = asyncio.get_running_loop().create_future()
         old.reader.linearizable.wait(read.set_result)
-        assert await old.leases.renew_if_leader([7]) == [None]
+        assert await old.leases.renewals.answer_as_leader([7]) is None
         assert await read is not None
         await asyncio.sleep(7)
         assert cluster.lease_ends[7] >= promised

@@ -8,7 +8,7 @@ import pytest
 
 from kvorum import errors
 from kvorum.proto.rpc_pb2 import LeaseCheckpointRequest, LeaseRevokeRequest
-from kvorum.server.leases.keeper import LeaseClock, Leases, NotPrimaryError
+from kvorum.server.leases.keeper import LeaseClock, Leases
 from kvorum.server.propose import Done
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
@@ -108,7 +108,7 @@ class Member:
 
 
 async def settle() -> None:
-    for _ in range(10):
+    for _ in range(20):
         await asyncio.sleep(0)
 
 
@@ -123,8 +123,8 @@ def test_renewals_that_need_not_wait() -> None:
     async def scenario(member: Member) -> None:
         assert member.leases.choose_id() == 5
         member.lessor.grant(7, 100, member.now)
-        assert await member.leases.renew_if_leader([7, 8]) == [100, 0]
-        assert await member.leases.renew(7) == 100
+        assert await member.leases.renewals.answer_as_leader([7, 8]) == [100, 0]
+        assert await member.leases.renewals.ask([7]) == [100]
         assert not member.log
 
     run(scenario)
@@ -135,14 +135,11 @@ def test_a_deposed_leader_renews_nothing() -> None:
         member.lessor.grant(7, 10, member.now)
         await member.forward(5)
         member.deposed = True
-        assert await member.leases.renew_if_leader([7, 8]) == [None, None]
-        with pytest.raises(NotPrimaryError):
-            await member.leases.renew_as_leader(7)
-        with pytest.raises(NotPrimaryError):
-            await member.leases.renew_together([7, 8])
+        assert await member.leases.renewals.answer_as_leader([7, 8]) is None
+        assert await member.leases.renewals.answer_one(7) is None
         member.deposed = False
         member.answer_seconds = 1.1
-        assert await member.leases.renew_if_leader([7]) == [None], (
+        assert await member.leases.renewals.answer_as_leader([7]) is None, (
             "it was stopped after a majority had answered"
         )
         member.now -= 1.1
@@ -155,8 +152,8 @@ def test_a_lease_does_not_expire_while_its_renewal_waits_for_a_revocation_that_i
     async def scenario(member: Member) -> None:
         member.lessor.grant(7, 5, member.now)
         member.backlog_seconds = 8
-        assert await member.leases.renew_if_leader([7]) == [None]
-        assert await asyncio.wait_for(member.leases.renew(7), 5) == 5
+        assert await member.leases.renewals.answer_as_leader([7]) == [None]
+        assert await asyncio.wait_for(member.leases.renewals.ask([7]), 5) == [5]
 
     run(scenario)
 
@@ -165,7 +162,7 @@ def test_the_remaining_ttl_is_reported_after_many_entries_were_applied() -> None
     async def scenario(member: Member) -> None:
         member.lessor.grant(7, 10, member.now)
         member.backlog_seconds = 3
-        assert (await member.leases.time_to_live(7, keys=False)).grantedTTL == 10
+        assert (await member.leases.queries.ask([7]))[0].grantedTTL == 10
 
     run(scenario)
 
@@ -174,13 +171,13 @@ def test_a_deposed_leader_does_not_report_the_remaining_ttl() -> None:
     async def scenario(member: Member) -> None:
         member.lessor.grant(7, 10, member.now)
         member.deposed = True
-        looking = asyncio.ensure_future(member.leases.time_to_live(7, keys=False))
+        looking = asyncio.ensure_future(member.leases.queries.ask([7]))
         await settle()
         await member.forward(1)
         assert not looking.done()
         member.deposed = False
         await member.forward(1)
-        assert (await looking).TTL > 0
+        assert (await looking)[0].TTL > 0
 
     run(scenario)
 
@@ -189,13 +186,13 @@ def test_renewing_an_expired_lease_waits_for_its_revocation() -> None:
     async def scenario(member: Member) -> None:
         member.lessor.grant(7, 10, member.now)
         await member.forward(11)
-        assert await member.leases.renew_if_leader([7]) == [None]
-        renewal = asyncio.ensure_future(member.leases.renew(7))
+        assert await member.leases.renewals.answer_as_leader([7]) == [None]
+        renewal = asyncio.ensure_future(member.leases.renewals.ask([7]))
         await settle()
         assert not renewal.done()
         member.leases.propose_due(member.now)
         await member.apply()
-        assert await renewal == 0
+        assert await renewal == [0]
         assert member.leases.expired_total == 1
         member.lessor.check_invariants()
 
@@ -254,7 +251,7 @@ def test_a_call_that_waits_for_a_revocation_can_be_cancelled() -> None:
     async def scenario(member: Member) -> None:
         member.lessor.grant(7, 10, member.now)
         await member.forward(11)
-        renewal = asyncio.ensure_future(member.leases.renew(7))
+        renewal = asyncio.ensure_future(member.leases.renewals.ask([7]))
         await settle()
         renewal.cancel()
         await settle()
@@ -270,7 +267,7 @@ def test_a_new_leader_revives_a_lease_that_expired_on_the_old_one() -> None:
     async def scenario(member: Member) -> None:
         member.lessor.grant(7, 10, member.now)
         await member.forward(11)
-        renewal = asyncio.ensure_future(member.leases.renew(7))
+        renewal = asyncio.ensure_future(member.leases.renewals.ask([7]))
         await settle()
         member.leader = 0
         member.lessor.demote()
@@ -279,7 +276,7 @@ def test_a_new_leader_revives_a_lease_that_expired_on_the_old_one() -> None:
         member.leader = 1
         member.lessor.promote(1.0, member.now)
         await member.forward(1)
-        assert await renewal == 10
+        assert await renewal == [10]
 
     run(scenario)
 
@@ -289,15 +286,15 @@ def test_a_checkpoint_is_reset_before_the_renewal() -> None:
         member.lessor.grant(7, 1000, member.now)
         await member.forward(301)
         member.leases.propose_due(member.now)
-        renewal = asyncio.ensure_future(member.leases.renew(7))
+        renewal = asyncio.ensure_future(member.leases.renewals.ask([7]))
         await settle()
         assert len(member.log) == 2, "the checkpoint, and what takes it back"
         await member.apply()
-        assert await renewal == 1000
+        assert await renewal == [1000]
         assert member.lessor.time_to_live(7, member.now).remaining == 1000
         await member.forward(301)
         member.leases.propose_due(member.now)
-        refused = asyncio.ensure_future(member.leases.renew(7))
+        refused = asyncio.ensure_future(member.leases.renewals.ask([7]))
         await settle()
         await member.apply(errors.ERR_TIMEOUT())
         with pytest.raises(errors.EtcdError, match="timed out"):
@@ -312,13 +309,13 @@ def test_a_lease_does_not_expire_while_its_checkpoint_is_reset() -> None:
         await member.forward(301)
         member.leases.propose_due(member.now)
         await member.apply()
-        renewal = asyncio.ensure_future(member.leases.renew(7))
+        renewal = asyncio.ensure_future(member.leases.renewals.ask([7]))
         await settle()
         for _ in range(8):
             await member.forward(1)
             member.leases.propose_due(member.now)
         await member.apply()
-        assert await renewal == 305
+        assert await renewal == [305]
 
     run(scenario)
 
@@ -328,7 +325,7 @@ def test_waiting_for_a_leader_times_out(leader: int, error: errors.EtcdError) ->
     async def scenario(member: Member) -> None:
         member.lessor.demote()
         member.leader = leader
-        renewal = asyncio.ensure_future(member.leases.renew(7))
+        renewal = asyncio.ensure_future(member.leases.renewals.ask([7]))
         await settle()
         await member.forward(TIMEOUT_SECONDS - 0.1)
         assert not renewal.done()
@@ -344,10 +341,10 @@ def test_renewals_whose_confirmation_fails_continue_in_several_turns() -> None:
     async def refuse_many() -> None:
         member = Member()
         member.deposed = True
-        renewals = [asyncio.create_task(member.leases.renew_if_leader([1])) for _ in range(1000)]
+        renewals = [asyncio.create_task(member.leases.renewals.answer_as_leader([1])) for _ in range(1000)]
         await renewals[0]
         assert sum(renewal.done() for renewal in renewals) < 500
-        assert await asyncio.gather(*renewals) == [[None]] * 1000
+        assert await asyncio.gather(*renewals) == [None] * 1000
 
     asyncio.run(refuse_many())
 

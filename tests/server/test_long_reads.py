@@ -399,8 +399,8 @@ def test_a_transaction_does_not_read_more_than_can_be_sent(
         assert client.get(b"written") == b""
 
 
-def test_a_delayed_time_to_live_confirms_the_leader_again(inside: Inside) -> None:
-    """The client gets a retryable error, as from every member that no longer leads."""
+def test_a_delayed_time_to_live_outlasts_the_leadership(inside: Inside) -> None:
+    """The TTL was read while the member led, and every member has the keys."""
     port = int(inside.endpoint.rpartition(":")[2])
     lessor = inside.node.lessor
     with Client(inside.endpoint) as client, RawClient(port) as slow:
@@ -425,7 +425,7 @@ def test_a_delayed_time_to_live_confirms_the_leader_again(inside: Inside) -> Non
             inside.call(lambda: lessor.promote(1.0, inside.node.leases.clock.time()))
         client.revoke(7)
         client.delete(b"big/", b"big0")
-    assert int(told["grpc-status"]) == errors.ERR_LEADER_CHANGED.code
+    assert int(told["grpc-status"]) == errors.OK
 
 
 @pytest.mark.interpreted

@@ -19,7 +19,7 @@ from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.cluster.membership import Cluster
 from kvorum.cluster.peer.headers import PROTOBUF_CONTENT as PROTOBUF_CONTENT
 from kvorum.errors import EtcdError
-from kvorum.net.http1.client_connection import NotSentError
+from kvorum.net.http1.client_connection import Headers, NotSentError
 from kvorum.runtime.timers import Timers, pause
 
 PROMOTE_PATH: Final = "/members/promote/"
@@ -115,7 +115,7 @@ class LeaderClient:
         return None if leader == self._cluster.local_id else self._cluster.member(leader)
 
     async def post(
-        self, path: str, body: bytes, timeout_seconds: float, *, optional: bool = False
+        self, path: str, body: bytes, timeout_seconds: float, *, headers: Headers = (), optional: bool = False
     ) -> PeerResponse | None:
         """Send the leader a request that may be repeated. Returns None without another leader or a response.
 
@@ -127,16 +127,17 @@ class LeaderClient:
             path: the path of the request.
             body: its message.
             timeout_seconds: the limit for each URL.
+            headers: further headers.
             optional: whether a leader may lack the path, so that any 404 counts at once.
         """
         leader = self.leader()
         if leader is None:
             return None
         if len(leader.peer_urls) == 1:
-            return await self._post_to(leader.peer_urls[0], path, body, timeout_seconds)
+            return await self._post_to(leader.peer_urls[0], path, body, headers, timeout_seconds)
         urls = sorted(leader.peer_urls, key=lambda url: url != self._working_url)
         doubtful: PeerResponse | None = None
-        async with aclosing(self._responses(urls, path, body, timeout_seconds)) as responses:
+        async with aclosing(self._responses(urls, path, body, headers, timeout_seconds)) as responses:
             async for url, response in responses:
                 if _is_from_leader(response):
                     self._working_url = url
@@ -147,7 +148,7 @@ class LeaderClient:
         return doubtful
 
     async def _responses(
-        self, urls: Sequence[str], path: str, body: bytes, timeout_seconds: float
+        self, urls: Sequence[str], path: str, body: bytes, headers: Headers, timeout_seconds: float
     ) -> AsyncGenerator[tuple[str, PeerResponse], None]:
         """Post to one URL after the other, and yield each response with its URL as it arrives."""
         untried = deque(urls)
@@ -156,7 +157,9 @@ class LeaderClient:
             while untried or attempts:
                 if untried:
                     url = untried.popleft()
-                    attempts[asyncio.create_task(self._post_to(url, path, body, timeout_seconds))] = url
+                    attempts[
+                        asyncio.create_task(self._post_to(url, path, body, headers, timeout_seconds))
+                    ] = url
                 await self._wait_for_one([*attempts], _NEXT_URL_SECONDS if untried else timeout_seconds)
                 for attempt in [attempt for attempt in attempts if attempt.done()]:
                     url = attempts.pop(attempt)
@@ -174,8 +177,10 @@ class LeaderClient:
         finally:
             delay.cancel()
 
-    async def _post_to(self, url: str, path: str, body: bytes, timeout_seconds: float) -> PeerResponse | None:
-        headers = (PROTOBUF_CONTENT,) if body else ()
+    async def _post_to(
+        self, url: str, path: str, body: bytes, headers: Headers, timeout_seconds: float
+    ) -> PeerResponse | None:
+        headers = (PROTOBUF_CONTENT, *headers) if body else headers
         try:
             return await self._client.post(
                 url, path, body, headers=headers, timeout_seconds=timeout_seconds, repeatable=True

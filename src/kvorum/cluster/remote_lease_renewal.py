@@ -1,22 +1,18 @@
 """Leases on a follower: it forwards requests to the leader's lessor over the peer port.
 
-etcd sends one HTTP request for each renewal. Kvorum's members collect the renewals that arrive during a
-request, and send them together in the next one, to a path of their own. A leader that does not know this path
-gets single requests. Nothing here waits for a leader: a call without an answer returns None, and
-``server/leases/keeper.py`` retries it. That module also limits the number of single requests. Requests
-for the time to live are collected in the same way. Source: etcd ``server/lease/leasehttp/http.go``.
+etcd sends one HTTP request for each lease. Kvorum's members send batches, to paths of their own, and single
+requests to a leader that lacks these paths. Nothing here waits for a leader: a call without an answer returns
+None, and ``server/leases/requests.py`` retries it. Source: etcd ``server/lease/leasehttp/http.go``.
 """
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Callable, Sequence
-from functools import partial
+from dataclasses import dataclass
 from typing import Final, Generic, TypeVar, final
 
 from google.protobuf.message import DecodeError, Message
 
-from kvorum.base import limits
-from kvorum.cluster.forward import LeaderClient, PeerResponse, is_unknown_lease
+from kvorum.cluster.forward import LeaderClient, is_unknown_lease
 from kvorum.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from kvorum.proto.rpc_pb2 import (
     LeaseCheckpoint,
@@ -27,7 +23,6 @@ from kvorum.proto.rpc_pb2 import (
     LeaseTimeToLiveResponse,
 )
 from kvorum.proto.wire import fields
-from kvorum.runtime.callbacks import settle
 
 LEASE_ATTEMPT_SECONDS: Final = 2.0
 """How long a follower waits for one response of the leader about leases before it retries, perhaps with a new
@@ -44,180 +39,90 @@ lease that does not exist, RENEW_SINGLY for one whose renewal has to wait.
 TTL_BATCH_PATH: Final = "/leases/kvorum-ttl"
 """The path for the time to live of several leases. The request is the same. The response consists of one
 LeaseInternalResponse after the other."""
+SENDER_HEADER: Final = "x-kvorum-sender"
+"""The member ID and the Raft term of a batch's sender, in decimal. Older releases omit and ignore it."""
 
 GONE: Final = 0
 RENEW_SINGLY: Final = -1
-"""Instead of a TTL: renew this lease by a request of its own, because the leader has to wait for it or does
-not support batches."""
+"""Instead of a TTL: renew this lease by a request of its own, because the leader has to wait for it."""
 _BATCHES_NOT_SENT: Final = 1000
 """Batches that a leader does not get after it has refused one. Then Kvorum may have replaced etcd there."""
 LEASE_NOT_FOUND_TTL: Final = -1
 """The TTL in the TimeToLive response for a lease that does not exist."""
 
-Ttls = list[int | None]
 T = TypeVar("T")
-Answered = Callable[[list[T | None] | None], None]
-
-
-class NoBatchesError(Exception):
-    """The leader runs etcd or an older release, and takes only single requests."""
+Results = list[T | None] | None
+"""The result of each lease in a batch, or None if it needs a single request. None if the batch has failed."""
+Sender = tuple[int, int]
+"""The member that has forwarded a batch, and its term at that moment."""
+NO_SENDER: Final = (0, 0)
 
 
 @final
-class LeaderLeases:
-    """The leader's leases, as seen from a follower."""
+@dataclass(frozen=True)
+class Route(Generic[T]):
+    """The paths and encodings of one kind of request. Responses are read from their status and body."""
 
-    def __init__(self, to_leader: LeaderClient) -> None:
+    batch_path: str
+    read_batch: Callable[[int, bytes, Sequence[int]], Results[T]]
+    path: str
+    request: Callable[[int], Message]
+    read: Callable[[int, bytes, int], T | None]
+
+
+@final
+class RemoteLessor(Generic[T]):
+    """Sends one kind of request to another member that leads. ``sender`` describes this member."""
+
+    def __init__(self, to_leader: LeaderClient, route: Route[T], sender: Callable[[], Sender]) -> None:
         self._to_leader: Final = to_leader
-        self._renewals: Final = Batches[int](to_leader, BATCH_PATH, read_renewals)
-        self.queries: Final = Batches[LeaseTimeToLiveResponse](to_leader, TTL_BATCH_PATH, read_times_to_live)
+        self._route: Final = route
+        self._sender: Final = sender
+        self._leader_without_batches = 0
+        self._batches_to_skip = 0
 
-    @property
-    def has_leader(self) -> bool:
-        """Whether another member is the leader."""
-        return self._to_leader.leader() is not None
+    async def ask(self, lease_ids: list[int]) -> Results[T]:
+        """Send a batch. The leader may count this member as a part of its majority, in the current term."""
+        if (leader := self._to_leader.leader()) is None:
+            return None
+        if leader.id == self._leader_without_batches and self._batches_to_skip:
+            self._batches_to_skip -= 1
+            return [None] * len(lease_ids)
+        member, term = self._sender()
+        answer = await self._to_leader.post(
+            self._route.batch_path,
+            LeaseCheckpointRequest(
+                checkpoints=[LeaseCheckpoint(ID=one) for one in lease_ids]
+            ).SerializeToString(),
+            LEASE_ATTEMPT_SECONDS,
+            headers=((SENDER_HEADER, f"{member} {term}"),),
+            optional=True,
+        )
+        if answer is None or self._sender() != (member, term):
+            return None
+        if answer.status == 404:
+            self._leader_without_batches, self._batches_to_skip = leader.id, _BATCHES_NOT_SENT
+            return [None] * len(lease_ids)
+        return self._route.read_batch(answer.status, answer.body, lease_ids)
 
-    @property
-    def takes_query_batches(self) -> bool:
-        """Whether another member is the leader, and has not refused a batch of ``queries``."""
-        leader = self._to_leader.leader()
-        return leader is not None and leader.id != self.queries.leader_without_batches
-
-    async def renew(self, lease_id: int) -> int | None:
-        """Renew one lease by a request of its own. Returns its TTL, GONE, or None to retry."""
-        answer = await self._request(LEASES_PATH, LeaseKeepAliveRequest(ID=lease_id))
-        return None if answer is None else read_renewal(answer.status, answer.body, lease_id)
-
-    async def _request(self, path: str, request: Message) -> PeerResponse | None:
-        """Send a request about one lease. Returns None if the answer takes too long."""
-        body = request.SerializeToString()
+    async def ask_singly(self, lease_id: int) -> T | None:
+        """Send etcd's request about one lease. Returns None if another attempt may succeed."""
+        body = self._route.request(lease_id).SerializeToString()
         try:
             async with asyncio.timeout(LEASE_ATTEMPT_SECONDS):
-                return await self._to_leader.post(path, body, LEASE_ATTEMPT_SECONDS)
+                answer = await self._to_leader.post(self._route.path, body, LEASE_ATTEMPT_SECONDS)
         except TimeoutError:
             return None
-
-    async def renew_many(self, lease_ids: Sequence[int]) -> Ttls:
-        """Renew leases in the next batch. Returns for each its TTL, GONE, RENEW_SINGLY, or None to retry."""
-        if not lease_ids:
-            return []
-        most = limits.MAX_LEASES_PER_REQUEST
-        if len(lease_ids) > most:
-            return [*await self.renew_many(lease_ids[:most]), *await self.renew_many(lease_ids[most:])]
-        ttls = await self._renewals.ask(lease_ids)
-        return [RENEW_SINGLY] * len(lease_ids) if ttls is None else ttls
-
-    async def time_to_live_in_batch(self, lease_id: int) -> LeaseTimeToLiveResponse | None:
-        """Return what ``time_to_live`` does. Raises NoBatchesError if that method has to be used."""
-        found = await self.queries.ask([lease_id])
-        if found is None:
-            raise NoBatchesError
-        return found[0]
-
-    async def time_to_live(self, lease_id: int) -> LeaseTimeToLiveResponse | None:
-        """Return a lease's remaining TTL, without a header; None to retry."""
-        request = LeaseInternalRequest(LeaseTimeToLiveRequest=LeaseTimeToLiveRequest(ID=lease_id))
-        answer = await self._request(INTERNAL_PATH, request)
-        return None if answer is None else read_time_to_live(answer.status, answer.body, lease_id)
-
-    def close(self) -> None:
-        """Cancel the current batches, because the member stops."""
-        self._renewals.close()
-        self.queries.close()
+        return None if answer is None else self._route.read(answer.status, answer.body, lease_id)
 
 
-@final
-class Batches(Generic[T]):
-    """The batches for one path. ``read`` returns the results in a response, given its status and body.
-
-    Invariant: at most one batch is being sent. Leases that arrive meanwhile form the next batch.
-    """
-
-    def __init__(
-        self, to_leader: LeaderClient, path: str, read: Callable[[int, bytes, Sequence[int]], list[T | None]]
-    ) -> None:
-        self._to_leader: Final = to_leader
-        self._path: Final = path
-        self._read: Final = read
-        self._queue: Final[OrderedDict[Answered[T], Sequence[int]]] = OrderedDict()
-        self._sender: asyncio.Task[None] | None = None
-        self.leader_without_batches = 0
-        """The ID of the leader that only supports single requests; 0 for none."""
-        self._not_sent = 0
-        """The number of batches that it has not got since it refused one."""
-
-    async def ask(self, lease_ids: Sequence[int]) -> list[T | None] | None:
-        """Return each lease's result, which is None to retry. Returns None if the leader lacks the path."""
-        answered: asyncio.Future[list[T | None] | None] = asyncio.get_running_loop().create_future()
-        callback = partial(settle, answered)
-        self.add(lease_ids, callback)
-        try:
-            return await answered
-        finally:
-            self.remove(callback)
-
-    def add(self, lease_ids: Sequence[int], answered: Answered[T]) -> None:
-        """Call ``answered`` later with the result of ``ask``. It must not raise."""
-        self._queue[answered] = lease_ids
-        if self._sender is None:
-            self._sender = asyncio.get_running_loop().create_task(self._send())
-
-    def remove(self, answered: Answered[T]) -> None:
-        """Undo ``add`` unless the leases have been sent, so that cancelled calls do not delay others."""
-        self._queue.pop(answered, None)
-
-    def close(self) -> None:
-        """Cancel the current batch."""
-        if self._sender is not None:
-            self._sender.cancel()
-
-    async def _send(self) -> None:
-        taken = []
-        try:
-            while self._queue:
-                taken = self._take()
-                results = await self._post([lease_id for _, part in taken for lease_id in part])
-                start = 0
-                for answered, part in taken:
-                    answered(None if results is None else results[start : start + len(part)])
-                    start += len(part)
-                taken = []
-        finally:
-            self._sender = None
-            taken += self._queue.items()
-            self._queue.clear()
-            for answered, part in taken:
-                answered([None] * len(part))
-
-    def _take(self) -> list[tuple[Answered[T], Sequence[int]]]:
-        """Remove and return the queued calls for the next batch: at least one, within the size limit."""
-        taken: list[tuple[Answered[T], Sequence[int]]] = []
-        size = 0
-        while self._queue:
-            size += len(next(iter(self._queue.values())))
-            if taken and size > limits.MAX_LEASES_PER_REQUEST:
-                break
-            taken.append(self._queue.popitem(last=False))
-        return taken
-
-    async def _post(self, lease_ids: Sequence[int]) -> list[T | None] | None:
-        leader = self._to_leader.leader()
-        if leader is not None and leader.id == self.leader_without_batches:
-            self._not_sent += 1
-            if self._not_sent <= _BATCHES_NOT_SENT:
-                return None
-        self._not_sent = 0
-        request = LeaseCheckpointRequest(checkpoints=[LeaseCheckpoint(ID=one) for one in lease_ids])
-        answer = await self._to_leader.post(
-            self._path, request.SerializeToString(), LEASE_ATTEMPT_SECONDS, optional=True
-        )
-        if answer is None:
-            return [None] * len(lease_ids)
-        if answer.status == 404:
-            self.leader_without_batches = leader.id if leader is not None else 0
-            return None if self.leader_without_batches else [None] * len(lease_ids)
-        self.leader_without_batches = 0
-        return self._read(answer.status, answer.body, lease_ids)
+def read_sender(header: str | None) -> Sender:
+    """Parse SENDER_HEADER. Returns NO_SENDER if it is missing or invalid."""
+    member, _, term = (header or "").partition(" ")
+    try:
+        return int(member), int(term)
+    except ValueError:
+        return NO_SENDER
 
 
 def read_renewal(status: int, body: bytes, lease_id: int) -> int | None:
@@ -231,28 +136,28 @@ def read_renewal(status: int, body: bytes, lease_id: int) -> int | None:
     return response.TTL if (status, response.ID) == (200, lease_id) else None
 
 
-def read_renewals(status: int, body: bytes, lease_ids: Sequence[int]) -> Ttls:
-    """Return the TTLs from the response to a batch, or None for each lease if the response is unusable."""
+def read_renewals(status: int, body: bytes, lease_ids: Sequence[int]) -> Results[int]:
+    """Return the TTLs from the response to a batch, or None if the response is unusable."""
     try:
         renewed = LeaseCheckpointRequest.FromString(body).checkpoints
     except DecodeError:
-        renewed = LeaseCheckpointRequest().checkpoints
+        return None
     if status != 200 or [one.ID for one in renewed] != list(lease_ids):
-        return [None] * len(lease_ids)
-    return [one.remaining_TTL for one in renewed]
+        return None
+    return [None if one.remaining_TTL == RENEW_SINGLY else one.remaining_TTL for one in renewed]
 
 
 def read_times_to_live(
     status: int, body: bytes, lease_ids: Sequence[int]
-) -> list[LeaseTimeToLiveResponse | None]:
-    """Return the responses in a batch, or None for each lease if the batch is unusable."""
+) -> Results[LeaseTimeToLiveResponse]:
+    """Return the responses in a batch, or None if the batch is unusable."""
     try:
         parts = [part for _, part in fields(body) if isinstance(part, bytes)]
         responses = [LeaseTimeToLiveResponse.FromString(part) for part in parts]
     except (DecodeError, ValueError):
-        responses = []
+        return None
     if status != 200 or [response.ID for response in responses] != list(lease_ids):
-        return [None] * len(lease_ids)
+        return None
     return [*responses]
 
 
@@ -268,3 +173,15 @@ def read_time_to_live(status: int, body: bytes, lease_id: int) -> LeaseTimeToLiv
         return None
     response.ClearField("header")
     return response
+
+
+def _query(lease_id: int) -> Message:
+    return LeaseInternalRequest(LeaseTimeToLiveRequest=LeaseTimeToLiveRequest(ID=lease_id))
+
+
+RENEWALS: Final = Route[int](
+    BATCH_PATH, read_renewals, LEASES_PATH, lambda one: LeaseKeepAliveRequest(ID=one), read_renewal
+)
+QUERIES: Final = Route[LeaseTimeToLiveResponse](
+    TTL_BATCH_PATH, read_times_to_live, INTERNAL_PATH, _query, read_time_to_live
+)

@@ -13,7 +13,6 @@ from kvorum.cluster.forward import LeaderClient
 from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.transport import PeerTransport
-from kvorum.cluster.remote_lease_renewal import LeaderLeases
 from kvorum.config.settings import Config
 from kvorum.member.peer_callbacks import PeerCallbacks
 from kvorum.member.start.bootstrap import MemberParts
@@ -110,7 +109,6 @@ class ClusterServices:
         self._node: Final = node
         self.connections: Final = connections
         self._to_leader: Final = LeaderClient(cluster, node.position, client, timers, timeout_seconds=timeout)
-        self._leases: Final = LeaderLeases(self._to_leader)
         self.leader_transfer: Final = LeaderTransfer(
             raft,
             cluster,
@@ -159,7 +157,7 @@ class ClusterServices:
         node = driver.node
         transport.callbacks.driver = driver
         node.reconfigure.to_leader = self._to_leader
-        node.leases.leader_leases = self._leases
+        node.leases.connect(self._to_leader)
         node.auth.has_old_peers = transport.connections.has_old_tokens
         node.v2.peer_without_v2 = self._peer_without_v2
         node.v2.lost_writes = self._tree_recovery.start
@@ -216,7 +214,7 @@ class ClusterServices:
         self.maintenance.stop()
         self._tree_recovery.stop()
         self._tree_agreement.stop()
-        self._leases.close()
+        self._node.leases.disconnect()
 
 
 def _maintenance_options(config: Config) -> MaintenanceOptions:

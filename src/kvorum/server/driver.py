@@ -144,6 +144,7 @@ class Driver:
         self.position.set_leader(leader, node.timers.time())
         node.reader.linearizable.leader_changed()
         node.proposer.proposals.leader_changed()
+        node.leases.interrupt()
         if not self.position.is_leader:
             node.lessor.demote()
         if leader:

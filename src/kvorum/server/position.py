@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Final, final
 
 from kvorum.raft.rawnode import RawNode
+from kvorum.raft.reads import confirm_each_other
 
 _FORMER_LEADERS: Final = 32
 """How many changes of the leader a member remembers."""
@@ -75,6 +76,12 @@ class MemberPosition:
     def is_leader(self) -> bool:
         """Whether this member believes that it is the leader."""
         return self.leader == self.member_id
+
+    def leads_with(self, member: int, term: int) -> bool:
+        """Return whether this member leads in ``term``, has begun it, and is a majority with ``member``."""
+        raft = self._raft
+        is_current = raft.is_leader and term == raft.term == self.begun_term
+        return is_current and confirm_each_other(raft.core.config, self.member_id, member)
 
     @property
     def leader_and_term(self) -> tuple[int, int]:

@@ -25,10 +25,8 @@ def test_a_leader_without_a_majority_does_not_start_a_task_for_each_keepalive(tm
         await asyncio.sleep(0)
         return len(asyncio.all_tasks())
 
-    def batches_have_ended() -> bool:
-        """Let the reads time out each time, since the member may have read further streams meanwhile."""
-        assert inside.run(tasks_after_timeout()) < 1500
-        return inside.call(lambda: inside.node.leases.batches.used) == 0
+    def waiting() -> int:
+        return inside.call(lambda: inside.node.leases.renewals.budget.used)
 
     with running_inside(tmp_path, ["--strict-reconfig-check=false", "--election-timeout=50000"]) as inside:
         with Client(inside.endpoint) as client:
@@ -38,6 +36,7 @@ def test_a_leader_without_a_majority_does_not_start_a_task_for_each_keepalive(tm
             for stream_id in range(1, 40, 2):
                 bare.sendall(frames.frame(frames.HEADERS, frames.END_HEADERS, stream_id, headers))
                 bare.sendall(frames.frame(frames.DATA, 0, stream_id, requests))
-            wait_until(lambda: inside.call(lambda: inside.node.leases.batches.used) > 980, "the streams wait")
-            # Single renewals can wait long, so they must not make the batches of other streams smaller.
-            wait_until(batches_have_ended, "the end of the batches")
+            wait_until(lambda: waiting() > 980, "the streams wait")
+            for _ in range(5):
+                assert inside.run(tasks_after_timeout()) < 100
+        wait_until(lambda: waiting() == 0, "the closed streams leave the budget")

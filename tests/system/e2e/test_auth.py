@@ -304,7 +304,7 @@ def test_keys_attached_during_a_time_to_live_request_need_permission(
         return True
 
     monkeypatch.setattr(leases, "is_alone", lambda: False)
-    monkeypatch.setattr(leases, "confirm_leadership", attach_first)
+    monkeypatch.setattr(leases.queries, "confirm", attach_first)
     look = pb.LeaseTimeToLiveRequest(ID=77, keys=True)
     try:
         with refused_with(DENIED):

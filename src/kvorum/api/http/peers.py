@@ -8,10 +8,10 @@ Source: etcd ``etcdhttp/peer.go``, ``server/lease/leasehttp/http.go``, ``corrupt
 
 import asyncio
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, final
+from typing import Any, Final, TypeVar, final
 
 from google.protobuf.message import DecodeError
 
@@ -35,7 +35,10 @@ from kvorum.cluster.remote_lease_renewal import (
     INTERNAL_PATH,
     LEASES_PATH,
     RENEW_SINGLY,
+    SENDER_HEADER,
     TTL_BATCH_PATH,
+    Results,
+    read_sender,
 )
 from kvorum.errors import EtcdError
 from kvorum.net.http1.server import HttpServer
@@ -47,15 +50,18 @@ from kvorum.proto.rpc_pb2 import (
     LeaseCheckpointRequest,
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
+    LeaseTimeToLiveResponse,
 )
 from kvorum.proto.wire import delimited, varint
 from kvorum.runtime import failpoint
 from kvorum.runtime.timers import pause
-from kvorum.server.leases.keeper import Leases, NotPrimaryError
+from kvorum.server.leases.keeper import Leases
+from kvorum.server.leases.requests import LeaseRequests
 from kvorum.server.maintenance.background_jobs import Hashes
 from kvorum.server.maintenance.peer_hashes import OTHER_CLUSTER
 from kvorum.server.position import MemberPosition
 from kvorum.server.reads.reader import Reader
+from kvorum.state.lease.types import NotPrimaryError
 from kvorum.telemetry.logging import Logger, hex_id
 
 LEASE_APPLY_SECONDS: Final = 1.0
@@ -76,6 +82,9 @@ _NO_HEADER: Final = b"\x0a\x00"
 _FEW_PIECES: Final = 8
 """The keys of a lease in so few pieces, of a megabyte each, are sent at once."""
 
+T = TypeVar("T")
+_Response = HttpResponse | Coroutine[Any, Any, HttpResponse]
+
 
 async def _each(pieces: list[Piece]) -> AsyncIterator[bytes]:
     for piece in pieces:
@@ -83,14 +92,39 @@ async def _each(pieces: list[Piece]) -> AsyncIterator[bytes]:
         await asyncio.sleep(0)  # a peer that reads quickly would otherwise get all pieces in one turn
 
 
-def _lease_ids(request: HttpRequest) -> list[int] | HttpResponse:
-    """Return the leases of a batch, or its refusal."""
+def _answer_batch(
+    request: HttpRequest, requests: LeaseRequests[T], encode: Callable[[list[int], list[T | None]], bytes]
+) -> _Response:
+    """Answer a follower's batch of leases, at once if the two members are a majority."""
     if has_more_fields(request.body, limits.MAX_LEASES_PER_REQUEST):
         return error_response(413, TOO_MANY_LEASES)
     try:
-        return [lease.ID for lease in LeaseCheckpointRequest.FromString(request.body).checkpoints]
+        asked = [lease.ID for lease in LeaseCheckpointRequest.FromString(request.body).checkpoints]
     except DecodeError:
         return error_response(400, CANNOT_READ)
+
+    def respond(results: Results[T]) -> HttpResponse:
+        if results is None:
+            return error_response(400, NOT_PRIMARY)
+        return HttpResponse(200, encode(asked, results), (PROTOBUF_CONTENT,))
+
+    async def respond_later() -> HttpResponse:
+        return respond(await requests.answer_as_leader(asked))
+
+    results = requests.answer_now(asked, read_sender(request.header(SENDER_HEADER)))
+    return respond_later() if results is None else respond(results)
+
+
+def _encode_renewals(asked: list[int], ttls: list[int | None]) -> bytes:
+    renewed = [
+        LeaseCheckpoint(ID=lease_id, remaining_TTL=RENEW_SINGLY if ttl is None else ttl)
+        for lease_id, ttl in zip(asked, ttls, strict=True)
+    ]
+    return LeaseCheckpointRequest(checkpoints=renewed).SerializeToString()
+
+
+def _encode_times_to_live(_asked: list[int], told: list[LeaseTimeToLiveResponse | None]) -> bytes:
+    return b"".join(delimited(_RESPONSE_TAG, one.SerializeToString()) for one in told if one is not None)
 
 
 @final
@@ -205,38 +239,21 @@ class PeerApi:
         try:
             if failpoint.enabled:
                 failpoint.hit("beforeServeHTTPLeaseRenew")
-            ttl = await self.leases.renew_as_leader(lease_id)
-        except NotPrimaryError:
-            return error_response(400, NOT_PRIMARY)
+            ttl = await self.leases.renewals.answer_one(lease_id)
         except EtcdError as error:
             return error_response(400, error.message)
+        if ttl is None:
+            return error_response(400, NOT_PRIMARY)
         if ttl == GONE:
             return error_response(404, LEASE_NOT_FOUND)
         body = LeaseKeepAliveResponse(ID=lease_id, TTL=ttl).SerializeToString()
         return HttpResponse(200, body, (PROTOBUF_CONTENT,))
 
-    async def renew_many(self, request: HttpRequest) -> HttpResponse:
-        """Renew many leases (``/leases/kvorum``).
-
-        A lease whose renewal would have to wait gets the answer RENEW_SINGLY. The follower then renews it by
-        ``/leases``.
-        """
-        asked = _lease_ids(request)
-        if isinstance(asked, HttpResponse):
-            return asked
+    def renew_many(self, request: HttpRequest) -> _Response:
+        """Renew many leases (``/leases/kvorum``). The follower sends those that must wait to ``/leases``."""
         if failpoint.enabled:
             failpoint.hit("beforeServeHTTPLeaseRenew")
-        try:
-            ttls = await self.leases.renew_together(asked)
-        except NotPrimaryError:
-            return error_response(400, NOT_PRIMARY)
-        renewed = [
-            LeaseCheckpoint(ID=lease_id, remaining_TTL=RENEW_SINGLY if ttl is None else ttl)
-            for lease_id, ttl in zip(asked, ttls, strict=True)
-        ]
-        return HttpResponse(
-            200, LeaseCheckpointRequest(checkpoints=renewed).SerializeToString(), (PROTOBUF_CONTENT,)
-        )
+        return _answer_batch(request, self.leases.renewals, _encode_renewals)
 
     async def time_to_live(self, request: HttpRequest) -> HttpResponse:
         """Answer ``/leases/internal`` with a lease's remaining TTL and its keys."""
@@ -244,8 +261,12 @@ class PeerApi:
             asked = LeaseInternalRequest.FromString(request.body).LeaseTimeToLiveRequest
         except DecodeError:
             return error_response(400, CANNOT_READ)
-        if (refusal := await self._refusal_to_describe()) is not None:
-            return refusal
+        if not await self._caught_up():
+            return error_response(408, NOT_CAUGHT_UP)
+        if not await self.leases.confirm_leadership():
+            return error_response(400, NOT_PRIMARY)  # etcd would answer with a TTL of 292 years
+        if failpoint.enabled:
+            failpoint.hit("beforeLookupWhenForwardLeaseTimeToLive")
         leases = self.leases
         if asked.ID not in leases.lessor:
             return error_response(404, LEASE_NOT_FOUND)
@@ -258,7 +279,7 @@ class PeerApi:
             except EtcdError as error:
                 return error_response(400, error.message)
         else:
-            pieces = [leases.describe(asked.ID, keys=False).SerializeToString()]
+            pieces = [leases.describe(asked.ID).SerializeToString()]
         pieces.insert(0, _NO_HEADER)
         pieces.insert(0, _RESPONSE_TAG + varint(sum(map(len, pieces))))
         # Joining hundreds of megabytes would take long.
@@ -266,32 +287,19 @@ class PeerApi:
             200, joined(pieces) if len(pieces) <= _FEW_PIECES else _each(pieces), (PROTOBUF_CONTENT,)
         )
 
-    async def times_to_live(self, request: HttpRequest) -> HttpResponse:
+    def times_to_live(self, request: HttpRequest) -> _Response:
         """Answer ``/leases/kvorum-ttl`` with the remaining TTLs of many leases."""
-        asked = _lease_ids(request)
-        if isinstance(asked, HttpResponse):
-            return asked
-        if (refusal := await self._refusal_to_describe()) is not None:
-            return refusal
-        described = (self.leases.describe(lease_id, keys=False).SerializeToString() for lease_id in asked)
-        body = b"".join(delimited(_RESPONSE_TAG, response) for response in described)
-        return HttpResponse(200, body, (PROTOBUF_CONTENT,))
-
-    async def _refusal_to_describe(self) -> HttpResponse | None:
-        """Return None once this member is confirmed as the leader, and its leases are up to date."""
-        if not await self._caught_up():
-            return error_response(408, NOT_CAUGHT_UP)
-        if not await self.leases.confirm_leadership() or not self.leases.lessor.primary:
-            # etcd would answer with a TTL of 292 years.
-            return error_response(400, NOT_PRIMARY)
         if failpoint.enabled:
             failpoint.hit("beforeLookupWhenForwardLeaseTimeToLive")
-        return None
+        return _answer_batch(request, self.leases.queries, _encode_times_to_live)
 
     def _describe_in_steps(self, lease_id: int) -> Steps[list[Piece]]:
         """Return a lease's TTL and keys, once the leases have the keys of the store's revision."""
         yield from self.reader.wait_for_lease_keys()
-        return (yield from self.leases.describe_in_steps(lease_id, self.reader.spool.for_read()))
+        if not self.leases.lessor.primary:
+            raise NotPrimaryError
+        described = self.leases.describe(lease_id).SerializeToString()
+        return [described, *(yield from self.leases.keys_in_steps(lease_id, self.reader.spool.for_read()))]
 
     async def _caught_up(self) -> bool:
         """Wait a moment until this member has applied what is committed now. Returns whether it has."""

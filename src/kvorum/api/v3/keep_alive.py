@@ -2,12 +2,12 @@
 
 Many clients open a stream for each renewal, and others keep thousands of streams that renew rarely. So a
 stream has no task, which would cost more than the renewal. The only member of a cluster responds at once.
-Otherwise, the renewals that all streams have received in one turn of the loop wait in one task, for the
-majority or for the leader. A stream gets a task of its own only if that attempt fails, if one of its leases
-must wait for the log, or if its client does not read. Source: etcd ``server/etcdserver/api/v3rpc/lease.go``.
+Otherwise, the renewals join the next batch (``server/leases/requests.py``). A stream gets a task only if that
+batch fails, if one of its leases needs a single request, or if its client does not read. Source: etcd
+``server/etcdserver/api/v3rpc/lease.go``.
 """
 
-import asyncio
+from collections.abc import Callable
 from typing import Final, final
 
 from kvorum.api.gate import Gate
@@ -18,7 +18,6 @@ from kvorum.net.grpc.stream_call import StreamCall, StreamListener
 from kvorum.proto.rpc_pb2 import LeaseKeepAliveRequest
 from kvorum.proto.wire import read_number, varint
 from kvorum.server.leases.keeper import Leases
-from kvorum.server.leases.renewal_budget import KEEPALIVES_PER_WRITE
 
 # LeaseKeepAliveResponse: ID = 2, TTL = 3.
 _ID_TAG: Final = b"\x10"
@@ -36,7 +35,6 @@ class KeepAliveService:
         self.responder: Final = responder
         self.leases: Final = leases
         self.streams: Final = streams
-        self._attempt: _SharedAttempt | None = None
 
     def register(self, server: Methods) -> None:
         """Register the method."""
@@ -47,14 +45,6 @@ class KeepAliveService:
         self.streams.add(call)
         call.listen(_KeepAliveStream(self, call))
 
-    def next_attempt(self) -> "_SharedAttempt":
-        """Return an attempt that has not begun. A confirmation counts only for requests that precede it."""
-        attempt = self._attempt
-        if attempt is None or attempt.has_begun or len(attempt.lease_ids) >= KEEPALIVES_PER_WRITE:
-            attempt = _SharedAttempt(self.leases)
-            self._attempt = attempt
-        return attempt
-
 
 @final
 class _KeepAliveStream(StreamListener):
@@ -63,7 +53,7 @@ class _KeepAliveStream(StreamListener):
     ``ttls`` has their results, with None for each lease that is not renewed yet.
     """
 
-    __slots__ = ("_header", "_id_fields", "_refusal", "_service", "attempt", "call", "lease_ids", "ttls")
+    __slots__ = ("_header", "_id_fields", "_refusal", "_service", "_waiter", "call", "lease_ids", "ttls")
 
     def __init__(self, service: KeepAliveService, call: StreamCall) -> None:
         self._service: Final = service
@@ -72,13 +62,14 @@ class _KeepAliveStream(StreamListener):
         self._id_fields: list[bytes] = []
         """The same IDs, encoded for the responses."""
         self.ttls: list[int | None] = []
-        self.attempt: _SharedAttempt | None = None
+        self._waiter: Callable[[list[int | None] | None], None] | None = None
+        """The callback, while the stream waits for a batch."""
         self._header = b""
         self._refusal: EtcdError | None = None
         """Why the request after these is refused, which ends the stream."""
 
     def readable(self) -> None:
-        """Renew the leases of the next requests, or respond with the results of a shared attempt."""
+        """Renew the leases of the next requests, or respond with the results of a batch."""
         call = self.call
         if call.unread and not self.lease_ids and self._refusal is None:
             self._take_requests()
@@ -96,13 +87,12 @@ class _KeepAliveStream(StreamListener):
     def ended(self) -> None:
         """Forget the stream."""
         self._service.streams.remove(self.call)
-        if self.attempt is not None:
-            self.attempt.leave(self)
+        self._leave_batch()
 
     def _take_requests(self) -> None:
         """Take some hundred requests at most, up to the first one that is unreadable or not permitted."""
         call, service = self.call, self._service
-        most = 1 if call.unread == 1 else service.leases.batches.batch_size(call.connection)
+        most = 1 if call.unread == 1 else service.leases.renewals.budget.batch_size(call.connection)
         try:
             for body in call.take_some(most):
                 self._add_request(body)
@@ -130,12 +120,31 @@ class _KeepAliveStream(StreamListener):
     def _renew(self) -> bool:
         """Make the first attempt. Returns False if the stream has to wait for its results."""
         self.call.waiting_since = self.call.connection.engine.now
-        ttls = self._service.leases.renew_if_alone(self.lease_ids)
-        if ttls is None:
-            self._service.next_attempt().join(self)
-            return False
-        self.ttls = ttls
-        return True
+        renewals = self._service.leases.renewals
+        ttls = renewals.answer_now(self.lease_ids)
+        if ttls is not None:
+            self.ttls = ttls
+            return True
+        self.call.pause()
+        self._waiter = self._answered
+        renewals.add(self.lease_ids, self._waiter)
+        if len(self.lease_ids) > 1:
+            renewals.budget.add(len(self.lease_ids) - 1, self.call.connection)
+        return False
+
+    def _answered(self, ttls: list[int | None] | None) -> None:
+        if self._waiter is not None:
+            self._leave_batch()
+            self.ttls = [None for _ in self.lease_ids] if ttls is None else ttls
+            self.call.resume()
+
+    def _leave_batch(self) -> None:
+        if self._waiter is not None:
+            renewals = self._service.leases.renewals
+            renewals.remove(self._waiter)
+            self._waiter = None
+            if len(self.lease_ids) > 1:
+                renewals.budget.add(1 - len(self.lease_ids), self.call.connection)
 
     def _respond(self) -> None:
         """Respond up to the first lease that is not renewed yet, unless the client does not read."""
@@ -162,57 +171,6 @@ class _KeepAliveStream(StreamListener):
             self._check_permission()  # a new lease has its keys now
             del self.ttls[len(self.lease_ids) :]
         left = [at for at, ttl in enumerate(self.ttls) if ttl is None]
-        renewed = await leases.renew_all([self.lease_ids[at] for at in left], self.call.connection)
+        renewed = await leases.renewals.ask([self.lease_ids[at] for at in left], self.call.connection)
         for number, at in enumerate(left):
             self.ttls[at] = renewed[number]
-
-
-@final
-class _SharedAttempt:
-    """One attempt to renew the leases of several streams, which begins in the next turn of the loop."""
-
-    def __init__(self, leases: Leases) -> None:
-        self._leases: Final = leases
-        self.lease_ids: Final[list[int]] = []
-        self.has_begun = False
-        self._streams: Final[dict[_KeepAliveStream, int]] = {}
-        """Where the leases of each stream begin in ``lease_ids``."""
-        self._spent: Final[list[tuple[int, object]]] = []
-        """What connections have taken from the budget. It stays counted if their streams end earlier."""
-        self._task: asyncio.Task[None] | None = asyncio.get_running_loop().create_task(self._run())
-
-    def join(self, stream: _KeepAliveStream) -> None:
-        """Add the leases of a stream, and pause it until the results are known."""
-        stream.attempt = self
-        stream.call.pause()
-        self._streams[stream] = len(self.lease_ids)
-        self.lease_ids.extend(stream.lease_ids)
-        if counted := len(stream.lease_ids) - 1:
-            self._leases.batches.add(counted, stream.call.connection)
-            self._spent.append((counted, stream.call.connection))
-
-    def leave(self, stream: _KeepAliveStream) -> None:
-        """Remove a stream that has ended. An attempt without streams must not delay others."""
-        del self._streams[stream]
-        if self.has_begun and not self._streams and self._task is not None:
-            self._task.cancel()
-
-    async def _run(self) -> None:
-        self.has_begun = True
-        ttls: list[int | None] = [None] * len(self.lease_ids)
-        try:
-            if self._streams:
-                ttls = await self._leases.try_to_renew(self.lease_ids)
-        finally:
-            self._finish(ttls)
-
-    def _finish(self, ttls: list[int | None]) -> None:
-        self._task = None
-        for counted, client in self._spent:
-            self._leases.batches.add(-counted, client)
-        for stream, start in self._streams.items():
-            stream.attempt = None
-            stream.ttls = ttls[start : start + len(stream.lease_ids)]
-            stream.call.resume()
-        self._spent.clear()
-        self._streams.clear()

@@ -14,10 +14,11 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.service import Methods, Responder, Writes, parse
 from kvorum.api.v3.stepped_response import SteppedResponse
+from kvorum.base import limits
 from kvorum.base.keyset import numbers_of
 from kvorum.base.pieces import Piece, PieceWriter
 from kvorum.base.steps import Steps
-from kvorum.cluster.remote_lease_renewal import LEASE_NOT_FOUND_TTL, Batches
+from kvorum.cluster.remote_lease_renewal import LEASE_NOT_FOUND_TTL, Results
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import (
@@ -29,6 +30,7 @@ from kvorum.proto.rpc_pb2 import (
     LeaseTimeToLiveResponse,
 )
 from kvorum.runtime.scheduler import scheduler_of
+from kvorum.runtime.timers import pause
 from kvorum.server.leases.keeper import Leases
 from kvorum.server.reads.reader import Reader
 from kvorum.state import request_numbers
@@ -79,79 +81,14 @@ class LeaseService:
         request = parse(LeaseTimeToLiveRequest, body)
         if self.gate.users.enabled and request.keys:
             self.gate.check_lease_keys(call, [request.ID])
-        lessor = self.leases.lessor
-        if lessor.primary and request.keys and self.leases.has_long_response(request.ID):
-            self.reader.linearizable.wait(partial(self._answer_in_steps, call, request.ID))
-        elif lessor.primary and self.leases.is_alone() and not self._is_changing(request):
-            self._reply_ttl(call, self.leases.describe(request.ID, request.keys))
-        elif lessor.primary and not request.keys:
-            answer = partial(self._answer_as_leader, call, request, self.reader.timers.time())
-            self.reader.linearizable.wait(lambda error: call.run_deferred(partial(answer, error)), len(body))
-        elif not lessor.primary and (remote := self.leases.leader_leases) and remote.takes_query_batches:
-            _ForwardedQuery(self, remote.queries, call, request).start()
+        results = self.leases.queries.answer_now([request.ID])
+        if results and results[0] is not None:
+            self.answer_for_leader(call, request, self.gate.users.revision, results[0])
         else:
-            self.ask_leader(call, request)
-
-    def _answer_as_leader(
-        self, call: UnaryCall, request: LeaseTimeToLiveRequest, asked_at: float, error: EtcdError | None
-    ) -> None:
-        """Answer after the first attempt to confirm the leadership. Only further attempts need a task."""
-        if error is None and self.leases.is_confirmed_primary(asked_at):
-            self._reply_ttl(call, self.leases.describe(request.ID, keys=False))
-        elif isinstance(error, errors.ERR_TIMEOUT):
-            call.fail(error.code, error.message)
-        else:
-            self.ask_leader(call, request)
-
-    def ask_leader(
-        self, call: UnaryCall, request: LeaseTimeToLiveRequest, asked_at: float | None = None
-    ) -> None:
-        """Answer TimeToLive in a task, which waits for a leader and retries."""
-        users_revision = self.gate.users.revision
-
-        def answer(told: asyncio.Task[bytes]) -> None:
-            described = LeaseTimeToLiveResponse.FromString(told.result())
-            self.answer_for_leader(call, request, users_revision, described)
-
-        self.blocking_calls.start(call, self._ttl_from_leader(call, request, asked_at), result_of=answer)
-
-    def _is_changing(self, request: LeaseTimeToLiveRequest) -> bool:
-        """Return whether a long write may have changed the answer only in part."""
-        return self.reader.is_finishing_write and (request.keys or self.leases.may_change(request.ID))
+            _Query(self, call, request).start()
 
     def _reply_ttl(self, call: UnaryCall, response: LeaseTimeToLiveResponse) -> None:
         self.responder.reply(call, self.reader.revision, response.SerializeToString())
-
-    def _answer_in_steps(self, call: UnaryCall, lease_id: int, error: EtcdError | None) -> None:
-        """Answer for a lease with very many keys, after a majority has confirmed the leader."""
-        if error is None and not self.leases.lessor.primary:
-            error = errors.ERR_LEADER_CHANGED()
-        if error is not None:
-            call.fail(error.code, error.message)
-        else:
-            begin = partial(self._ttl_steps, call, lease_id)
-            SteppedResponse(call, begin, self.responder.reply_in_pieces, self.reader.long_reads).start()
-
-    def _ttl_steps(self, call: UnaryCall, lease_id: int) -> Steps[tuple[int, list[Piece]]]:
-        """Return the remaining TTL of a lease, and its keys in order.
-
-        Raises:
-            EtcdError: the leader or the permissions changed while the call waited for its turn.
-        """
-        yield from self.reader.wait_for_lease_keys()
-        if not self.leases.lessor.primary:
-            raise errors.ERR_LEADER_CHANGED
-        if self.gate.users.enabled:
-            self.gate.check_lease_keys(call, [lease_id])
-        revision = self.reader.revision
-        return revision, (yield from self.leases.describe_in_steps(lease_id, self.reader.spool.for_read()))
-
-    async def _ttl_from_leader(
-        self, call: UnaryCall, request: LeaseTimeToLiveRequest, asked_at: float | None
-    ) -> bytes:
-        """Return the leader's answer, without header and keys. Raises EtcdError."""
-        response = await self.leases.time_to_live(request.ID, request.keys, call.connection, asked_at)
-        return response.SerializeToString()
 
     def answer_for_leader(
         self,
@@ -229,52 +166,54 @@ class LeaseService:
 
 
 @final
-class _ForwardedQuery:
-    """A follower's first attempt at ``Leases.time_to_live``, without the cost of a task."""
+class _Query:
+    """A TimeToLive call that waits for the leader's answer, and then for this member to have the keys."""
 
-    def __init__(
-        self,
-        service: LeaseService,
-        batches: Batches[LeaseTimeToLiveResponse],
-        call: UnaryCall,
-        request: LeaseTimeToLiveRequest,
-    ) -> None:
+    def __init__(self, service: LeaseService, call: UnaryCall, request: LeaseTimeToLiveRequest) -> None:
         self._service: Final = service
-        self._batches: Final = batches
         self._call: Final = call
         self._request: Final = request
         self._users_revision: Final = service.gate.users.revision
         self._asked_at: Final = service.reader.timers.time()
-        self._told: LeaseTimeToLiveResponse | None = None
+        self._retries: asyncio.Task[None] | None = None
         self._is_waiting = True
 
     def start(self) -> None:
         """Ask the leader. Raises as ``BlockingCalls.add``."""
         self._service.blocking_calls.add(self._call, self._fail)
         self._call.on_cancel = self._leave
-        self._batches.add((self._request.ID,), self._answered)
+        self._service.leases.queries.add([self._request.ID], self._answered)
 
-    def _answered(self, results: list[LeaseTimeToLiveResponse | None] | None) -> None:
-        self._told = results[0] if results else None
-        if self._is_waiting and self._told is not None and self._request.keys:
-            self._service.reader.linearizable.wait(self._caught_up)
+    def _answered(self, results: Results[LeaseTimeToLiveResponse]) -> None:
+        told = results[0] if results else None
+        # A leader has applied the committed entries when it was confirmed.
+        if self._is_waiting and told and self._request.keys and not self._service.leases.lessor.primary:
+            self._service.reader.linearizable.wait(partial(self._caught_up, told))
         else:
-            self._caught_up(None)
+            self._caught_up(told, None)
 
-    def _caught_up(self, error: EtcdError | None) -> None:
-        if error is not None:
-            self._told = None
-        scheduler_of(self._service.reader.timers).requests.submit(self._call.connection, self._finish)
+    def _caught_up(self, told: LeaseTimeToLiveResponse | None, error: EtcdError | None) -> None:
+        finish = partial(self._finish, told, error)
+        scheduler_of(self._service.reader.timers).requests.submit(self._call.connection, finish)
 
-    def _finish(self) -> None:
-        self._leave()
-        self._call.run_deferred(self._answer)
+    def _finish(self, told: LeaseTimeToLiveResponse | None, error: EtcdError | None) -> None:
+        if told is not None and error is None:
+            self._leave()
+            answer = self._service.answer_for_leader
+            self._call.run_deferred(partial(answer, self._call, self._request, self._users_revision, told))
+        elif self._is_waiting:
+            self._retries = asyncio.get_running_loop().create_task(self._retry(pauses=error is not None))
 
-    def _answer(self) -> None:
-        if self._told is None:
-            self._service.ask_leader(self._call, self._request, self._asked_at)
+    async def _retry(self, *, pauses: bool) -> None:
+        if pauses:
+            await pause(self._service.reader.timers, limits.LEASE_PRIMARY_RETRY_SECONDS)
+        queries = self._service.leases.queries
+        try:
+            (told,) = await queries.ask([self._request.ID], self._call.connection, self._asked_at)
+        except EtcdError as error:
+            self._fail(error)
         else:
-            self._service.answer_for_leader(self._call, self._request, self._users_revision, self._told)
+            self._answered([told])
 
     def _fail(self, error: EtcdError) -> None:
         self._leave()
@@ -284,5 +223,8 @@ class _ForwardedQuery:
         if self._is_waiting:
             self._is_waiting = False
             self._call.on_cancel = None  # a cycle
-            self._batches.remove(self._answered)
+            self._service.leases.queries.remove(self._answered)
             self._service.blocking_calls.remove(self._call)
+            if self._retries is not None:
+                self._retries.cancel()
+                self._retries = None

@@ -1,33 +1,28 @@
 """Lease operations outside the log: renewing leases, and proposing their expiry and checkpoints.
 
-Only the leader does this work, because its lessor is the primary. A follower forwards renewals to the leader
-(``cluster/remote_lease_renewal.py``) until its timeout. A renewal does not enter the log. But if the lease
-has a checkpoint, that checkpoint is reset through the log first, so that no later leader counts from it.
-
-A process that was suspended may believe that it is the leader while another member already leads. Any renewal
-that it acknowledged would be lost. So before renewing, the leader has a majority confirm its leadership;
-renewals that arrive together share one round of heartbeats. (etcd asks only if its clock has not ticked.) If
-another member is elected right afterwards, the renewal still holds, because a new leader extends every TTL by
-an election timeout. Source: etcd ``server/etcdserver/v3_server.go`` (LeaseRenew, LeaseTimeToLive),
-``server.go`` (expired leases, ensureLeadership).
+Only the leader does this work, because its lessor is the primary; ``requests.py`` brings the requests to it.
+A renewal does not enter the log. But if the lease has a checkpoint, that checkpoint is reset through the log
+first, so that no later leader counts from it. Source: etcd ``server/etcdserver/v3_server.go`` (LeaseRenew,
+LeaseTimeToLive), ``server.go`` (expired leases, ensureLeadership).
 """
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import partial
-from typing import Any, Final, TypeVar, final
+from typing import Final, final
 
-from kvorum import errors
-from kvorum.base import limits
 from kvorum.base.pieces import Keep, Piece, PieceWriter, keep_in_memory
 from kvorum.base.steps import Steps
+from kvorum.cluster.forward import LeaderClient
 from kvorum.cluster.remote_lease_renewal import (
     LEASE_NOT_FOUND_TTL,
-    RENEW_SINGLY,
-    LeaderLeases,
-    NoBatchesError,
+    NO_SENDER,
+    QUERIES,
+    RENEWALS,
+    RemoteLessor,
+    Sender,
 )
 from kvorum.errors import EtcdError
 from kvorum.proto.rpc_pb2 import (
@@ -40,15 +35,13 @@ from kvorum.proto.wire import delimited
 from kvorum.runtime import failpoint
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.tasks import checkpoint, lanes
-from kvorum.runtime.timers import Timers, pause
-from kvorum.server.fair_lock import FairLock
-from kvorum.server.leases.renewal_budget import RenewalBudget
+from kvorum.runtime.timers import Timers
+from kvorum.server.leases.requests import LeaseRequests
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Done, Propose, ProposeAsLeader
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.state.lease.lessor import Lessor
-from kvorum.state.lease.types import NotPrimaryError as NotPrimaryError
 from kvorum.state.lease.types import choose_id
 from kvorum.storage.mvcc.scan import STEP_BYTES, STEP_KEYS, StoreReplacedError
 
@@ -59,13 +52,6 @@ LEASE_PAUSE_BUDGET_SECONDS: Final = 30.0
 """The most that long entries in a row add to all leases. Revoking a lease of a million keys takes half."""
 LEASE_PAUSE_SHARE: Final = 0.1
 """The share of the time by which that budget grows again."""
-LEASE_LEADER_RETRY_SECONDS: Final = 0.25
-"""The pause before a retry while there is no leader (etcd ``waitLeader``: once in an election timeout)."""
-LEASE_REQUESTS_TO_LEADER: Final = 4
-"""Single renewals that a follower forwards at the same time, each on a connection of its own, and as many
-TimeToLive requests. Clients take turns (etcd: no bound)."""
-
-T = TypeVar("T")
 
 _KEYS_TAG: Final = b"\x2a"
 """LeaseTimeToLiveResponse: keys = 5."""
@@ -160,16 +146,24 @@ class Leases:
         self.is_alone: Final = is_alone
         self._timers: Final = timers
         self._next_id: Final = next_id
-        self._timeout_seconds: Final = timeout_seconds
-        self.leader_leases: LeaderLeases | None = None
-        """Access to the leases of another leader; None for a member without peers."""
+        shared = position, timers, timeout_seconds, self._can_answer
+        self.renewals: Final = LeaseRequests[int](
+            *shared,
+            confirm=self._confirm_renewal,
+            answer=lambda lease_ids: lessor.renew_many(lease_ids, lease_clock.time(), may_change_lease),
+            answer_one=self._renew_one,
+        )
+        """Their result is the TTL, or 0 if the lease does not exist."""
+        self.queries: Final = LeaseRequests[LeaseTimeToLiveResponse](
+            *shared,
+            confirm=self.confirm_leadership,
+            answer=lambda lease_ids: [self.describe(lease_id) for lease_id in lease_ids],
+            answer_one=self._describe_one,
+        )
         self.expired_total = 0
         """Leases that expired and were revoked while this member was the leader."""
         self.observe_expiry: Callable[[int, Done], Done] = lambda _lease_id, done: done
         """May wrap the callback of an expiry that is proposed."""
-        self._single_renewals: Final = FairLock(LEASE_REQUESTS_TO_LEADER)
-        self._queries: Final = FairLock(LEASE_REQUESTS_TO_LEADER)
-        """Both limit the requests about one lease that wait for another leader. Clients take turns."""
         self._revoking: Final[set[int]] = set()
         """Leases whose revocation may be in the log, and is not applied yet."""
         self._failed: Final[deque[tuple[int, int, int]]] = deque()
@@ -178,11 +172,21 @@ class Leases:
         """Expired leases whose revocation waits until an index is applied."""
         self._waiting_for_log: Final[dict[object, Sequence[int]]] = {}
         """The leases of the renewals that wait for entries."""
-        self.batches: Final = RenewalBudget()
-        """Renewals that wait together for a majority or for another leader."""
-        self._singles: Final = RenewalBudget()
-        """Renewals with a task of their own. They are counted apart, because those of expired leases can wait
-        for many seconds, and must not make the batches of other streams smaller."""
+
+    def connect(self, to_leader: LeaderClient) -> None:
+        """Forward requests from now on while another member leads."""
+        self.renewals.remote = RemoteLessor(to_leader, RENEWALS, self._as_sender)
+        self.queries.remote = RemoteLessor(to_leader, QUERIES, self._as_sender)
+
+    def disconnect(self) -> None:
+        """Stop forwarding, because the member stops."""
+        self.renewals.remote = self.queries.remote = None
+        self.interrupt()
+
+    def interrupt(self) -> None:
+        """Stop waiting for the former leader, which may never respond. The calls then ask the next one."""
+        self.renewals.interrupt()
+        self.queries.interrupt()
 
     def choose_id(self) -> int:
         """Return an ID for a lease whose client did not choose one."""
@@ -264,52 +268,19 @@ class Leases:
 
     # --- renewing -----------------------------------------------------------------------------------------
 
-    def renew_if_alone(self, lease_ids: list[int]) -> list[int | None] | None:
-        """Renew leases as ``renew_together`` if that needs no confirmation. Otherwise return None."""
-        if self.lessor.primary and self._position.is_leader and self.is_alone() and not failpoint.enabled:
-            return self.lessor.renew_many(lease_ids, self.clock.time(), self.may_change)
-        return None
+    def _as_sender(self) -> Sender:
+        return self._position.member_id, self._position.log_end[0]
 
-    async def try_to_renew(self, lease_ids: list[int]) -> list[int | None]:
-        """Make one attempt as ``renew_if_leader``, at whichever member leads. ``renew_all`` retries."""
-        remote = self.leader_leases
-        if self.lessor.primary or remote is None or not remote.has_leader:
-            return await self.renew_if_leader(lease_ids)
-        return [None if ttl == RENEW_SINGLY else ttl for ttl in await remote.renew_many(lease_ids)]
+    def _can_answer(self, lease_ids: list[int], sender: Sender) -> bool:
+        """Return whether this leader is up to date, and a majority alone or with the sender of a batch."""
+        return (
+            self._is_primary()
+            and (self.is_alone() if sender == NO_SENDER else self._position.leads_with(*sender))
+            and not any(map(self.may_change, lease_ids))
+        )
 
-    async def renew_if_leader(self, lease_ids: list[int]) -> list[int | None]:
-        """Renew leases as ``renew_together``, but return None for each if this member is not the leader."""
-        try:
-            return await self.renew_together(lease_ids)
-        except NotPrimaryError:
-            return [None] * len(lease_ids)
-
-    async def renew_together(self, lease_ids: list[int]) -> list[int | None]:
-        """Restart the leases' TTLs after one confirmation by a majority.
-
-        Returns:
-            The TTL of each lease; 0 if it does not exist; None if the renewal must wait (use ``renew``).
-
-        Raises:
-            NotPrimaryError: this member is not the leader, or no majority confirmed it.
-        """
-        await self._require_confirmed_leader(applies=False)
-        await self._reach_failpoint()
-        return self.lessor.renew_many(lease_ids, self.clock.time(), self.may_change)
-
-    async def _reach_failpoint(self) -> None:
-        """Let fault tests delay a renewal. As in etcd, other requests continue, and may revoke the lease."""
-        if failpoint.enabled:
-            loop = asyncio.get_running_loop()
-            await loop.run_in_executor(None, failpoint.hit, "beforeCheckpointInLeaseRenew")
-
-    async def _require_confirmed_leader(self, *, applies: bool = True) -> None:
-        """Check that this member is the confirmed leader and its lessor primary. Raises NotPrimaryError."""
-        # The member may lose an election and win the next one during the wait.
-        if not (
-            self.lessor.primary and await self.confirm_leadership(applies=applies) and self.lessor.primary
-        ):
-            raise NotPrimaryError
+    def _is_primary(self) -> bool:
+        return self.lessor.primary and self._position.is_leader
 
     async def confirm_leadership(self, *, applies: bool = True) -> bool:
         """Return whether this member is the leader, as confirmed by a majority after this call.
@@ -321,121 +292,42 @@ class Leases:
         is asked once more. The only member of a cluster needs no confirmation, so a slow disk does not delay
         its answer.
         """
+        if not self.lessor.primary:
+            return False
         if self.is_alone():
-            return (not applies or await self._catch_up()) and self._position.is_leader
+            return (not applies or await self._catch_up()) and self._is_primary()
         for is_health_check in (False, True) if applies else (True,):
             started = self._timers.time()
             if not await self._catch_up(is_health_check=is_health_check):
                 break
-            if self._is_recent(started):
-                return self._position.is_leader
-        await self._checkpoint()  # not after a success, because the wait would make it too old
+            if self._timers.time() - started <= self._election_seconds:
+                return self._is_primary()
+        await checkpoint(lanes().requests, self)  # not after a success, which the wait would make too old
         return False
 
-    def _is_recent(self, asked_at: float) -> bool:
-        return self._timers.time() - asked_at <= self._election_seconds
+    async def _confirm_renewal(self) -> bool:
+        is_confirmed = await self.confirm_leadership(applies=False)
+        if is_confirmed and failpoint.enabled:  # as in etcd, other requests may revoke the lease meanwhile
+            loop = asyncio.get_running_loop()
+            await loop.run_in_executor(None, failpoint.hit, "beforeCheckpointInLeaseRenew")
+        return is_confirmed
 
-    def is_confirmed_primary(self, asked_at: float) -> bool:
-        """Return whether a linearizable read, which has just succeeded, confirms this member's lessor."""
-        return self._is_recent(asked_at) and self._position.is_leader and self.lessor.primary
-
-    async def renew(self, lease_id: int, client: object = None, *, is_single: bool = False) -> int:
-        """Renew one lease, waiting as long as necessary for a leader, a log entry, or the lease's revocation.
-
-        An expired lease that is not revoked yet can no longer be renewed, so the answer waits until it is
-        revoked. ``client`` is the connection that asks. ``is_single``: the leader does not renew this lease
-        in a batch.
-
-        Raises:
-            EtcdError: ERR_NO_LEADER, ERR_TIMEOUT, or the errors of a refused proposal.
-        """
-        deadline = self._timers.time() + self._timeout_seconds
-        while True:
-            try:
-                return await self.renew_as_leader(lease_id)
-            except NotPrimaryError:
-                pass
-            remote = self.leader_leases
-            if remote is not None and remote.has_leader:
-                (ttl,) = [RENEW_SINGLY] if is_single else await remote.renew_many([lease_id])
-                await self._checkpoint()
-                if ttl == RENEW_SINGLY:
-                    renew = partial(remote.renew, lease_id)
-                    ttl = await self._ask_leader(self._single_renewals, client, deadline, renew)
-                if ttl is not None:
-                    return ttl
-            await self._wait_to_retry(deadline)
-
-    async def _ask_leader(
-        self,
-        places: FairLock,
-        client: object,
-        deadline: float,
-        ask: Callable[[], Coroutine[Any, Any, T | None]],
-    ) -> T | None:
-        """Ask another leader when it is the client's turn. Returns None if there is no answer in time."""
-        async with places.held_for(client):
-            return await ask() if self._timers.time() < deadline else None
-
-    async def renew_all(self, lease_ids: Sequence[int], client: object = None) -> list[int]:
-        """Renew several leases as ``renew`` does, together where possible."""
-        if len(lease_ids) == 1:
-            return [await self.renew(lease_ids[0], client)]
-        with self.batches.spend(client, len(lease_ids)):
-            ttls = await self._forward_together(set(lease_ids))
-        single = [lease_id for lease_id in {*lease_ids} if ttls.get(lease_id, RENEW_SINGLY) == RENEW_SINGLY]
-        while single:
-            count = self._singles.batch_size(client)
-            part, single = single[:count], single[count:]
-            with self._singles.spend(client, len(part)):
-                renewed = await asyncio.gather(
-                    *(self.renew(lease_id, client, is_single=lease_id in ttls) for lease_id in part)
-                )
-            ttls.update(zip(part, renewed, strict=True))
-        return [ttls[lease_id] for lease_id in lease_ids]
-
-    async def _forward_together(self, left: set[int]) -> dict[int, int]:
-        """Return another leader's answer for each lease. Some are missing if this member becomes the leader.
-
-        Raises:
-            EtcdError: ERR_NO_LEADER, ERR_TIMEOUT.
-        """
-        ttls: dict[int, int] = {}
-        deadline = self._timers.time() + self._timeout_seconds
-        remote = self.leader_leases
-        while left and remote is not None and not self.lessor.primary:
-            batch = list(left) if remote.has_leader else []
-            renewals = zip(batch, await remote.renew_many(batch), strict=True)
-            await self._checkpoint()
-            ttls |= {lease_id: ttl for lease_id, ttl in renewals if ttl is not None}
-            left.difference_update(ttls)
-            if left:
-                await self._wait_to_retry(deadline)
-        return ttls
-
-    async def renew_as_leader(self, lease_id: int) -> int:
-        """Renew one lease as ``renew`` does, but only if this member is the leader.
-
-        Raises:
-            NotPrimaryError: this member is not, or no longer, the leader.
-            EtcdError: the errors of a refused proposal.
-        """
-        while True:
-            await self._require_confirmed_leader(applies=False)
-            await self._reach_failpoint()
+    async def _renew_one(self, lease_id: int) -> int | None:
+        """Renew a lease after the entries that it needs. An expired one waits until it is revoked."""
+        while await self._confirm_renewal():
             if self.may_change(lease_id):
                 with self._kept_alive([lease_id]):
-                    await self._require_confirmed_leader()
+                    if not await self.confirm_leadership():
+                        break
             ttl = self.lessor.renew(lease_id, self.clock.time())
-            if ttl is not None:
+            if ttl is not None or not self.lessor.primary:
                 return ttl
-            if not self.lessor.primary:
-                raise NotPrimaryError
             if self.lessor.needs_reset(lease_id):
                 with self._kept_alive([lease_id]):
                     await self._reset_checkpoint(lease_id)
             else:
                 await self._wait_until_revoked(lease_id)
+        return None
 
     async def wait_for_changes(self, lease_ids: Sequence[int]) -> bool:
         """As leader, wait for entries that grant or revoke these leases. Returns whether there were any."""
@@ -474,8 +366,11 @@ class Leases:
 
     # --- time to live -------------------------------------------------------------------------------------
 
-    def describe(self, lease_id: int, keys: bool) -> LeaseTimeToLiveResponse:
-        """Return a lease's remaining TTL, and its keys if requested; the response has no header.
+    async def _describe_one(self, lease_id: int) -> LeaseTimeToLiveResponse | None:
+        return self.describe(lease_id) if await self.confirm_leadership() else None
+
+    def describe(self, lease_id: int) -> LeaseTimeToLiveResponse:
+        """Return a lease's remaining TTL, without the header and the keys, which every member has.
 
         The TTL is LEASE_NOT_FOUND_TTL if the lease does not exist. Only the primary lessor can answer.
         """
@@ -486,29 +381,15 @@ class Leases:
         if lease_id not in lessor:
             return LeaseTimeToLiveResponse(ID=lease_id, TTL=LEASE_NOT_FOUND_TTL)
         left = lessor.time_to_live(lease_id, self.clock.time() + _CLOCK_STEP_SECONDS)
-        attached = lessor.keys(lease_id) if keys else ()
-        return LeaseTimeToLiveResponse(
-            ID=lease_id, TTL=left.remaining, grantedTTL=left.granted, keys=attached
-        )
+        return LeaseTimeToLiveResponse(ID=lease_id, TTL=left.remaining, grantedTTL=left.granted)
 
     def has_long_response(self, lease_id: int) -> bool:
         """Return whether the keys of a lease should be described in steps."""
         attached = self.lessor.attached(lease_id)
         return len(attached) > STEP_KEYS or sum(map(len, attached)) > STEP_BYTES
 
-    def describe_in_steps(self, lease_id: int, keep: Keep = keep_in_memory) -> Steps[list[Piece]]:
-        """Return the response of ``describe`` with the keys, serialized, as a list of pieces.
-
-        Raises:
-            NotPrimaryError: this member's lessor is not the primary.
-        """
-        if not self.lessor.primary:
-            raise NotPrimaryError
-        described = self.describe(lease_id, keys=False).SerializeToString()
-        return [described, *(yield from self.keys_in_steps(lease_id, keep))]
-
     def keys_in_steps(self, lease_id: int, keep: Keep = keep_in_memory) -> Steps[list[Piece]]:
-        """Return the keys of a lease as a part of that response, serialized, in pieces.
+        """Return the keys of a lease as a part of ``describe``'s response, serialized, in pieces.
 
         Raises:
             StoreReplacedError: a snapshot has replaced the leases; begin again.
@@ -523,41 +404,6 @@ class Leases:
                     raise StoreReplacedError
         return writer.finish()
 
-    async def time_to_live(
-        self, lease_id: int, keys: bool, client: object = None, asked_at: float | None = None
-    ) -> LeaseTimeToLiveResponse:
-        """Return ``describe``'s response from whichever member leads, once a majority has confirmed it.
-
-        The response has no keys, because all members have them, and there may be very many. If they are
-        wanted, this member's lessor has them up to date afterwards. ``client`` is the connection that asks.
-        ``asked_at`` is when an attempt of the caller began, which counts towards the timeout.
-
-        Raises:
-            EtcdError: ERR_NO_LEADER, ERR_TIMEOUT.
-        """
-        deadline = (self._timers.time() if asked_at is None else asked_at) + self._timeout_seconds
-        if deadline <= self._timers.time():
-            raise errors.ERR_TIMEOUT if self._position.leader else errors.ERR_NO_LEADER
-        while True:
-            try:
-                await self._require_confirmed_leader()
-            except NotPrimaryError:
-                pass
-            else:
-                return self.describe(lease_id, keys=False)
-            remote = self.leader_leases
-            if remote is not None and remote.has_leader:
-                try:
-                    response = await remote.time_to_live_in_batch(lease_id)
-                    await checkpoint(lanes().requests, client)  # the woken calls take turns by client
-                except NoBatchesError:
-                    await checkpoint(lanes().requests, client)
-                    look = partial(remote.time_to_live, lease_id)
-                    response = await self._ask_leader(self._queries, client, deadline, look)
-                if response is not None and (not keys or await self._catch_up()):
-                    return response
-            await self._wait_to_retry(deadline)
-
     async def _catch_up(self, *, is_health_check: bool = False) -> bool:
         """Wait until this member has applied what the leader had committed. Returns whether it has."""
         try:
@@ -565,24 +411,6 @@ class Leases:
         except EtcdError:
             return False
         return True
-
-    async def _checkpoint(self) -> None:
-        """Continue in a later turn of the loop if many calls were woken. One answer can wake thousands."""
-        await checkpoint(lanes().requests, self)
-
-    async def _wait_to_retry(self, deadline: float) -> None:
-        """Wait before the next attempt.
-
-        Raises:
-            EtcdError: ERR_NO_LEADER, ERR_TIMEOUT: the deadline has passed.
-        """
-        leader = self._position.leader
-        left = deadline - self._timers.time()
-        if left <= 0:
-            raise errors.ERR_TIMEOUT if leader else errors.ERR_NO_LEADER
-        seconds = limits.LEASE_PRIMARY_RETRY_SECONDS if leader else LEASE_LEADER_RETRY_SECONDS
-        await pause(self._timers, min(seconds, left))
-        await self._checkpoint()
 
 
 def _checkpoints(due: Sequence[tuple[int, int]]) -> bytes:

@@ -333,22 +333,25 @@ def forward_to_new_leader(_original: Function) -> Function:
     return propose_as_leader
 
 
-def renew_on_follower(original: Function) -> Function:
-    """Answer a renewal on a follower, with the TTL from its own table."""
+def renew_on_follower(_original: Function) -> Function:
+    """Acknowledge renewals on a follower, without sending them."""
 
-    async def renew(leases: Any, lease_id: int) -> Any:
-        if leases.lessor.primary:
-            return await original(leases, lease_id)
-        return leases.lessor._ttl.get(lease_id, 0)
+    async def ask(_remote: Any, lease_ids: list[int]) -> list[int]:
+        return [1] * len(lease_ids)
 
-    return renew
+    return ask
+
+
+def count_any_sender(_original: Function) -> Function:
+    """Take a leader and any member that forwards a request for a majority."""
+    return lambda position, _member, term: term == position.begun_term
 
 
 def skip_leadership_check(_original: Function) -> Function:
     """Answer without asking the other members."""
 
     async def confirm_leadership(leases: Any, **_: bool) -> bool:
-        leads: bool = leases._position.is_leader
+        leads: bool = leases._is_primary()
         return leads
 
     return confirm_leadership

@@ -19,6 +19,7 @@ from kvorum.archive.restore import moments
 from kvorum.archive.retention import Retention
 from kvorum.cluster import reconfigure
 from kvorum.cluster.forward import LeaderClient
+from kvorum.cluster.remote_lease_renewal import RemoteLessor
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.member.migrate import force_new_cluster
 from kvorum.member.start import bootstrap
@@ -33,6 +34,7 @@ from kvorum.server.leases.backlog import LeaseBacklog
 from kvorum.server.leases.keeper import Leases
 from kvorum.server.maintenance.background_jobs import BackgroundJobs, Hashes
 from kvorum.server.observe.wall_clock import WallClock
+from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Proposals
 from kvorum.server.proposer import Proposer
 from kvorum.server.reads import linearizable as reads
@@ -409,9 +411,15 @@ BUGS: Final[dict[str, Bug]] = {
         ((Leases, "confirm_leadership", bug_patches.skip_leadership_check),),
         ("lease",), 30, {**_LEASES, "faults": ("isolate",)},
     ),
+    "minority-renews": Bug(
+        "a leader of five members takes the follower that forwards a renewal for a majority",
+        ((MemberPosition, "leads_with", bug_patches.count_any_sender),),
+        ("lease",), 30,
+        {**_LEASES, "members": 5, "streams": True, "faults": ("split",), "fault_seconds": 3.0},
+    ),
     "followers-renew-leases": Bug(
         "a follower renews a lease without the leader",
-        ((Leases, "renew", bug_patches.renew_on_follower),),
+        ((RemoteLessor, "ask", bug_patches.renew_on_follower),),
         ("lease",), 5, {**_LEASES, "streams": True},
     ),
     "snapshot-not-reported": Bug(

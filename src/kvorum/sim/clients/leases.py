@@ -100,9 +100,9 @@ class Holder:
             if cluster.profile.streams:  # a follower forwards this to the leader, which renews later
                 acknowledged = cluster.loop.now
                 with suppress(EtcdError):
-                    ttl = await node.leases.renew(lease)
+                    (ttl,) = await node.leases.renewals.ask([lease])
             else:
-                (ttl,) = await node.leases.renew_if_leader([lease])
+                (ttl,) = await node.leases.renewals.answer_as_leader([lease]) or [None]
                 acknowledged = cluster.loop.now
             if ttl == 0 and lease in cluster.oracle.model.leases:
                 answered(Outcome(True, error=f"a member reports the existing lease {lease} as missing"))
