@@ -15,7 +15,7 @@ from tests.system.repair.support import flip, wipe
 from tests.system.verdicts.remedy import rejoin, restore
 from tests.system.verdicts.truth import contents, watch
 
-_START = r"\bstart (it|the members|those)"
+START = r"\bstart (it|the members|those)"
 _FIX_CLIENT = r"(find|fix|restart|stop|check whether) (the|that|this) (client|program)"
 
 
@@ -28,13 +28,13 @@ def killed(site, count=1):
     for member in site.form()[:count]:
         member.kill()
     settle()
-    site.if_advised(_START, site.cluster.heal, "instead" if count == 1 else "before")
+    site.if_advised(START, site.cluster.heal, "instead" if count == 1 else "before")
 
 
 def paused(site):
     site.form()[0].pause()
     settle()
-    site.if_advised(f"{_START}|whether it runs", site.cluster.heal, "instead")
+    site.if_advised(f"{START}|whether it runs", site.cluster.heal, "instead")
 
 
 def wiped(site):
@@ -154,7 +154,7 @@ def never_started(site, *, learner):
     if learner:
         site.members.remove(member)
     else:
-        site.if_advised(_START, member.start, "instead")
+        site.if_advised(START, member.start, "instead")
 
 
 def downgrade_left_enabled(site):

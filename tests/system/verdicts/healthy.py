@@ -16,8 +16,8 @@ from tests.system.verdicts.site import Site
 from tests.system.verdicts.truth import contents, watch
 
 
-def secured(site, user):
-    """Use TLS and authentication. The common name of a client's certificate is its user."""
+def use_tls(site):
+    """Require certificates at all ports. Returns the authority, and the certificates of root and app."""
     authority = Authority(site.directory, ends=900 * DAY)
     own, root, app = (
         authority.issue(name, common_name=name, ends=300 * DAY) for name in ("m", "root", "app")
@@ -26,6 +26,12 @@ def secured(site, user):
     flags = [f"--{port}{flag}" for port in ("", "peer-") for flag in (*files, "client-cert-auth")]
     site.credentials, site.ctl_flags = authority.credentials(root), authority.ctl_flags(root)
     site.cluster = Cluster(site.directory, flags, credentials=site.credentials)
+    return authority, root, app
+
+
+def secured(site, user):
+    """Use TLS and authentication. The common name of a client's certificate is its user."""
+    authority, root, app = use_tls(site)
     leader, *_ = site.form()
     commands = ["user add root --no-password"]
     if user == "app":

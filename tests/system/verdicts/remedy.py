@@ -48,7 +48,7 @@ def _act(site, finding, pasted, story):
             step.act()
     for command in commands:
         story.append(f"$ {command}")
-        story.append(output := paste([command], typed=b"y\n", directory=site.home))
+        story.append(output := paste([*site.profile, command], typed=b"y\n", directory=site.home))
         if settings := dict(re.findall(r'^(ETCD_\w+)="(.*)"', output, re.M)):
             _start_added(site, settings)
     for step in steps:

@@ -41,6 +41,8 @@ class Site(ExitStack):
         self.cluster = Cluster(directory, LOOSE)
         self.callback(lambda: self.cluster.kill_all())
         self.credentials, self.ctl_flags = None, ()
+        self.profile = []
+        """The commands that the operator's shell has run before any other."""
         self.endpoints = []
         """The endpoints of doctor and of the clients. By default, they are those of all members."""
         self.unused = []
@@ -135,12 +137,13 @@ class Site(ExitStack):
         self.steps.append(Step(*step))
 
     def ctl(self, member, *words):
-        paste([shlex.join(["kvorumctl", f"--endpoints={member.url}", *self.ctl_flags, *map(str, words)])])
+        command = shlex.join(["kvorumctl", f"--endpoints={member.url}", *self.ctl_flags, *map(str, words)])
+        paste([*self.profile, command])
 
     def doctor(self):
         endpoints = ",".join([*self.given, *self.unused])
         words = ["kvorumctl", f"--endpoints={endpoints}", *self.ctl_flags, "doctor", "-w", "json"]
-        with pasted([f"exec {shlex.join(words)}"]) as shell:
+        with pasted([*self.profile, f"exec {shlex.join(words)}"]) as shell:
             output = shell.communicate(timeout=120)[0]
         reports = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
         assert reports, output

@@ -3,7 +3,7 @@
 from functools import partial
 
 from tests.support.process import etcd34, etcd37, kvorum
-from tests.system.verdicts import accidents, healthy, histories
+from tests.system.verdicts import accidents, from_soak, healthy, histories, partitions
 from tests.system.verdicts.site import Site
 
 HEALTHY = {
@@ -22,6 +22,8 @@ HEALTHY = {
     "load-with-compaction": healthy.under_load,
     "rolling-restart": healthy.after_rolling_restart,
     "rolling-restart-of-etcd": partial(healthy.after_rolling_restart, program=etcd37),
+    "auto-repair-after-wipe": partial(from_soak.repaired, event="wipe"),
+    "auto-repair-after-old-copy": partial(from_soak.repaired, event="old copy"),
 }
 BROKEN = {
     "killed": accidents.killed,
@@ -51,5 +53,11 @@ BROKEN = {
     "learner-never-started": partial(accidents.never_started, learner=True),
     "voter-never-started": partial(accidents.never_started, learner=False),
     "downgrade-left-enabled": accidents.downgrade_left_enabled,
+    "leader-cut-off": partitions.cut_off,
+    "all-cut-off": partial(partitions.cut_off, count=3),
+    "auto-repair-leader-cut-off": partial(partitions.cut_off, form=from_soak.with_passwords),
+    "auto-repair-without-quorum": from_soak.repair_without_quorum,
+    "passwords-wiped": partial(from_soak.not_repaired, event="wipe"),
+    "passwords-truncated-database": partial(from_soak.not_repaired, event="truncate the database"),
 }
 STATES = HEALTHY | BROKEN
