@@ -5,6 +5,7 @@ The constants were derived by hand from the field numbers (etcd ``raft/raftpb/ra
 """
 
 import pytest
+from google.protobuf.message import DecodeError
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -190,21 +191,44 @@ def test_message(message: Message) -> None:
     assert codec.decode_message(data) == message
 
 
-def test_a_usual_message_with_any_damage_is_decoded_as_by_the_protobuf_runtime() -> None:
+def decoded_by_protobuf(data: bytes) -> Message:
+    read = raft_pb2.Message.FromString(data)
+    head = read.type, read.to, getattr(read, "from"), read.term, read.logTerm, read.index
+    entries = [Entry(entry.Term, entry.Index, entry.Type, entry.Data) for entry in read.entries]
+    snapshot = codec.decode_snapshot(read.snapshot.SerializeToString())
+    return Message(*head, entries, read.commit, snapshot, read.reject, read.rejectHint, read.context)
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        "",
+        "20 05 08 08 10 01",  # another order, without zeros and without a snapshot
+        "08 08 68 07 72 02 08 01",  # the fields vote and responses of etcd 3.6
+        "79 01 02 03 04 05 06 07 08 7d 01 02 03 04 08 03",  # unknown fields of fixed size
+        "08 17",  # the last type
+        "08 18",
+    ],
+)
+def test_other_encodings_of_a_message(data: str) -> None:
+    assert codec.decode_message(bytes.fromhex(data)) == decoded_by_protobuf(bytes.fromhex(data))
+
+
+def test_a_message_with_any_damage_is_decoded_as_by_the_protobuf_runtime() -> None:
     def outcome(decode, data):
         try:
             return decode(data)
-        except codec.CodecError:
+        except (codec.CodecError, DecodeError):
             return None
 
     entries = [Entry(7, 301, data=b"put"), Entry(7, 302)]
     message = Message(types.MSG_APP, 2**64 - 2, 2**63 - 5, 7, 7, 300, entries, 299, context=b"read")
     whole = codec.encode_message(message)
-    assert codec._usual_message(whole) == message
+    assert codec.decode_message(whole) == message
     for at in range(len(whole) + 1):
         for new in (b"", *(bytes([byte]) for byte in (0, 1, 2, 0x13, 0x3A, 0x62, 0x7F, 0x80, 0xFF))):
             for data in (whole[:at] + new + rest for rest in (b"", whole[at:], whole[at + 1 :])):
-                assert outcome(codec.decode_message, data) == outcome(codec._any_message, data), data.hex()
+                assert outcome(codec.decode_message, data) == outcome(decoded_by_protobuf, data), data.hex()
 
 
 @pytest.mark.parametrize(

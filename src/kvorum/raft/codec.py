@@ -3,12 +3,14 @@
 etcd's generated code (gogo-proto, etcd ``raft/raftpb/raft.pb.go``) writes every non-nullable field, including
 zeros, in the order of the field numbers. It omits only absent bytes fields. Protobuf's own encoder would need
 every field to be set explicitly, at several times the cost, so this module encodes by itself. It also decodes
-the usual forms of an entry and of a message. Everything else is left to the protobuf runtime.
+messages and ordinary entries, because a cluster needs a tenth more CPU time for a request if the protobuf
+runtime decodes its messages. The rare types are left to that runtime.
 
 Wire format: https://protobuf.dev/programming-guides/encoding/
 """
 
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Any, Final, TypeAlias, TypeVar
 
 from google.protobuf.message import DecodeError as ProtobufDecodeError
@@ -22,7 +24,7 @@ from kvorum.raft.types import (
     EMPTY_SNAPSHOT,
     ENTRY_CONF_CHANGE,
     ENTRY_CONF_CHANGE_V2,
-    MSG_PRE_VOTE_RESP,
+    MSG_HUP,
     ConfChange,
     ConfChangeSingle,
     ConfChangeV2,
@@ -43,15 +45,18 @@ _EMPTY_SNAPSHOT_FIELD: Final = b"\x4a\x0a" + _EMPTY_SNAPSHOT
 """Field 9 of a message without a snapshot; the field is not nullable, so an empty snapshot is written."""
 _MAX_CONF_CHANGE_STEPS: Final = 1000
 """Members write one step, and a million would take seconds (etcd: no bound)."""
-_USUAL_END: Final = _EMPTY_SNAPSHOT_FIELD + b"\x50\x00\x58\x00"
-"""Fields 9 to 11 of a message that has no snapshot and rejects nothing."""
-_USUAL_ENTRIES: Final = 1000
-"""A message with more entries is left to the protobuf runtime, after its fields were counted."""
+_LAST_MESSAGE_TYPE: Final[int] = max(raft_pb2.MessageType.values())
 
-_ENCODED_IDS: Final[dict[int, bytes]] = {}
-_DECODED_IDS: Final[dict[bytes, int]] = {}
-"""Caches for member IDs. Arithmetic with 64 bits is slow in Python, and each message has two IDs."""
-_CACHED_IDS: Final = 256
+# Protobuf's wire types, and the numbers of the length-delimited fields of raftpb.Message.
+_VARINT: Final = 0
+_DELIMITED: Final = 2
+_FIXED_BYTES: Final = {1: 8, 5: 4}
+_ENTRIES: Final = 7
+_SNAPSHOT: Final = 9
+_CONTEXT: Final = 12
+
+_encode_id: Final = lru_cache(256)(varint)
+"""Arithmetic with 64 bits is slow in Python, and each message has two member IDs."""
 
 
 class CodecError(ValueError):
@@ -90,34 +95,16 @@ def entry_at(data: bytes, start: int, end: int) -> Entry:
     # 08 <type> 10 <term> 18 <index> 22 <length> <data>; varints may be longer than necessary.
     if end - start >= 9 and data[start] == 0x08 and data[start + 1] <= 2 and data[start + 2] == 0x10:
         try:
-            term, at = _varint(data, start + 3)
+            term, at = read_varint(data, start + 3)
             if data[at] == 0x18:
-                index, at = _varint(data, at + 1)
+                index, at = read_varint(data, at + 1)
                 if data[at] == 0x22:
-                    size, at = _varint(data, at + 1)
+                    size, at = read_varint(data, at + 1)
                     if at + size == end:
                         return Entry(term, index, data[start + 1], data[at:end])
         except IndexError:
             pass
-    return _entry_of(_parse(raft_pb2.Entry(), data[start:end], "an entry"))
-
-
-def _varint(data: bytes, at: int) -> tuple[int, int]:
-    """Return the varint at ``at`` and the position after it. IndexError if it is truncated or too long."""
-    byte = data[at]
-    value = byte & 0x7F
-    shift = 7
-    while byte > 0x7F:
-        if shift > 56:  # the protobuf runtime decides whether a varint of ten or more bytes is valid
-            raise IndexError
-        at += 1
-        byte = data[at]
-        value |= (byte & 0x7F) << shift
-        shift += 7
-    return value, at + 1
-
-
-def _entry_of(message: raft_pb2.Entry) -> Entry:
+    message = _parse(raft_pb2.Entry(), data[start:end], "an entry")
     return Entry(message.Term, message.Index, int(message.Type), message.Data)
 
 
@@ -221,10 +208,11 @@ def _snapshot_of(message: raft_pb2.Snapshot) -> Snapshot:
     return Snapshot(message.data, _snapshot_metadata_of(message.metadata))
 
 
-def _snapshot_in(message: raft_pb2.Snapshot) -> Snapshot:
+def _snapshot_in(data: bytes) -> Snapshot:
     """Return a message's snapshot; almost always the empty one, which etcd writes into every message."""
-    if message.SerializeToString() == _EMPTY_SNAPSHOT:
+    if not data or data == _EMPTY_SNAPSHOT:
         return EMPTY_SNAPSHOT
+    message = _parse(raft_pb2.Snapshot(), data, "a Raft message")
     if message.metadata.ByteSize() > RAFT_MAX_SIZE_PER_MESSAGE:
         raise CodecError("a snapshot with too many members")
     snapshot = _snapshot_of(message)
@@ -313,15 +301,6 @@ def encode_message(message: Message) -> bytes:
     return b"".join(message_parts(message))
 
 
-def _encode_id(member_id: int) -> bytes:
-    encoded = _ENCODED_IDS.get(member_id)
-    if encoded is None:
-        if len(_ENCODED_IDS) >= _CACHED_IDS:
-            _ENCODED_IDS.clear()
-        encoded = _ENCODED_IDS[member_id] = varint(member_id)
-    return encoded
-
-
 def message_parts(message: Message) -> list[bytes]:
     """Return the parts of ``encode_message``. The data of a snapshot is one of them, and is not copied."""
     parts = [
@@ -371,79 +350,54 @@ def decode_message(data: bytes) -> Message:
     Raises:
         CodecError: the bytes are not a message, or decoding it would take so long that it blocks the member.
     """
-    try:
-        return _usual_message(data)
-    except IndexError:
-        return _any_message(data)
-
-
-def _usual_message(data: bytes) -> Message:
-    """Decode what ``encode_message`` writes, but no snapshot or rejection. IndexError for anything else."""
-    kind, at = _number_field(data, 0, 0x08)
-    to, at = _id_field(data, at, 0x10)
-    sender, at = _id_field(data, at, 0x18)
-    term, at = _number_field(data, at, 0x20)
-    log_term, at = _number_field(data, at, 0x28)
-    index, at = _number_field(data, at, 0x30)
-    entries: list[Entry] = []
-    while data[at] == 0x3A:
-        size, start = _varint(data, at + 1)
-        at = start + size
-        if at > len(data) or len(entries) == _USUAL_ENTRIES:
-            raise IndexError
-        entries.append(entry_at(data, start, at))
-    commit, at = _number_field(data, at, 0x40)
-    end = at + len(_USUAL_END)
-    if kind > MSG_PRE_VOTE_RESP or data[at:end] != _USUAL_END:
-        raise IndexError
-    context = b""
-    if end < len(data):
-        size, at = _number_field(data, end, 0x62)
-        if at + size != len(data):
-            raise IndexError
-        context = data[at:]
-    return Message(kind, to, sender, term, log_term, index, entries, commit, context=context)
-
-
-def _number_field(data: bytes, at: int, tag: int) -> tuple[int, int]:
-    if data[at] != tag:
-        raise IndexError
-    return _varint(data, at + 1)
-
-
-def _id_field(data: bytes, at: int, tag: int) -> tuple[int, int]:
-    if data[at] != tag:
-        raise IndexError
-    last = at + 1
-    while data[last] > 0x7F and last < at + 10:
-        last += 1
-    encoded = data[at + 1 : last + 1]
-    member_id = _DECODED_IDS.get(encoded)
-    if member_id is None:
-        if len(_DECODED_IDS) >= _CACHED_IDS:
-            _DECODED_IDS.clear()
-        member_id = _DECODED_IDS[encoded] = read_varint(encoded, 0)[0]
-    return member_id, last + 1
-
-
-def _any_message(data: bytes) -> Message:
-    if has_more_fields(data, RAFT_MAX_FIELDS_PER_MESSAGE):
+    if len(data) > RAFT_MAX_FIELDS_PER_MESSAGE and has_more_fields(data, RAFT_MAX_FIELDS_PER_MESSAGE):
         raise CodecError("a Raft message with too many fields")
-    message = _parse(raft_pb2.Message(), data, "a Raft message")
+    values = [0] * _CONTEXT  # the integers, by field number
+    entries: list[Entry] = []
+    snapshot = context = b""
+    at = 0
+    while at < len(data):
+        field, wire_type, value, at = _read_field(data, at)
+        if wire_type == _VARINT and field < len(values):
+            values[field] = value
+        elif wire_type == _DELIMITED:
+            if field == _ENTRIES:
+                entries.append(entry_at(data, at - value, at))
+            elif field == _SNAPSHOT:
+                snapshot = data[at - value : at]
+            elif field == _CONTEXT:
+                context = data[at - value : at]
     return Message(
-        int(message.type),
-        to=message.to,
-        from_=getattr(message, "from"),
-        term=message.term,
-        log_term=message.logTerm,
-        index=message.index,
-        entries=[_entry_of(entry) for entry in message.entries],
-        commit=message.commit,
-        snapshot=_snapshot_in(message.snapshot),
-        reject=message.reject,
-        reject_hint=message.rejectHint,
-        context=message.context,
+        values[1] if values[1] <= _LAST_MESSAGE_TYPE else MSG_HUP,  # protobuf's default for an unknown type
+        to=values[2],
+        from_=values[3],
+        term=values[4],
+        log_term=values[5],
+        index=values[6],
+        entries=entries,
+        commit=values[8],
+        snapshot=_snapshot_in(snapshot),
+        reject=values[10] != 0,
+        reject_hint=values[11],
+        context=context,
     )
+
+
+def _read_field(data: bytes, at: int) -> tuple[int, int, int, int]:
+    """Return a field's number, its wire type, its value or length, and its end. Raises CodecError."""
+    try:
+        tag, at = read_varint(data, at)
+        field, wire_type = tag >> 3, tag & 7
+        if wire_type in (_VARINT, _DELIMITED):
+            value, at = read_varint(data, at)
+        else:
+            value = _FIXED_BYTES[wire_type]
+    except (IndexError, KeyError):
+        raise CodecError("not a Raft message: a malformed varint or wire type") from None
+    end = at if wire_type == _VARINT else at + value
+    if end > len(data) or not 0 < field < 1 << 29:
+        raise CodecError("not a Raft message: a field is truncated or has an invalid number")
+    return field, wire_type, value, end
 
 
 _M = TypeVar("_M", bound=ProtobufMessage)
