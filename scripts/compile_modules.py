@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
-from mypyc.build import mypycify
+from mypyc.build import include_dir, mypycify
 from setuptools import Distribution
 from setuptools.command.build_ext import build_ext
 
@@ -124,7 +124,8 @@ def compile_modules(sources: list[str], directory: Path) -> Path:
         target_dir=str(directory / "c"),
         group_name="kvorum",
     )
-    _correct_runtime(directory / "c")
+    correct_runtime(directory / "c")
+    check_rare_functions(Path(include_dir()))
     extensions[0].extra_compile_args += FLAGS
     build = ParallelBuild(Distribution({"name": "kvorum", "ext_modules": extensions}))
     build.build_lib, build.build_temp = str(directory / "lib"), str(directory / "temp")
@@ -162,10 +163,18 @@ def _with_call_sites(source: str, directory: Path) -> Path:
     return copy
 
 
-def _correct_runtime(folder: Path) -> None:
+def correct_runtime(folder: Path) -> None:
     """Correct errors in the copy of mypyc's runtime library."""
     for name, wrong, right in CORRECTIONS:
         text = (folder / name).read_text()
         if wrong not in text:
             raise RuntimeError(f"mypyc's {name} no longer contains {wrong!r}: update CORRECTIONS")
         (folder / name).write_text(text.replace(wrong, right))
+
+
+def check_rare_functions(folder: Path) -> None:
+    """Raise RuntimeError unless mypyc's headers declare each of RARE_FUNCTIONS."""
+    headers = "".join(path.read_text() for path in folder.glob("*.h"))
+    for name in RARE_FUNCTIONS:
+        if not re.search(rf"\b{name}\(", headers):
+            raise RuntimeError(f"mypyc no longer declares {name}: update RARE_FUNCTIONS")
