@@ -11,6 +11,7 @@ That callback is private in Python. Without it, a client would have to satisfy b
 """
 
 import _ssl
+import logging
 import ssl
 from contextlib import suppress
 from functools import lru_cache
@@ -177,8 +178,13 @@ def verify_clients(context: Any, authorities: Authorities, info: TlsInfo) -> Non
     context.verify_mode = ssl.CERT_REQUIRED
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
     context.sslobject_class = _ServerSession
-    with suppress(AttributeError):  # the property in ``ssl`` would make three enums in each of some 25 calls
+    try:  # the property in ``ssl`` would make three enums in each of some 25 calls
         cast("Any", _ssl)._SSLContext._msg_callback.__set__(context, _ServerSession.on_message)
+    except AttributeError:
+        logging.getLogger("kvorum.net").warning(
+            "this Python lacks SSLContext._msg_callback, so some client certificates that etcd accepts "
+            "are refused; use a version of Python that Kvorum supports"
+        )
     if ssl.OPENSSL_VERSION_INFO >= (3, 2):
         context.options |= _NO_COMPRESSED_CERTIFICATES
 
