@@ -1,1 +1,1 @@
-"""Records that a change must keep: the released interface, and the cost of a request."""
+"""Records that a change must keep: the released interface, the private ones, and the cost of a request."""
