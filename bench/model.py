@@ -18,6 +18,7 @@ T = TypeVar("T")
 ROUNDS: Final = 5
 """The fewest rounds of a recorded row. With two equal servers, one of them wins all five in one row of 16."""
 METRICS_FLAG: Final = "--listen-metrics-urls="
+HTTP_FLAG: Final = "--listen-client-http-urls="
 RATE: Final = "rate"
 """A throughput: more is better."""
 COST: Final = "cost"
@@ -184,6 +185,7 @@ class Part:
     ``reads_log`` also keeps the default log level. With ``has_tls``, the keys are ECDSA unless
     ``has_rsa_keys``. With ``isolates_rows``, each row gets new members. In ``kvorum_flags``, which etcd does
     not get, ``{archive}`` stands for an empty folder. ``build`` is the Kvorum whose results are recorded.
+    With ``has_json_port``, each member's command line names its separate port for HTTP.
     """
 
     name: str
@@ -200,6 +202,7 @@ class Part:
     has_rsa_keys: bool = False
     isolates_rows: bool = False
     has_metrics_port: bool = False
+    has_json_port: bool = False
     kvorum_flags: Sequence[str] = ()
     build: str = COMPILED
 

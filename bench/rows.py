@@ -191,6 +191,7 @@ _RECOVERY: Final = "Start and reconnection"
 _METHODS: Final = "Every method"
 PARTS: Final = (
     everyday.ALL_JOBS,
+    everyday.PATRONI,
     *everyday.VARIANTS,
     api_server.PART,
     Part("small", "One member", _SMALL, prepare=_write_key),
@@ -291,6 +292,7 @@ _ROWS_BY_TOPIC: Final = {
     "logins": "login-first auth-switch",
     "user management": "user-add user-password user-grant user-get user-list",
     "role management": "role-add role-grant role-get role-list",
+    "Patroni's requests": "patroni-50",
     "v2 puts": "v2-put-64",
     "the interpreted build": "interpreted-writes-20",
 }

@@ -22,7 +22,7 @@ from tests.support.ports import free_port
 from tests.support.process import Program
 
 from bench.load.h2load import RUN_SECONDS, LoadError
-from bench.model import METRICS_FLAG, Bench, Part, Row, Sample, Sizes
+from bench.model import HTTP_FLAG, METRICS_FLAG, Bench, Part, Row, Sample, Sizes
 from bench.servers import Server, with_slow_syncs
 
 Samples: TypeAlias = dict[str, dict[str, list[Sample]]]
@@ -64,6 +64,10 @@ def _cache_bytecode(package: Path) -> None:
 def _with_own_flags(program: Program, part: Part, server: Server, folder: Path) -> Program:
     """Return a program with the flags that differ between the servers or their members."""
     flags = [f"{METRICS_FLAG}http://127.0.0.1:{free_port()}"] if part.has_metrics_port else []
+    if not (part.has_one_port or part.is_v2):
+        # On a shared port with TLS, etcd serves gRPC through Go's HTTP server, which is much slower.
+        port = free_port() if part.has_json_port else 0
+        flags.append(f"{HTTP_FLAG}{'https' if part.has_tls else 'http'}://127.0.0.1:{port}")
     if server.package is not None and part.kvorum_flags:
         (folder / "archive").mkdir(exist_ok=True)
         flags += [flag.format(archive=folder / "archive") for flag in part.kvorum_flags]
@@ -79,11 +83,8 @@ def started(part: Part, server: Server, sizes: Sizes, folder: Path) -> Iterator[
         credentials = grpc.ssl_channel_credentials(*(file.read_bytes() for file in (authority, key, cert)))
         tls_flags = f"--cacert={authority}", f"--cert={cert}", f"--key={key}"
         files = f"cert-file={own_cert}", f"key-file={own_key}", f"trusted-ca-file={authority}"
-        flags += [f"--{port}{flag}" for port in ("", "peer-") for flag in (*files, "client-cert-auth")]
+        flags[:0] = [f"--{port}{flag}" for port in ("", "peer-") for flag in (*files, "client-cert-auth")]
     program = server.v2_program if part.is_v2 else server.program
-    if not (part.has_one_port or part.is_v2):
-        # On a shared port with TLS, etcd serves gRPC through Go's HTTP server, which is much slower.
-        flags.append(f"--listen-client-http-urls={'https' if part.has_tls else 'http'}://127.0.0.1:0")
     if not part.reads_log:
         # At the default level, a server that is behind also spends its time on a line for each slow request.
         flags.append("--log-level=error")

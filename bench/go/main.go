@@ -53,6 +53,7 @@ var loads = map[string]load{
 	"paced-events":         paced(pacedEvents),
 	"paced-renewals":       paced(pacedRenewals),
 	"paced-probes":         paced(pacedProbes),
+	"paced-patroni":        paced(pacedPatroni),
 	"kubernetes":           kubernetes(0, false),
 	"kubernetes-deadlines": kubernetes(deadline, false),
 	"kubernetes-kubeadm":   kubernetes(deadline, true),

@@ -9,8 +9,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from bench.model import COST, METRICS_FLAG, Bench, Part, Row, Sample, one_of
-from bench.parts import footprint, go_load
+from bench.model import COST, HTTP_FLAG, METRICS_FLAG, Bench, Part, Row, Sample, one_of
+from bench.parts import footprint, go_load, permissions
 from bench.servers import INTERPRETED, CpuTime
 
 SECTION: Final = "An ordinary day"
@@ -30,6 +30,17 @@ def _rest(bench: Bench) -> None:
     time.sleep(bench.sizes.turn_seconds)
 
 
+def _require_login_and_rest(bench: Bench) -> None:
+    permissions.require_login(bench)
+    _rest(bench)
+
+
+def _urls(bench: Bench, name: str) -> str:
+    """Return the values of a flag for all members, separated by commas."""
+    flags = (flag for member in bench.cluster.members for flag in member.command())
+    return ",".join(flag.removeprefix(name) for flag in flags if flag.startswith(name))
+
+
 def _percent(bench: Bench, microseconds: float, seconds: float) -> Sample:
     return Sample(microseconds / 1e4 / seconds / len(bench.cluster.members))
 
@@ -42,10 +53,10 @@ def _idle(bench: Bench) -> Sample:
 
 def _send(load: str, rate: int, bench: Bench) -> dict[str, Sample]:
     members = bench.cluster.members
-    seconds = bench.sizes.turn_seconds * (1 if load in ("writes", "events") else _SHORT_TURN)
-    all_flags = (flag for member in members for flag in member.command())
-    probed = ",".join(flag.removeprefix(METRICS_FLAG) for flag in all_flags if flag.startswith(METRICS_FLAG))
-    flags = f"--rate={rate}", f"--duration={seconds}s", f"--probed={probed}"
+    seconds = bench.sizes.turn_seconds * (1 if load in ("writes", "events", "patroni") else _SHORT_TURN)
+    flags = [f"--rate={rate}", f"--duration={seconds}s", f"--probed={_urls(bench, METRICS_FLAG)}"]
+    if load == "patroni":
+        flags += [f"--gateways={_urls(bench, HTTP_FLAG)}", "--user=app:app"]
     took = go_load.turn(bench, members, f"paced-{load}", *flags)
     return {
         f"{load}-{rate}": _percent(bench, took["cpu"] * took["count"], took["seconds"]),
@@ -72,11 +83,11 @@ _ROWS: Final = (
     Row("idle-heap", "Memory: an idle member, only the heap", COST, "MiB", None, footprint.heap),
     _row("probes", 15, "CPU time: 15 health probes a second"),
     _row("gets", 200, "CPU time: 200 gets a second", 0.6),
-    _row("renewals", 50, "CPU time: 50 lease renewals a second"),
+    _row("renewals", 50, "CPU time: 50 lease renewals a second", 0.9),
     _WRITES,
     _row("writes", 20, "Latency: a write, at 20 a second"),
-    _row("events", 20, "CPU time: 20 writes a second for 30 watchers"),
-    _row("writes", 200, "CPU time: 200 writes a second", 0.7),
+    _row("events", 20, "CPU time: 20 writes a second for 30 watchers", 0.85),
+    _row("writes", 200, "CPU time: 200 writes a second", 0.75),
     _row("writes", 200, "Latency: a write, at 200 a second"),
 )
 """The loads that leave work for later come last."""
@@ -97,6 +108,15 @@ ALL_JOBS: Final = replace(
     rows=_ROWS,
     flags=["--auto-compaction-retention=1h"],
     kvorum_flags=_JOBS,
+)
+PATRONI: Final = replace(
+    ALL_JOBS,
+    name="patroni",
+    rows=[_row("patroni", 50, "CPU time: 50 JSON requests of Patroni a second, with a token", 0.8)],
+    # With --client-cert-auth and authentication, the gateway refuses a certificate that has a common name.
+    flags=[*ALL_JOBS.flags, *permissions.FLAGS, "--client-cert-auth=false"],
+    prepare=_require_login_and_rest,
+    has_json_port=True,
 )
 VARIANTS: Final = (
     _DEFAULTS,

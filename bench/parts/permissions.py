@@ -60,6 +60,14 @@ def add_users(bench: Bench) -> None:
         anyone.auth("RoleGrantPermission", name=role, perm=permission)
 
 
+def require_login(bench: Bench) -> None:
+    """Enable authentication. The user ``app`` may read and write all keys."""
+    add_users(bench)
+    anyone = AuthClient(bench.client)
+    anyone.auth("UserGrantRole", user="app", role=_WIDE_ROLE)
+    anyone.auth("AuthEnable")
+
+
 @contextmanager
 def _only_for(user: str, bench: Bench, role: str = _ROLE) -> Iterator[None]:
     """Enable authentication, with permissions for only one user, so that no other credential can succeed."""

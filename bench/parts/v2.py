@@ -120,7 +120,7 @@ MANY: Final = (
         "Throughput: v2 puts, 64 connections (etcd 3.4)",
         RATE,
         "/s",
-        1.2,
+        1 / 0.9,
         partial(_put, 64),
         _WRK,
     ),

@@ -43,7 +43,9 @@ def test_the_cpu_time_includes_running_and_ended_helpers() -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("part", ["methods", "other", "membership", "follower", "kubeadm", "everyday"])
+@pytest.mark.parametrize(
+    "part", ["methods", "other", "membership", "follower", "kubeadm", "everyday", "patroni"]
+)
 def test_every_load_runs(tmp_path: Path, part: str) -> None:
     peers.program(go_load.OWN_LOAD)
     samples = measured([part], KVORUM, replace(QUICK, many=10), tmp_path, rounds=2)
