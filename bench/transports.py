@@ -1,7 +1,7 @@
 """Compares grpcio's servers, which only return a constant, with a whole member of Kvorum and of etcd.
 
 etcd's program ``benchmark`` gets a value of 256 bytes without TLS, first at 200 calls a second and then from
-100 clients at once. grpcio neither parses the request nor serializes the response, so its figures are a lower
+100 clients at once. grpcio neither parses the request nor serializes the response, so its numbers are a lower
 bound for a member that is built on it. The servers take turns, and the table has the medians.
 """
 
