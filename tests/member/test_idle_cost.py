@@ -129,6 +129,6 @@ def test_a_lone_write_costs_three_members_little(tmp_path):
         if "/kvorum/" in (path := getattr(code, "co_filename", "")) and "/kvorum/client/" not in path:
             calls[code.co_qualname] += number / WRITES
     assert 5 <= calls["OutgoingStream.write"] <= 8.7, "seven through a follower, and the rest is periodic"
-    assert calls["ReadyLoop._run"] <= 4, "a lone message needs no further turn of the loop"
+    assert calls["ReadyLoop._run_scheduled_round"] <= 4, "a lone message needs no further turn"
     assert calls["WalWriter.submit"] <= 3.2
     assert calls.total() <= 1800, calls.most_common(20)

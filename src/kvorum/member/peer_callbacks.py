@@ -39,7 +39,7 @@ class PeerCallbacks:
         self._gate: Final = gate
         self._ignored: Final = gate.ignored
 
-    def receive(self, message: Message, is_alone: bool = False) -> None:
+    def receive(self, message: Message, is_only_message: bool = False) -> None:
         """Process a message.
 
         A MsgSnap whose database is missing is ignored. Otherwise the log would start after entries that the
@@ -54,7 +54,7 @@ class PeerCallbacks:
         is_request = message.type == MSG_PROP or message.type == MSG_READ_INDEX
         if is_request and message.from_ in self.driver.node.cluster.members:  # the notices keep each sender
             self.notices.awaited_by(message.from_)
-        self.driver.receive(message, is_alone)
+        self.driver.receive(message, is_only_message)
 
     def is_removed(self, member_id: int) -> bool:
         """Return whether a member was removed. Its ID can't return to the cluster."""

@@ -16,6 +16,8 @@ Intentional differences from etcd's library:
 - A committed entry is returned to be applied even if this member's disk lacks it, unless it is a membership
   change, which a leader commits only after its sync. With ``AsyncStorageWrites``, etcd waits for the disk.
 - Of several acknowledgements that wait for the same write, only one is sent.
+- A follower does not answer an empty append that only advances its commit index within the leader's term,
+  because it acknowledges those entries anyway. If that is lost, a heartbeat causes an append that it answers.
 - A single voter also answers ReadIndex only after the first commit of its term, because the commit index
   found at a restart may be lower than what was acknowledged.
 - Reads are numbered, and one round of heartbeats confirms all reads that arrived between two Readies.
@@ -449,8 +451,7 @@ class Raft:
             f"{self.id:x} [term: {self.term}] received a {MESSAGE_NAMES[kind]} message with higher term "
             f"from {m.from_:x} [term: {m.term}]"
         )
-        is_leader = kind in _FROM_LEADER
-        self._become_follower(m.term, m.from_ if is_leader else NONE)
+        self._become_follower(m.term, m.from_ if kind in _FROM_LEADER else NONE)
         return True
 
     def _answer_lower_term(self, m: Message) -> None:
@@ -534,9 +535,8 @@ class Raft:
         committed = log.committed
         last_new = log.maybe_append(m.index, m.log_term, m.commit, m.entries)
         if last_new != NOT_MATCHING:
-            # An append that only commits entries of this leader needs no response, because they had one. If
-            # that was lost, a heartbeat leads to another append, which commits nothing new and is answered.
-            if count or log.committed == committed or m.log_term != m.term:
+            is_commit_notice = not count and log.committed > committed and m.log_term == m.term
+            if not is_commit_notice:  # see "Intentional differences" above
                 self._send(Message(MSG_APP_RESP, to=m.from_, index=last_new))
             return
         # The leader's terms up to m.index are ≤ m.log_term, so the logs differ wherever ours are higher.

@@ -31,13 +31,19 @@ _origins: Final[WeakKeyDictionary[Timers, float]] = WeakKeyDictionary()
 def until_next_period(timers: Timers, seconds: float) -> float:
     """Return the delay for a job that runs at this interval.
 
-    A wake-up costs more CPU time than most checks do. So the delay is a little shorter than the interval
-    until the job runs in the same turn of the loop as the other periodic jobs.
+    A wake-up costs more CPU time than most checks do, so periodic jobs should run in the same turn of the
+    loop. Jobs with an interval of whole seconds are aligned to any full second, and the others to the
+    multiples of their interval. A job that is behind such a boundary gets shorter delays until it is aligned.
     """
     now = timers.time()
     elapsed = now - _origins.setdefault(timers, now)
-    late = (elapsed + _EARLY_SECONDS) % (seconds if seconds % 1 else 1.0) - _EARLY_SECONDS
-    return seconds - min(late, _SHIFT_SHARE * seconds) if abs(late) > _EXACT_SECONDS else seconds
+    alignment = 1.0 if seconds == int(seconds) else seconds
+    behind = elapsed % alignment
+    if behind >= alignment - _EARLY_SECONDS:
+        behind -= alignment  # the timer fired just before a boundary, so the next delay is a little longer
+    if abs(behind) <= _EXACT_SECONDS:
+        return seconds
+    return seconds - min(behind, _SHIFT_SHARE * seconds)
 
 
 def next_period(seconds: float, timers: Timers | None = None) -> asyncio.Future[None]:

@@ -64,8 +64,11 @@ class Driver:
 
     # --- messages from other members ---------------------------------------------------------------------
 
-    def receive(self, message: Message, is_alone: bool = False) -> None:
-        """Handle a Raft message from another member. ``is_alone``: no other one has arrived with it."""
+    def receive(self, message: Message, is_only_message: bool = False) -> None:
+        """Handle a Raft message from another member.
+
+        Messages that arrive together share one round. If it ``is_only_message``, the round runs at once.
+        """
         if self._stopped or self._loop.has_failed:
             return
         try:
@@ -77,7 +80,7 @@ class Driver:
                 self._raft.step(message)
         except Exception as error:
             self._loop.fail(error)
-        if is_alone:
+        if is_only_message:
             self._loop.run_round()
         else:
             self._loop.schedule_round()

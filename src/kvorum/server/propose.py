@@ -44,9 +44,19 @@ _UNAPPLIED_BYTES: Final = limits.RAFT_MAX_UNCOMMITTED_SIZE // 4
 """Proposals that Raft has and this member has not applied, while more of them wait. The leader drops those
 beyond its own bound, and several members may forward at the same time."""
 
-_Waiting = tuple[int, Done, object, bytes, Arrivals]
-"""A waiting call: its sequence number, its callback, the parsed request, the entry's data, and the requests
-that arrived with it."""
+
+@final
+class _Waiting:
+    """A call that waits for the entry ``data``. ``arrivals`` are the requests that arrived with it."""
+
+    __slots__ = ("arrivals", "data", "done", "parsed", "sequence")
+
+    def __init__(self, sequence: int, done: Done, parsed: object, data: bytes, arrivals: Arrivals) -> None:
+        self.sequence: Final = sequence
+        self.done: Final = done
+        self.parsed: Final = parsed
+        self.data: Final = data
+        self.arrivals: Final = arrivals
 
 
 class Propose(Protocol):
@@ -155,7 +165,7 @@ class Proposals:
         if size > self._max_request_bytes:
             raise errors.ERR_REQUEST_TOO_LARGE
         self._proposed += 1
-        self._pending[request_id] = (self._proposed, done, parsed, data, self.times.arrived(number))
+        self._pending[request_id] = _Waiting(self._proposed, done, parsed, data, self.times.arrived(number))
         self._queue.append(data)
         self._pool.used += size
         self._queued_bytes += size
@@ -167,7 +177,7 @@ class Proposals:
         request_id = self._ids.next_varint()
         self._proposed += 1
         data = requests.encode(number, body, request_id, identity)
-        self._pending[request_id] = (self._proposed, done, None, data, self.times.arrived(number))
+        self._pending[request_id] = _Waiting(self._proposed, done, None, data, self.times.arrived(number))
         self._pool.used += len(data)
         return data
 
@@ -237,23 +247,23 @@ class Proposals:
         if self._queue:
             self._counted_from = self._number(self._queue[0])
         first = self._counted_from
-        counted = takewhile(lambda waiting: waiting[0] >= first, reversed(self._pending.values()))
-        self._pool.used = sum(len(waiting[3]) for waiting in counted)
+        counted = takewhile(lambda waiting: waiting.sequence >= first, reversed(self._pending.values()))
+        self._pool.used = sum(len(waiting.data) for waiting in counted)
 
     def _number(self, data: bytes) -> int:
         """Return the sequence number of the call that waits for a queued entry, 0 if it has ended."""
         waiting = self._pending.get(requests.decode(data)[0])
-        return 0 if waiting is None else waiting[0]
+        return 0 if waiting is None else waiting.sequence
 
     def _subtract(self, waiting: _Waiting) -> None:
         """Subtract the entry of a call that waits no longer."""
-        if waiting[0] >= self._counted_from:
-            self._pool.used -= len(waiting[3])
+        if waiting.sequence >= self._counted_from:
+            self._pool.used -= len(waiting.data)
 
     def _waiting_for(self, data: bytes) -> _Waiting | None:
         """Return the waiting call that proposed the entry ``data``, or None."""
         waiting = self._pending.get(requests.decode(data)[0])
-        return waiting if waiting is not None and waiting[3] == data else None
+        return waiting if waiting is not None and waiting.data == data else None
 
     def is_awaited(self) -> bool:
         """Return whether a call of this member waits for the entry that is being applied."""
@@ -276,16 +286,15 @@ class Proposals:
     def parsed(self, request_id: bytes, data: bytes) -> object:
         """Return the parsed request of the call that proposed the entry ``data``, or None."""
         waiting = self._pending.get(request_id)
-        return waiting[2] if waiting is not None and waiting[3] == data else None
+        return waiting.parsed if waiting is not None and waiting.data == data else None
 
     def applied(self, request_id: bytes, data: bytes, result: Result) -> None:
         """Answer the call that proposed the entry ``data``, if it is one of this member's and still waits."""
         waiting = self._pending.get(request_id)
-        if waiting is not None and waiting[3] == data:
+        if waiting is not None and waiting.data == data:
             del self._pending[request_id]
-            if waiting[0] >= self._counted_from:  # as ``_subtract``
-                self._pool.used -= len(data)
-            arrivals = waiting[4]
+            self._subtract(waiting)
+            arrivals = waiting.arrivals
             if not arrivals.answered:
                 self.times.answered.append(arrivals)
             arrivals.answered += 1
@@ -295,21 +304,21 @@ class Proposals:
 
     def _answer(self, waiting: _Waiting, result: Result) -> None:
         """Answer a call; if its callback raises, answer it again with an internal error."""
-        if not call_back(self._log, waiting[1], result):
-            call_back(self._log, waiting[1], Result(0, b"", ERR_CALLBACK_FAILED()))
+        if not call_back(self._log, waiting.done, result):
+            call_back(self._log, waiting.done, Result(0, b"", ERR_CALLBACK_FAILED()))
 
     def expire(self, now: float) -> None:
         """Answer calls past their deadline with a timeout; called on every tick with the loop's time."""
         if calls := self._pending.values():
-            first, newest = next(iter(calls))[0], next(reversed(calls))[0]
+            first, newest = next(iter(calls)).sequence, next(reversed(calls)).sequence
             assert first + len(calls) - 1 <= newest, "waiting calls are ordered by sequence number"
         marks = self._marks
         marks.append((now + self._timeout_seconds, self._proposed))
         while marks[0][0] <= now:
             deadline, last = marks.popleft()
             late = []
-            for request_id, (number, *_) in self._pending.items():
-                if number > last:
+            for request_id, waiting in self._pending.items():
+                if waiting.sequence > last:
                     break
                 late.append(request_id)
             if late:
@@ -354,5 +363,5 @@ class Proposals:
         if waiting is not None:
             self._subtract(waiting)
             self.failed_total += 1
-            self.times.observe_failed(waiting[4])
+            self.times.observe_failed(waiting.arrivals)
             self._answer(waiting, Result(0, b"", error))

@@ -219,6 +219,7 @@ class ReadyLoop:
         self._reads: LinearizableReads
         self._machine: StateMachine
         self._scheduled = False
+        self._is_in_round = False
         self._stopped = False
         self.has_failed = False
         self._gather_until = 0.0
@@ -247,12 +248,12 @@ class ReadyLoop:
         """Run a round at the end of this loop turn; further calls in the same turn have no effect."""
         if not self._scheduled and not self._stopped:
             self._scheduled = True
-            self._call_soon(self._run)
+            self._call_soon(self._run_scheduled_round)
 
     def run_round(self) -> None:
-        """Run a round at once, unless one is scheduled. Call it from the event loop, never within a round."""
+        """Run a round at once, unless one is scheduled. That saves a turn of the loop."""
         if not self._scheduled:
-            self._run_unless_stopped()
+            self._do_round()
 
     def tick(self) -> None:
         """Write a commit index that no batch has taken, and run a round.
@@ -314,32 +315,35 @@ class ReadyLoop:
 
     # --- a round ------------------------------------------------------------------------------------------
 
-    def _run(self) -> None:
+    def _run_scheduled_round(self) -> None:
         self._scheduled = False
-        self._run_unless_stopped()
+        self._do_round()
 
-    def _run_unless_stopped(self) -> None:
-        if not self._stopped:
-            try:
-                self._run_round()
-            except Exception as error:
-                self.fail(error)
-
-    def _run_round(self) -> None:
-        raft = self._raft
-        self._reads.run(self._machine.position.applied_index)  # those for which the last round had no time
-        now = self._clock()
-        gathers = self._gathers(now)
-        self._pass_input_to_raft(now, gathers)
-        self.timeline.mark(now, raft.last_index, raft.durable_index, raft.commit)
-        while raft.has_ready() and not self._stopped:
-            self._handle_ready(raft.ready())
-        self._write_log()
-        self._sync_database()
-        if gathers and self._proposals.has_queued and not self._proposals.has_unanswered:
-            self.schedule_round()
-        if self._observer is not None:
-            self._observer(())
+    def _do_round(self) -> None:
+        """Do the steps in the module's docstring. An error in them stops the member."""
+        assert not self._is_in_round, "code within a round must use schedule_round"
+        if self._stopped:
+            return
+        self._is_in_round = True
+        try:
+            raft = self._raft
+            self._reads.run(self._machine.position.applied_index)  # those left over from the last round
+            now = self._clock()
+            gathers = self._gathers(now)
+            self._pass_input_to_raft(now, gathers)
+            self.timeline.mark(now, raft.last_index, raft.durable_index, raft.commit)
+            while raft.has_ready() and not self._stopped:
+                self._handle_ready(raft.ready())
+            self._write_log()
+            self._sync_database()
+            if gathers and self._proposals.has_queued and not self._proposals.has_unanswered:
+                self.schedule_round()
+            if self._observer is not None:
+                self._observer(())
+        except Exception as error:
+            self.fail(error)
+        finally:
+            self._is_in_round = False
 
     def _pass_input_to_raft(self, now: float, gathers: bool) -> None:
         """Pass the proposals and read requests queued since the last round to Raft.
@@ -370,7 +374,7 @@ class ReadyLoop:
 
     def _gathered(self) -> None:
         self._has_gather_timer, self._gather_until = False, 0.0
-        self._run()
+        self._run_scheduled_round()
 
     def _handle_ready(self, ready: Ready) -> None:
         """Handle one Ready; the numbers are the steps in the module's docstring."""
@@ -448,7 +452,7 @@ class ReadyLoop:
         if self._stopped:
             self._finish_log()
         else:
-            self._run_unless_stopped()
+            self._do_round()  # even if one is scheduled, because the disk is idle until then
 
     def _finish_write(self, write: Write) -> None:
         if failpoint.enabled:

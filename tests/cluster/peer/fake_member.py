@@ -162,7 +162,7 @@ class FakeMember:
 
     # --- LocalMember ---------------------------------------------------------------------------------------
 
-    def receive(self, message: Message, is_alone: bool = False) -> None:
+    def receive(self, message: Message, is_only_message: bool = False) -> None:
         """Record a message."""
         self.received.append(message)
         self.changed.set()

@@ -32,10 +32,10 @@ class SnapshotToSend(Protocol):
 class LocalMember(Protocol):
     """The local member (etcd: ``rafthttp.Raft``). All methods run on the event loop and must not block."""
 
-    def receive(self, message: Message, is_alone: bool = False) -> None:
+    def receive(self, message: Message, is_only_message: bool = False) -> None:
         """Handle a message from another member. Its type is one that members may send to each other.
 
-        ``is_alone`` says that no other message has arrived with it, so that no batch is worth waiting for.
+        ``is_only_message`` says that no other has arrived with it, so that no batch is worth waiting for.
         """
 
     def is_removed(self, member_id: int) -> bool:

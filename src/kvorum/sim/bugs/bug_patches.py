@@ -430,7 +430,7 @@ def apply_request_of_same_id(_original: Function) -> Function:
 
     def parsed(proposals: Any, request_id: bytes, _data: bytes) -> object:
         waiting = proposals._pending.get(request_id)
-        return None if waiting is None else waiting[2]
+        return None if waiting is None else waiting.parsed
 
     return parsed
 

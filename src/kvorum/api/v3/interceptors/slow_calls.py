@@ -271,7 +271,7 @@ class SlowCalls(Interceptor):
         if is_read:
             return [(began, now, APPLY)] if is_local else steps.of_read(timeline, began, now)
         if entry is not None:
-            return steps.of_write(timeline, began, entry[4].began, now, applied)
+            return steps.of_write(timeline, began, entry.arrivals.began, now, applied)
         # A write without a result waits for the oldest entry that is not applied.
         index = steps.next_index(timeline, began) if is_done else applied + 1
         return steps.of_write(timeline, began, began, now, index)
