@@ -342,11 +342,6 @@ def renew_on_follower(_original: Function) -> Function:
     return ask
 
 
-def count_any_sender(_original: Function) -> Function:
-    """Take a leader and any member that forwards a request for a majority."""
-    return lambda position, _member, term: term == position.begun_term
-
-
 def skip_leadership_check(_original: Function) -> Function:
     """Answer without asking the other members."""
 

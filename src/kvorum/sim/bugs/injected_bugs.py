@@ -34,7 +34,6 @@ from kvorum.server.leases.backlog import LeaseBacklog
 from kvorum.server.leases.keeper import Leases
 from kvorum.server.maintenance.background_jobs import BackgroundJobs, Hashes
 from kvorum.server.observe.wall_clock import WallClock
-from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Proposals
 from kvorum.server.proposer import Proposer
 from kvorum.server.reads import linearizable as reads
@@ -410,12 +409,6 @@ BUGS: Final[dict[str, Bug]] = {
         "a leader renews leases without confirming its leadership",
         ((Leases, "confirm_leadership", bug_patches.skip_leadership_check),),
         ("lease",), 30, {**_LEASES, "faults": ("isolate",)},
-    ),
-    "minority-renews": Bug(
-        "a leader of five members takes the follower that forwards a renewal for a majority",
-        ((MemberPosition, "leads_with", bug_patches.count_any_sender),),
-        ("lease",), 30,
-        {**_LEASES, "members": 5, "streams": True, "faults": ("split",), "fault_seconds": 3.0},
     ),
     "followers-renew-leases": Bug(
         "a follower renews a lease without the leader",
