@@ -25,6 +25,14 @@ pytestmark = pytest.mark.libraries
 DATE = re.compile(rb"Date: [A-Z][a-z]{2}, \d\d [A-Z][a-z]{2} \d{4} \d\d:\d\d:\d\d GMT\r\n")
 
 
+async def ready(_: HttpRequest) -> HttpResponse:
+    async def pieces() -> AsyncIterator[bytes]:
+        yield b"a"
+        yield b"b"
+
+    return HttpResponse(200, pieces())
+
+
 def echo(request: HttpRequest) -> HttpResponse:
     received = {
         "method": request.method,
@@ -69,6 +77,7 @@ def routes(http: HttpServer) -> None:
     http.route("GET", "/only", echo)
     http.route("*", "/tree/", echo)
     http.route("GET", "/numbers", lambda request: HttpResponse(200, _numbers()))
+    http.route("GET", "/ready", ready)
     http.route("POST", "/count", count_streamed, stream_body=True)
     http.route("POST", "/small", echo, max_body_bytes=10)
     http.route("GET", "/broken", broken)
@@ -133,6 +142,13 @@ def test_a_streamed_answer_is_chunked_and_keeps_the_connection(server: Serving) 
         assert answer.getheader("transfer-encoding") == "chunked"
         assert answer.read() == b"0;1;2;3;4;"
     client.close()
+
+
+def test_a_stream_that_never_waits_arrives_in_one_piece(server: Serving) -> None:
+    with server.connect() as client:
+        for _ in range(50):
+            client.sendall(b"GET /ready HTTP/1.1\r\n" + HOST + b"\r\n")
+            assert client.recv(65536).endswith(b"\r\n\r\n1\r\na\r\n1\r\nb\r\n0\r\n\r\n")
 
 
 def test_a_streamed_answer_to_http10_ends_with_the_connection(server: Serving) -> None:

@@ -164,27 +164,20 @@ class HttpConnection(asyncio.Protocol):
         return self._scheduled
 
     def _continue(self) -> bool:
-        is_idle = self._current is None and not self._queue and not self._write_paused
-        request = self._parser.take_fast_path() if is_idle else None
-        if request is not None:
-            self._answer_at_once(request)
-        else:
-            self._feeding = True
-            self._active_at = self._loop.time()
-            self._step_ends_at = self._active_at + scheduler.STEP_SECONDS
-            try:
-                self._parser.feed()
-            finally:
-                self._feeding = False
-            self._answer_some()
+        self._feeding = True
+        self._active_at = self._loop.time()
+        self._step_ends_at = self._active_at + scheduler.STEP_SECONDS
+        try:
+            self._parser.feed()
+        finally:
+            self._feeding = False
+        self._answer_some()
         if self._transport is None:  # another protocol has taken over
             return False
         if self._parser.request is not None or self._queued_bytes or self._current_bytes:
             self._server.has_unfinished(self)
         elif self._server.unfinished:
             self._server.unfinished.pop(self, None)
-        if request is not None and not self._reading_paused and not self._eof:
-            return False  # nothing else has arrived
         self._pause_or_resume_reading()
         if self._eof and not self._parser.ahead and not self._closing and not self._answers_after_eof():
             self._close()
@@ -392,8 +385,8 @@ class HttpConnection(asyncio.Protocol):
             if request.version == "1.0":
                 request.keep_alive = False
             self._write(wire.response_head(request, response, -1, self._server.date()))
-            self._flush()
             self._task = self._loop.create_task(self._pump(request, response))
+            self._loop.call_soon(self._flush)  # after the task's first step, so a short stream is one write
 
     def begin(self, request: HttpRequest, response: HttpResponse) -> None:
         """Send the head of a stream whose pieces follow with `send`. Such a stream needs no task."""
@@ -473,29 +466,19 @@ class HttpConnection(asyncio.Protocol):
             self._scheduled = True
             self._lanes.requests.submit(self, self._receive_first)
 
-    def _answer_at_once(self, request: HttpRequest) -> None:
-        """Answer a request that need not wait in the queue."""
-        self._deadline = inf
-        self._dispatching = True
-        try:
-            self._start(request)
-        finally:
-            self._dispatching = False
-        if self._out:
-            self._flush()
-
     def _answer_some(self) -> None:
         """Answer some queued requests, until one has to wait, or the client does not read."""
         self._dispatching = True
         until = self._loop.time() + scheduler.STEP_SECONDS
         try:
             for _ in range(_RESPONSES_AT_ONCE):
-                if self._queue and self._is_free():
-                    request = self._queue.popleft()
-                    self._hold(-request.size)
-                    self._start(request)
-                    if self._queue and self._loop.time() > until:
-                        break
+                if not self._queue or not self._is_free():
+                    break
+                request = self._queue.popleft()
+                self._hold(-request.size)
+                self._start(request)
+                if self._queue and self._loop.time() > until:
+                    break
         finally:
             self._dispatching = False
         self._flush()
@@ -587,6 +570,7 @@ class HttpConnection(asyncio.Protocol):
                 self._write(wire.framed(request, b"", last=True))
         except Exception as error:
             self._failed(request, error)
+            self._flush()
             self.abort()
             return
         finally:
@@ -611,8 +595,10 @@ class HttpConnection(asyncio.Protocol):
 
     async def _send_piece(self, piece: bytes) -> None:
         if piece:
+            follows_head = bool(self._out)  # then `respond` has scheduled the flush
             self._write(piece)
-            self._flush()
+            if not follows_head:
+                self._flush()
             await self._until_writable()
 
     def _call(self, request: HttpRequest, callback: Callable[[], None]) -> None:

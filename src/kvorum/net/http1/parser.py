@@ -1,9 +1,8 @@
 """The reading side of an HTTP/1.1 connection: bytes to requests (RFC 9112 sections 2 to 7).
 
-`RequestParser` uses ``httptools``, except on the fast path (``fast_path.py``). It hands each complete request
-to the connection. If a route streams bodies, it does so when the headers are complete. An invalid request
-becomes a *refusal*: a last answer in the queue, after which the parser ignores all bytes. The parser enforces
-every bound on what a client may send.
+`RequestParser` uses ``httptools``. It hands each complete request to the connection. If a route streams
+bodies, it does so when the headers are complete. An invalid request becomes a *refusal*: a last answer in the
+queue, after which the parser ignores all bytes. The parser enforces every bound on what a client may send.
 """
 
 import asyncio
@@ -14,13 +13,16 @@ import httptools
 
 from kvorum.base import limits
 from kvorum.net.http1 import wire
-from kvorum.net.http1.fast_path import HTTP1_HEADER_OVERHEAD_BYTES
 from kvorum.net.http1.router import Route
 from kvorum.net.http1.types import Exchange, HttpRequest, HttpResponse
 from kvorum.telemetry.closed_connections import count_closed
 
 if TYPE_CHECKING:
     from kvorum.net.http1.server import HttpServer
+
+HTTP1_HEADER_OVERHEAD_BYTES: Final = 128
+"""Memory that a header needs besides its text. It counts for HTTP1_HEADER_BYTES, because a header can have 4
+bytes (Go ``net/textproto``: 100)."""
 
 _UPGRADE_HEADERS: Final = frozenset((b"upgrade", b"connection", b"http2-settings"))
 _TRAILER_BYTES: Final = 4096
@@ -107,28 +109,6 @@ class RequestParser:
         self.ahead = b""
 
     # --- what the connection calls ------------------------------------------------------------------------
-
-    def take_fast_path(self) -> HttpRequest | None:
-        """Return the request in ``ahead`` and remove its bytes, if it can take the fast path."""
-        if self.request is not None or self.refused or len(self.ahead) > limits.HTTP1_PIECE_BYTES:
-            return None
-        server = self._server
-        request = server.fast_path.read(self.ahead, self._owner)
-        if request is None or request.size > server.header_bytes:
-            return None
-        try:
-            route = server.router.resolve(request)
-            if not isinstance(route, Route) or route.stream_body or len(request.body) > route.max_body_bytes:
-                return None
-            answer = None if server.gate is None else server.gate(request)
-        except Exception:
-            return None  # ``feed`` meets the same error, and refuses the request or logs the fault
-        if answer is None:
-            request.route = route
-        else:
-            request.early_answer = answer
-        self.ahead = b""
-        return request
 
     def feed(self) -> None:
         """Parse the bytes in ``ahead``.

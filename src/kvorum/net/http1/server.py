@@ -27,7 +27,6 @@ from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
 from kvorum.net.http1.connection import HttpConnection
-from kvorum.net.http1.fast_path import FastPathParser
 from kvorum.net.http1.router import Handler, Router
 from kvorum.net.http1.served import ServedConnection
 from kvorum.net.http1.types import HttpRequest, HttpResponse
@@ -77,7 +76,6 @@ class HttpServer:
         self.half_closed_seconds: Final = half_closed_seconds
         self.linger_seconds: Final = linger_seconds
         self.router: Final = Router()
-        self.fast_path: Final = FastPathParser()
         self.connections: Final[dict[ServedConnection, None]] = {}
         self.unfinished: Final[dict[ServedConnection, None]] = {}
         self.closing = False
