@@ -10,7 +10,7 @@ from tests.net.http2.engine_kit import Peer, block
 
 
 @pytest.mark.parametrize(
-    ("seconds", "responds", "waits"), [(0.01, True, True), (1, True, False), (0.01, False, False)]
+    ("seconds", "responds", "waits"), [(0.2, True, True), (1, True, False), (0.01, False, False)]
 )
 def test_only_frequent_pings_after_responses_wait(seconds, responds, waits):
     peer = Peer()
@@ -25,7 +25,8 @@ def test_only_frequent_pings_after_responses_wait(seconds, responds, waits):
     assert peer.engine.can_postpone_output == waits
     peer.engine.respond(second, b"")
     assert not peer.engine.can_postpone_output
-    assert peer.received()[0].kind == frames.PING
+    ack = frames.frame(frames.PING, frames.ACK, 0, bytes(8))
+    assert peer.engine.take_output()[-1 if waits else 0] == ack
 
 
 def test_an_acknowledgement_arrives_although_no_response_follows():

@@ -69,8 +69,6 @@ _WRITERS_AT_ONCE: Final = 16
 """Writers that a connection resumes together. More follow in the next turn, if these have left room."""
 _LATE_CALLS_AT_ONCE = 200  # not final: tests change it
 """Calls that one search of a connection's streams ends, 30 µs each."""
-_PING_ACK_SECONDS: Final = 2 * BUSY_PING_SECONDS
-"""The longest that the acknowledgement of a PING waits for other output."""
 _JOINED_BYTES: Final = 32 * 1024
 """Longer output is passed to TLS in parts, so that it is copied within the processor's cache."""
 _CALL_BYTES: Final = limits.CALL_BYTES
@@ -203,7 +201,7 @@ class GrpcProtocol(CallConnection):
             self._submit()
         is_postponed = self._engine.can_postpone_output
         if is_postponed:
-            self._arm(now + _PING_ACK_SECONDS)
+            self._arm(now + BUSY_PING_SECONDS)
         self._flush(is_postponed)  # which stops reading while bytes are unhandled
         self._note_unfinished()
 
@@ -426,9 +424,8 @@ class GrpcProtocol(CallConnection):
         if transport is None:
             return
         engine = self._engine
-        out = engine.out
-        if out and not is_postponed and (not engine.paused or engine.terminated):
-            engine.out = []
+        if engine.out and not is_postponed and (not engine.paused or engine.terminated):
+            out = engine.take_output()
             self._last_write = self._clock()
             if self._is_tls and engine.used_budget > _JOINED_BYTES:
                 transport.writelines(out)

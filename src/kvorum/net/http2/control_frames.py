@@ -39,8 +39,9 @@ RESETS_PER_SECOND: Final = 200
 REMEMBERED_GAPS: Final = 64
 """Ranges of skipped stream IDs, kept to distinguish a stream that was never opened from a closed one (RFC
 9113 5.1.1)."""
-BUSY_PING_SECONDS: Final = 0.05
-"""A connection is busy if its PINGs are closer together than this, and responses were sent between them."""
+BUSY_PING_SECONDS: Final = 0.4
+"""A connection is busy if its PINGs are closer together than this, and responses were sent between them.
+The acknowledgement then waits at most this long for other output. Keepalive timeouts are several seconds."""
 
 _GOAWAY_PING: Final = b"drained?"
 """Payload of the PING after the first GOAWAY. Its answer shows that the client has seen the GOAWAY."""
@@ -90,6 +91,16 @@ class ConnectionControl(Outbound):
         separately would double the writes to the socket.
         """
         return len(self.out) == 1 and self.out[0] is self.shareable_ack
+
+    def take_output(self) -> list[bytes | memoryview]:
+        """Return and empty ``out``, with a postponed acknowledgement at the end.
+
+        grpc-go sends no new PING for data that precedes the acknowledgement, so this order halves its PINGs.
+        """
+        out, self.out = self.out, []
+        if out and out[0] is self.shareable_ack and not self.terminated:
+            out.append(out.pop(0))
+        return out
 
     def keepalive_ping(self) -> None:
         """Send a PING to check that the client is alive. Any bytes from the client count as an answer."""
@@ -261,8 +272,8 @@ class ConnectionControl(Outbound):
             return
         ack = _PING_ACK + payload
         self._control(ack)
-        if self.answers != self.pings.seen_answers and self.now < self.pings.last_ping + BUSY_PING_SECONDS:
-            self.shareable_ack = ack
+        is_busy = self.now < self.pings.last_ping + BUSY_PING_SECONDS
+        self.shareable_ack = ack if is_busy and self.answers != self.pings.seen_answers else b""
         if not self.pings.allows(len(self.streams), self.answers, self.now):
             count_closed("pings")
             raise ConnectionFailed(ENHANCE_YOUR_CALM, "too_many_pings")
