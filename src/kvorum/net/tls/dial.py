@@ -1,4 +1,8 @@
-"""The client side of TLS handshakes, for connections to other members."""
+"""The client side of TLS handshakes, for connections to other members.
+
+The steps that may read certificates run in a thread, because OpenSSL decodes the keys of all certificates
+before it checks any. One made-up key can take 0.2 s, and a server may send any number.
+"""
 
 import asyncio
 import ssl
@@ -9,10 +13,10 @@ from typing import Any, Final, cast, final
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.contexts import check_pairs, client_context
 from kvorum.net.tls.go_error_texts import explain
-from kvorum.net.tls.handshake_threads import handshake_in_thread
 from kvorum.net.tls.info import TlsInfo
 from kvorum.net.tls.transport import TlsTransport
 from kvorum.runtime.system.changing_files import FileSource
+from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.runtime.tasks import lanes
 from kvorum.telemetry.logging import Logger
 
@@ -75,7 +79,12 @@ class ClientTls:
         """Continue a handshake in a thread, after the other steps for this server. Raises OSError."""
         while address in self._steps:
             await asyncio.wait((self._steps[address],))
-        step = self._steps[address] = handshake_in_thread(channel, data)
+        try:
+            step = in_own_thread(partial(channel.handshake, data), "kvorum-handshake", daemon=True)
+        except RuntimeError as error:  # the machine has too many processes
+            raise OSError(str(error)) from error
+        self._steps[address] = step
+        step.add_done_callback(asyncio.Future.exception)  # a connection that has ended does not read it
         step.add_done_callback(lambda _: self._steps.pop(address))
         await asyncio.wait((step,))  # a cancellation cannot stop the thread
         return step.result()

@@ -68,7 +68,8 @@ def _run(function: Callable[[], T], outcome: asyncio.Future[T], then: Callable[[
     try:
         outcome.get_loop().call_soon_threadsafe(_unless_cancelled, outcome, report)
     except RuntimeError:
-        return  # the loop is closed
+        pass  # the loop is closed
+    del report, outcome  # an error's traceback has this frame, so they would form a reference cycle
 
 
 def _unless_cancelled(outcome: asyncio.Future[Any], report: Callable[[], None]) -> None:
