@@ -62,6 +62,7 @@ class SyncRecord:
         self._handle = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         try:
             _lock(self._handle)
+            self._written = os.pread(self._handle, _BYTES, _OFFSET)
             self.write(self.of_newest_commit())
         except BaseException:
             self.close()
@@ -80,7 +81,8 @@ class SyncRecord:
                 self._sync(self._handle)
                 if failpoint.enabled:
                     failpoint.hit("backend_before_record")
-                _replace(self._handle, record, self._sync)
+                _replace(self._handle, self._written, record, self._sync)
+                self._written = record
 
     def remove(self) -> None:
         """Make the newest commit durable, and leave a plain file of LMDB."""
@@ -153,13 +155,12 @@ def _is_intact(record: bytes) -> bool:
 def forget_record(path: str) -> None:
     """Remove the record of a file that no member has open, and keep all commits. Raises OSError."""
     with open(path, "r+b") as file:
-        if _read(file.fileno()):
-            _replace(file.fileno(), bytes(_BYTES), sync_data)
+        if record := _read(file.fileno()):
+            _replace(file.fileno(), record, bytes(_BYTES), sync_data)
 
 
-def _replace(handle: int, record: bytes, sync: Sync) -> None:
+def _replace(handle: int, old: bytes, record: bytes, sync: Sync) -> None:
     """Write a record durably. After an error, the next start reads the old one, which the disk may have."""
-    old = os.pread(handle, _BYTES, _OFFSET)
     os.pwrite(handle, record, _OFFSET)
     try:
         sync(handle)
@@ -170,8 +171,8 @@ def _replace(handle: int, record: bytes, sync: Sync) -> None:
 
 
 def _encode(handle: int, page_bytes: int) -> bytes:
-    metas = [os.pread(handle, _META_BYTES, offset) for offset in (0, page_bytes)]
-    fields = _RECORD.pack(_MAGIC, page_bytes, *metas)
+    start = os.pread(handle, page_bytes + _META_BYTES, 0)
+    fields = _RECORD.pack(_MAGIC, page_bytes, start[:_META_BYTES], start[page_bytes:])
     return fields + zlib.crc32(fields).to_bytes(4, "little")
 
 

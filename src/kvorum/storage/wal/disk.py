@@ -15,8 +15,8 @@ impossible (``--unsafe-no-fsync``).
 **Preallocation by fallocate, without writing zeros.** If zeros are written in advance, the disk need not
 convert unwritten extents later. At 320 bytes no difference could be measured; at 8 KiB it was 90-100 against
 120-160 µs, at 32 KiB 105-118 against 166-250 µs. But zeros double what is written to the disk, in bursts that
-delay other syncs. This is not worth it at the batch sizes where latency matters. etcd preallocates in the
-same way.
+delay other syncs. Even 64 KiB of zeros at a time save less than 2% of a member's CPU time on ext4 without a
+journal, and a write to a page that has left the cache must first read it. etcd preallocates in the same way.
 """
 
 import errno
