@@ -42,7 +42,6 @@ _WITHOUT_CODE: Final = (errors.ERR_TIMEOUT.message, errors.ERR_NO_LEADER.message
 """Locks and elections report all errors as UNKNOWN, and INTERNAL is also the code for a malformed request."""
 
 
-@final
 class WorkFailure(NamedTuple):
     """What some failures have in common. ``began`` is the second in which their clients began to wait."""
 
