@@ -11,6 +11,8 @@ False all-clears
     finding.
 False alarms
     States without a failure or a risk in which doctor has a finding, even if that is only a warning.
+    The two states after a self-repair are the exception, because the warning ``repaired`` is true there. They
+    require exactly that warning for each replaced member, and its absence is a false all-clear.
 Failed remedies
     Broken states with a finding in which the advice (``remedy.py``) has a command that fails, leaves a
     failure or a risk, or loses an acknowledged write. Where two histories exist, a write may instead be in a

@@ -11,8 +11,6 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-import pytest
-
 from tests.system.verdicts.states import STATES
 from tests.system.verdicts.trial import FAULTS, Trial
 
@@ -25,7 +23,7 @@ def _run(transcripts, name):
     with tempfile.TemporaryDirectory(prefix="kvorum-verdict-") as directory:
         try:
             trial.run(Path(directory))
-        except (Exception, pytest.skip.Exception):
+        except BaseException:  # also what peers.leave_out raises; Ctrl-C reaches only the main thread
             trial.faults = [_NOT_JUDGED]
             trial.story.append(traceback.format_exc())
     (transcripts / f"{name}.txt").write_text(trial.transcript())

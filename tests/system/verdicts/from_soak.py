@@ -44,6 +44,9 @@ def repaired(site, event):
     with now.load.running(0.02):
         now.play(event)
         now.settle()
+    replaced = [one for one in site.members if site.cluster.id_of(one) != now.ids[one]]
+    assert replaced, "the staging has failed: no member was repaired"
+    site.true_warnings = [("warning", "repaired", one.name) for one in replaced]
     settle()
 
 

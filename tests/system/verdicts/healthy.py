@@ -51,12 +51,12 @@ def one_endpoint(site):
     site.endpoints = [site.form()[-1].endpoint]
 
 
-def behind_proxy(site, kind):
-    site.form()
+def behind_proxy(site, kind, stage=Site.form, program=kvorum):
+    stage(site)
     front = f"127.0.0.1:{free_port()}"
     flags = [f"--endpoints={','.join(site.given)}", f"--listen-addr={front}"]
     flags += [f"--advertise-client-url={front}"] * (kind == "grpc-proxy")
-    _put_in_front(site, front, [*kvorum().command, kind, "start", *flags])
+    _put_in_front(site, front, [*program().command, kind, "start", *flags])
 
 
 def behind_balancer(site, stage=Site.form):

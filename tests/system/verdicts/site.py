@@ -49,6 +49,8 @@ class Site(ExitStack):
         """Further endpoints in the same list, at which no member is meant to run."""
         self.applications = {}
         """By name, functions that do a client's work once. They raise grpc.RpcError or AssertionError."""
+        self.true_warnings = []
+        """The level, check and member of each finding that doctor must report although all is well now."""
         self.steps = []
         self.advice = ""
         """The evidence and advice of the finding that the operator is following."""

@@ -2,8 +2,10 @@
 
 import json
 import subprocess
+from collections import Counter
 from dataclasses import dataclass, field
 
+from tests.diagnosis.advice import checks
 from tests.system.verdicts.remedy import follow
 from tests.system.verdicts.site import Site
 from tests.system.verdicts.states import BROKEN, STATES
@@ -32,8 +34,12 @@ class Trial:
             assert any(truth) == (self.name in BROKEN), f"the staging has failed: {truth}"
             if (truth.failures and self.verdict != "action") or (truth.risks and self.verdict == "clear"):
                 self.faults.append(FALSE_ALL_CLEAR)
-            if report["findings"] and not any(truth):
-                self.faults.append(FALSE_ALARM)
+            if not any(truth):
+                found, required = Counter(checks(report)), Counter(site.true_warnings)
+                if required - found:
+                    self.faults.append(FALSE_ALL_CLEAR)
+                if found - required:
+                    self.faults.append(FALSE_ALARM)
             elif report["findings"]:
                 try:
                     follow(site, report, self.story)

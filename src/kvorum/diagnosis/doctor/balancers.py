@@ -4,6 +4,7 @@ This replaces the client's connections, so it must follow all other checks.
 """
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 from copy import copy
 from itertools import pairwise
@@ -19,8 +20,13 @@ SOME_CONNECTIONS: Final = "some connections are served, but not all"
 BEHIND_BALANCER: Final = "New connections to the same endpoint reach members with different histories."
 
 
-async def look_behind(client: AsyncClient, found: Agreement, tls: Tls | None) -> Agreement:
-    """Return the result with what further connections show. A fault must appear in two attempts."""
+async def look_behind(
+    client: AsyncClient, found: Agreement, learners: Sequence[str], tls: Tls | None
+) -> Agreement:
+    """Return the result with what further connections show. A fault must appear in two attempts.
+
+    ``learners`` are the endpoints that have no probe, because their first connection has reached a learner.
+    """
 
     async def is_split(probe: EndpointProbe) -> bool:
         samples = await _sample(client, probe.endpoint, tls)
@@ -34,7 +40,20 @@ async def look_behind(client: AsyncClient, found: Agreement, tls: Tls | None) ->
     if found.conflict:
         return found
     splits = await asyncio.gather(*map(is_split, filter(_may_be_balancer, found.probes)))
-    return found._replace(conflict=BEHIND_BALANCER) if any(splits) else found
+    problem = f"{SOME_CONNECTIONS}: the others reach a learner"
+    mixed = [EndpointProbe(at, problem) for at in learners if await _mixes_roles(client, at)]
+    return found._replace(probes=[*found.probes, *mixed], conflict=BEHIND_BALANCER if any(splits) else "")
+
+
+async def _mixes_roles(client: AsyncClient, endpoint: str) -> bool:
+    """Return whether connections reach both a learner and a voter. A promotion does not count."""
+    is_learner = {}
+    with suppress(EtcdError):
+        for _ in range(limits.BALANCER_CONNECTIONS + 1):
+            status = await client.maintenance.status(endpoint)
+            is_learner[status.member_id] = status.is_learner
+            await _drop_connection(client, endpoint)
+    return len(set(is_learner.values())) > 1
 
 
 def _may_be_balancer(probe: EndpointProbe) -> bool:
@@ -47,8 +66,7 @@ async def _sample(client: AsyncClient, endpoint: str, tls: Tls | None) -> list[E
     """Open the connections of each protocol in a row, so that a round robin cannot skip a server."""
     samples = []
     for _ in range(limits.BALANCER_CONNECTIONS):
-        with suppress(EtcdError):
-            (await client._session.channel.reach(endpoint, limits.STATUS_SECONDS)).retire()
+        await _drop_connection(client, endpoint)
         sample = EndpointProbe(endpoint)
         await probes.add_identity(client, sample)
         samples += [copy(sample), sample]  # a gRPC proxy may send the second status request elsewhere
@@ -60,6 +78,11 @@ async def _sample(client: AsyncClient, endpoint: str, tls: Tls | None) -> list[E
         if not sample.start_time:
             break
     return samples
+
+
+async def _drop_connection(client: AsyncClient, endpoint: str) -> None:
+    with suppress(EtcdError):
+        (await client._session.channel.reach(endpoint, limits.STATUS_SECONDS)).retire()
 
 
 def _contradict(samples: list[EndpointProbe]) -> bool:

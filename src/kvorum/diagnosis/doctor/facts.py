@@ -209,7 +209,8 @@ async def gather(
         if agreement.conflict in DIFFERENT_HISTORIES:  # the alarm's finding shows the sides, and the remedy
             agreement = agreement._replace(conflict="")
     elif not is_repeated:
-        agreement = await look_behind(client, agreement, tls)
+        learners = [at.endpoint for at, one in answers.items() if isinstance(one, Status) and one.is_learner]
+        agreement = await look_behind(client, agreement, learners, tls)
     facts = Facts(time.time(), members, own, reach=replace(reach, full=full), given=given, sightings=seen)
     return _with_silent(facts._replace(agreement=agreement), answers, health)
 

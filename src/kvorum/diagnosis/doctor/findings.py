@@ -43,6 +43,11 @@ def endpoints_of(members: Iterable[MemberFacts]) -> str:
     return ",".join(one.endpoint for one in members if one.status)
 
 
+def keys_text(count: int) -> str:
+    """Return a number of keys with its noun."""
+    return "1 key" if count == 1 else f"{count:,} keys"
+
+
 def backup_command(shell: Shell, endpoint: str, now: float) -> str:
     """Return a command that saves one member's data, under a name that overwrites no earlier backup."""
     public = shell.public.get(endpoint, endpoint)

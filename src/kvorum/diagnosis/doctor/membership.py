@@ -18,6 +18,7 @@ from kvorum.diagnosis.doctor.findings import (
     Trouble,
     backup_command,
     endpoints_of,
+    keys_text,
     name_of,
     names_of,
     trouble_of,
@@ -532,7 +533,7 @@ def _refuses_clients(name: str, endpoint: str) -> Trouble:
 
 
 def _contents(one: MemberFacts) -> str:
-    keys = "" if one.keys is None else f" and {one.keys:,} keys"
+    keys = "" if one.keys is None else f" and {keys_text(one.keys)}"
     return f" {name_of(one)} has revision {one.status.revision:,}{keys}." if one.status else ""
 
 

@@ -27,6 +27,7 @@ OTHER_USERS: Final = "They have different auth revisions, so their users or role
 DIFFERENT_HISTORIES: Final = (OTHER_DATA, STALE_READ, OTHER_COMPACTION, OTHER_USERS)
 """The conflicts that can also arise among the members of one Raft cluster."""
 _START_TIME: Final = "process_start_time_seconds"
+_JUST_COMPACTED: Final = "a compaction ran during the check"
 _NEEDS_ROOT: Final = "only root may compare the hashes of the data"
 
 
@@ -89,6 +90,8 @@ async def compare(
     if not found.conflict:  # a member that only lagged has caught up, because it has served a read since
         lasting = [text for text, now in _uneven_revisions(found.probes).items() if before.get(text) == now]
         found = found._replace(conflict=lasting[0] if lasting else "")
+    if found.conflict and found.why_unhashed == _JUST_COMPACTED:  # the conflict explains the difference
+        found = found._replace(why_unhashed="")
     if found.conflict:
         await asyncio.gather(*(_count_keys(client, probe) for probe in found.probes))
     if found.conflict == OTHER_DATA and all(probe.keys == 0 for probe in found.probes):
@@ -265,7 +268,7 @@ async def _hash_all(client: AsyncClient, probes: Sequence[EndpointProbe], reques
     if errors := [error for error in await asyncio.gather(*map(add, probes)) if error]:
         return errors[0]
     is_comparable = len({probe.data_hash.revisions for probe in probes if probe.data_hash}) <= 1
-    return "" if is_comparable else "a compaction ran during the check"
+    return "" if is_comparable else _JUST_COMPACTED
 
 
 async def _count_keys(client: AsyncClient, probe: EndpointProbe) -> None:

@@ -87,7 +87,10 @@ def _past_repairs(status: RepairStatus) -> Iterator[Trouble]:
             f"Repairs within a day: {count}, the last one {status.last_repair_age_seconds / 60:.0f} min ago."
             f" After {MAX_RECENT_REPAIRS}, it is not repaired again."
         )
-        advice = "Check its disk and the kernel's log. The member's log names the damage."
+        advice = (
+            "The member's log names the cause. If its files were an old copy, find out what put them back,"
+            " such as a restored volume or virtual machine. Otherwise, check its disk and the kernel's log."
+        )
         if status.set_aside_copies:
             evidence, advice = f"{evidence} {copies}", f"{advice} {deletion}"
         yield Trouble(

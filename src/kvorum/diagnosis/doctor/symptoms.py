@@ -8,7 +8,7 @@ from typing import Final
 
 from kvorum.diagnosis.doctor.balancers import BEHIND_BALANCER, SOME_CONNECTIONS
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
-from kvorum.diagnosis.doctor.findings import Trouble, backup_command, name_of
+from kvorum.diagnosis.doctor.findings import Trouble, backup_command, keys_text, name_of
 from kvorum.diagnosis.doctor.probes import DIFFERENT_HISTORIES, EndpointProbe
 from kvorum.diagnosis.members import ALARM, is_among, is_denied
 from kvorum.diagnosis.shell import Shell
@@ -56,7 +56,7 @@ def conflict_findings(facts: Facts, shell: Shell) -> Iterator[Trouble]:
 
 def _side(probe: EndpointProbe) -> str:
     parts = [f"revision {probe.status.header.revision:,}"] if probe.status else []
-    parts.append("an unknown number of keys" if probe.keys is None else f"{probe.keys:,} keys")
+    parts.append("an unknown number of keys" if probe.keys is None else keys_text(probe.keys))
     if probe.data_hash:
         parts.append(f"hash {probe.data_hash.value}")
     if probe.auth_revision > 1:
