@@ -30,6 +30,8 @@ from tests.support.clients.peer_port import Answer, UnexpectedRequests
 from tests.support.lanes import most_steps
 from tests.support.tables import MemoryTable, MemoryTables
 
+pytestmark = pytest.mark.interpreted  # compiled code accepts only a real MemberPosition
+
 TIMEOUT_SECONDS: Final = 7.0
 LEADER: Final = 2
 PROTOBUF: Final = {"Content-Type": "application/protobuf"}

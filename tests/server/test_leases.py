@@ -16,6 +16,8 @@ from kvorum.state.lease.lessor import LEASE_REVOKE_RETRY_SECONDS, Lessor
 from kvorum.storage.mvcc.scan import StoreReplacedError
 from tests.support.tables import MemoryTable
 
+pytestmark = pytest.mark.interpreted  # compiled code accepts only a real MemberPosition
+
 TIMEOUT_SECONDS: Final = 7.0
 
 

@@ -9,9 +9,9 @@ call has a deadline. Source: etcd ``v3_server.go`` (waitLeader, LeaseRenew), ``s
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing
-from typing import Any, Final, Protocol, final
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, Protocol, final
 
 from kvorum import errors
 from kvorum.base import limits
@@ -135,52 +135,38 @@ class LeaderClient:
             return None
         if len(leader.peer_urls) == 1:
             return await self._post_to(leader.peer_urls[0], path, body, headers, timeout_seconds)
-        urls = sorted(leader.peer_urls, key=lambda url: url != self._working_url)
+        untried = deque(sorted(leader.peer_urls, key=self._working_url.__ne__))
         doubtful: PeerResponse | None = None
-        async with aclosing(self._responses(urls, path, body, headers, timeout_seconds)) as responses:
-            async for url, response in responses:
-                if _is_from_leader(response):
-                    self._working_url = url
-                    return response
-                if optional and response.status == 404:
-                    return response
-                doubtful = doubtful or response
-        return doubtful
-
-    async def _responses(
-        self, urls: Sequence[str], path: str, body: bytes, headers: Headers, timeout_seconds: float
-    ) -> AsyncGenerator[tuple[str, PeerResponse], None]:
-        """Post to one URL after the other, and yield each response with its URL as it arrives."""
-        untried = deque(urls)
         attempts: dict[asyncio.Task[PeerResponse | None], str] = {}
         try:
             while untried or attempts:
                 if untried:
                     url = untried.popleft()
-                    attempts[
-                        asyncio.create_task(self._post_to(url, path, body, headers, timeout_seconds))
-                    ] = url
-                await self._wait_for_one([*attempts], _NEXT_URL_SECONDS if untried else timeout_seconds)
-                for attempt in [attempt for attempt in attempts if attempt.done()]:
+                    posting = self._post_to(url, path, body, headers, timeout_seconds)
+                    attempts[asyncio.create_task(posting)] = url
+                delay: asyncio.Future[PeerResponse | None] = asyncio.get_running_loop().create_future()
+                if untried:
+                    self._timers.call_later(_NEXT_URL_SECONDS, partial(delay.set_result, None))
+                await asyncio.wait([delay, *attempts], return_when=asyncio.FIRST_COMPLETED)
+                for attempt in [one for one in attempts if one.done()]:
                     url = attempts.pop(attempt)
-                    if (response := attempt.result()) is not None:
-                        yield url, response
+                    if (response := attempt.result()) is None:
+                        continue
+                    if _is_from_leader(response):
+                        self._working_url = url
+                        return response
+                    if optional and response.status == 404:
+                        return response
+                    doubtful = doubtful or response
         finally:
             for attempt in attempts:
                 attempt.cancel()
-
-    async def _wait_for_one(self, tasks: Sequence[asyncio.Task[Any]], seconds: float) -> None:
-        """Wait until one of the tasks is done, or the time has passed."""
-        delay = asyncio.create_task(pause(self._timers, seconds))
-        try:
-            await asyncio.wait([delay, *tasks], return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            delay.cancel()
+        return doubtful
 
     async def _post_to(
         self, url: str, path: str, body: bytes, headers: Headers, timeout_seconds: float
     ) -> PeerResponse | None:
-        headers = (PROTOBUF_CONTENT, *headers) if body else headers
+        headers = [PROTOBUF_CONTENT, *headers] if body else headers
         try:
             return await self._client.post(
                 url, path, body, headers=headers, timeout_seconds=timeout_seconds, repeatable=True
@@ -209,7 +195,8 @@ class LeaderClient:
         """
         leader = self.leader()
         path = f"{PROMOTE_PATH}{member_id}"
-        headers = (("Authorization", token),) if token and token.isascii() and token.isprintable() else ()
+        is_usable = bool(token) and token.isascii() and token.isprintable()
+        headers: Headers = (("Authorization", token),) if is_usable else ()
         for url in leader.peer_urls if leader is not None else ():
             try:
                 answer = await self._client.post(

@@ -7,7 +7,6 @@ None, and ``server/leases/requests.py`` retries it. Source: etcd ``server/lease/
 
 import asyncio
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Final, Generic, TypeVar, final
 
 from google.protobuf.message import DecodeError, Message
@@ -15,14 +14,13 @@ from google.protobuf.message import DecodeError, Message
 from kvorum.cluster.forward import LeaderClient, is_unknown_lease
 from kvorum.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from kvorum.proto.rpc_pb2 import (
-    LeaseCheckpoint,
     LeaseCheckpointRequest,
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
     LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 )
-from kvorum.proto.wire import fields
+from kvorum.proto.wire import delimited, fields, varint
 
 LEASE_ATTEMPT_SECONDS: Final = 2.0
 """How long a follower waits for one response of the leader about leases before it retries, perhaps with a new
@@ -42,6 +40,11 @@ LeaseInternalResponse after the other."""
 SENDER_HEADER: Final = "x-kvorum-sender"
 """The member ID and the Raft term of a batch's sender, in decimal. Older releases omit and ignore it."""
 
+# LeaseCheckpointRequest: checkpoints = 1. LeaseCheckpoint: ID = 1, remaining_TTL = 2.
+_LEASE_TAG: Final = b"\x0a"
+_ID_TAG: Final = b"\x08"
+_TTL_TAG: Final = b"\x10"
+
 GONE: Final = 0
 RENEW_SINGLY: Final = -1
 """Instead of a TTL: renew this lease by a request of its own, because the leader has to wait for it."""
@@ -59,27 +62,21 @@ NO_SENDER: Final = (0, 0)
 
 
 @final
-@dataclass(frozen=True)
-class Route(Generic[T]):
-    """The paths and encodings of one kind of request. Responses are read from their status and body."""
-
-    batch_path: str
-    read_batch: Callable[[int, bytes, Sequence[int]], Results[T]]
-    path: str
-    request: Callable[[int], Message]
-    read: Callable[[int, bytes, int], T | None]
-
-
-@final
 class RemoteLessor(Generic[T]):
     """Sends one kind of request to another member that leads. ``sender`` describes this member."""
 
-    def __init__(self, to_leader: LeaderClient, route: Route[T], sender: Callable[[], Sender]) -> None:
+    def __init__(
+        self,
+        to_leader: LeaderClient,
+        sender: Callable[[], Sender],
+        batch: tuple[str, Callable[[int, bytes, Sequence[int]], Results[T]]],
+        single: tuple[str, Callable[[int], Message], Callable[[int, bytes, int], T | None]],
+    ) -> None:
         self._to_leader: Final = to_leader
-        self._route: Final = route
         self._sender: Final = sender
-        self._leader_without_batches = 0
-        self._batches_to_skip = 0
+        self._batch_path, self._read_batch = batch
+        self._path, self._request, self._read = single
+        self._leader_without_batches = self._batches_to_skip = 0
 
     async def ask(self, lease_ids: list[int]) -> Results[T]:
         """Send a batch. The leader may count this member as a part of its majority, in the current term."""
@@ -89,31 +86,27 @@ class RemoteLessor(Generic[T]):
             self._batches_to_skip -= 1
             return [None] * len(lease_ids)
         member, term = self._sender()
+        body = b"".join([delimited(_LEASE_TAG, _ID_TAG + varint(one)) for one in lease_ids])
+        headers = [(SENDER_HEADER, f"{member} {term}")]
         answer = await self._to_leader.post(
-            self._route.batch_path,
-            LeaseCheckpointRequest(
-                checkpoints=[LeaseCheckpoint(ID=one) for one in lease_ids]
-            ).SerializeToString(),
-            LEASE_ATTEMPT_SECONDS,
-            headers=((SENDER_HEADER, f"{member} {term}"),),
-            optional=True,
+            self._batch_path, body, LEASE_ATTEMPT_SECONDS, headers=headers, optional=True
         )
         if answer is None or self._sender() != (member, term):
             return None
         if answer.status == 404:
             self._leader_without_batches, self._batches_to_skip = leader.id, _BATCHES_NOT_SENT
             return [None] * len(lease_ids)
-        return self._route.read_batch(answer.status, answer.body, lease_ids)
+        return self._read_batch(answer.status, answer.body, lease_ids)
 
     async def ask_singly(self, lease_id: int) -> T | None:
         """Send etcd's request about one lease. Returns None if another attempt may succeed."""
-        body = self._route.request(lease_id).SerializeToString()
+        body = self._request(lease_id).SerializeToString()
         try:
             async with asyncio.timeout(LEASE_ATTEMPT_SECONDS):
-                answer = await self._to_leader.post(self._route.path, body, LEASE_ATTEMPT_SECONDS)
+                answer = await self._to_leader.post(self._path, body, LEASE_ATTEMPT_SECONDS)
         except TimeoutError:
             return None
-        return None if answer is None else self._route.read(answer.status, answer.body, lease_id)
+        return None if answer is None else self._read(answer.status, answer.body, lease_id)
 
 
 def read_sender(header: str | None) -> Sender:
@@ -134,6 +127,14 @@ def read_renewal(status: int, body: bytes, lease_id: int) -> int | None:
     except DecodeError:
         return None
     return response.TTL if (status, response.ID) == (200, lease_id) else None
+
+
+def encode_renewals(lease_ids: list[int], ttls: list[int | None]) -> bytes:
+    """Encode the response to a batch of renewals."""
+    return b"".join(
+        delimited(_LEASE_TAG, _ID_TAG + varint(one) + _TTL_TAG + varint(RENEW_SINGLY if ttl is None else ttl))
+        for one, ttl in zip(lease_ids, ttls, strict=True)
+    )
 
 
 def read_renewals(status: int, body: bytes, lease_ids: Sequence[int]) -> Results[int]:
@@ -179,9 +180,9 @@ def _query(lease_id: int) -> Message:
     return LeaseInternalRequest(LeaseTimeToLiveRequest=LeaseTimeToLiveRequest(ID=lease_id))
 
 
-RENEWALS: Final = Route[int](
-    BATCH_PATH, read_renewals, LEASES_PATH, lambda one: LeaseKeepAliveRequest(ID=one), read_renewal
-)
-QUERIES: Final = Route[LeaseTimeToLiveResponse](
-    TTL_BATCH_PATH, read_times_to_live, INTERNAL_PATH, _query, read_time_to_live
-)
+def _renewal(lease_id: int) -> Message:
+    return LeaseKeepAliveRequest(ID=lease_id)
+
+
+RENEWALS: Final = (BATCH_PATH, read_renewals), (LEASES_PATH, _renewal, read_renewal)
+QUERIES: Final = (TTL_BATCH_PATH, read_times_to_live), (INTERNAL_PATH, _query, read_time_to_live)

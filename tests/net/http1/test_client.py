@@ -395,6 +395,32 @@ def test_a_timeout_does_not_repeat_the_request(run: Run) -> None:
     run(talk())
 
 
+@pytest.mark.parametrize(("first_seconds", "second_seconds"), [(3600, 0.05), (1, 1.1)])
+def test_each_request_on_a_connection_has_its_own_timeout(
+    run: Run, first_seconds: float, second_seconds: float
+) -> None:
+    async def talk() -> None:
+        peer = Silent(resets=False)
+        async with peer_that(peer) as (url, _), asking() as client, asyncio.timeout(20):
+            assert (await client.get(url, "/first", timeout_seconds=first_seconds)).status == 204
+            with pytest.raises(RequestError, match="/second: context deadline exceeded"):
+                await client.get(url, "/second", timeout_seconds=second_seconds)
+            assert peer.read <= 1
+
+    run(talk())
+
+
+def test_a_stream_outlasts_the_deadlines_of_earlier_requests(run: Run) -> None:
+    async def talk() -> None:
+        async with serving() as (url, _), asking(idle_seconds=0.05) as client:
+            await client.get(url, "/echo")
+            async with await client.open("GET", url, "/endless") as response:
+                await asyncio.sleep(0.1)
+                assert not response.ended.done()
+
+    run(talk())
+
+
 def test_idle_connections_are_few_and_expire(run: Run) -> None:
     async def talk() -> None:
         async with serving() as (url, _), asking() as client:

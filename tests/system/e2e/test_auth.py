@@ -292,6 +292,7 @@ def test_leases_still_expire(users: Users, inside: Inside) -> None:
     wait_until(lambda: not root.range(b"a/brief").kvs, "the end of a lease")
 
 
+@pytest.mark.interpreted
 def test_keys_attached_during_a_time_to_live_request_need_permission(
     inside: Inside, alice: AuthClient, root: AuthClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:

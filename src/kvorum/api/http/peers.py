@@ -34,10 +34,10 @@ from kvorum.cluster.remote_lease_renewal import (
     GONE,
     INTERNAL_PATH,
     LEASES_PATH,
-    RENEW_SINGLY,
     SENDER_HEADER,
     TTL_BATCH_PATH,
     Results,
+    encode_renewals,
     read_sender,
 )
 from kvorum.errors import EtcdError
@@ -46,7 +46,6 @@ from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, 
 from kvorum.proto.elements import has_more_fields
 from kvorum.proto.lease_pb2 import LeaseInternalRequest
 from kvorum.proto.rpc_pb2 import (
-    LeaseCheckpoint,
     LeaseCheckpointRequest,
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
@@ -113,14 +112,6 @@ def _answer_batch(
 
     results = requests.answer_now(asked, read_sender(request.header(SENDER_HEADER)))
     return respond_later() if results is None else respond(results)
-
-
-def _encode_renewals(asked: list[int], ttls: list[int | None]) -> bytes:
-    renewed = [
-        LeaseCheckpoint(ID=lease_id, remaining_TTL=RENEW_SINGLY if ttl is None else ttl)
-        for lease_id, ttl in zip(asked, ttls, strict=True)
-    ]
-    return LeaseCheckpointRequest(checkpoints=renewed).SerializeToString()
 
 
 def _encode_times_to_live(_asked: list[int], told: list[LeaseTimeToLiveResponse | None]) -> bytes:
@@ -253,7 +244,7 @@ class PeerApi:
         """Renew many leases (``/leases/kvorum``). The follower sends those that must wait to ``/leases``."""
         if failpoint.enabled:
             failpoint.hit("beforeServeHTTPLeaseRenew")
-        return _answer_batch(request, self.leases.renewals, _encode_renewals)
+        return _answer_batch(request, self.leases.renewals, encode_renewals)
 
     async def time_to_live(self, request: HttpRequest) -> HttpResponse:
         """Answer ``/leases/internal`` with a lease's remaining TTL and its keys."""

@@ -19,7 +19,8 @@ import ssl
 import sys
 from collections import deque
 from collections.abc import AsyncIterator, Callable
-from functools import lru_cache
+from contextlib import suppress
+from functools import lru_cache, partial
 from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
@@ -27,6 +28,7 @@ from kvorum.base.urls import Url, join_host_port, parse_url
 from kvorum.net.host_names import Connect, connect
 from kvorum.net.http1.client_connection import (
     ClientConnection,
+    Deadline,
     Headers,
     NotSentError,
     RequestError,
@@ -54,16 +56,10 @@ _EARLY_BYTES: Final = 4096
 class ClientResponse:
     """A complete answer."""
 
-    __slots__ = ("body", "head")
-
     def __init__(self, head: ResponseHead, body: bytes) -> None:
         self.head: Final = head
+        self.status: Final = head.status
         self.body: Final = body
-
-    @property
-    def status(self) -> int:
-        """The status code."""
-        return self.head.status
 
     def header(self, name: str) -> str:
         """Return the first value of a header, or ""."""
@@ -107,8 +103,7 @@ class Response:
         self._bound = limits.PEER_STREAM_BUFFER_BYTES
         while not self._pieces:
             if self.ended.done():
-                error = self.ended.result()
-                if error is not None:
+                if (error := self.ended.result()) is not None:
                     raise RequestError(str(error)) from error
                 return b""
             self._arrived = asyncio.get_running_loop().create_future()
@@ -210,7 +205,7 @@ class HttpClient:
         self._idle_seconds: Final = idle_seconds
         self._connect_seconds: Final = connect_seconds
         self._local: Final = (local_host, 0) if local_host else None
-        self._idle: Final[dict[Url, list[tuple[ClientConnection, asyncio.TimerHandle]]]] = {}
+        self._idle: Final[dict[Url, list[ClientConnection]]] = {}
         self._open: Final[dict[ClientConnection, None]] = {}
         """Connections with a running exchange, and idle ones."""
         self._closing: Final[dict[ClientConnection, None]] = {}
@@ -278,19 +273,18 @@ class HttpClient:
             NotSentError: there was no connection; the peer has not received the request.
             OSError: no complete answer arrived in time. The text is one line.
         """
+        until = Deadline(timeout_seconds, is_transfer)
         try:
-            async with timeouts.after(timeout_seconds) as deadline:
-                progress = renewal(deadline, timeout_seconds) if is_transfer else lambda: None
-                if is_transfer and isinstance(body, bytes) and len(body) > _PIECE_BYTES:
-                    size = len(body)
-                    body = _in_pieces(body, progress)
-                async with await self.open(
-                    method, url, path, headers=headers, body=body, size=size, repeatable=repeatable
-                ) as response:
-                    whole = await response.read_all(max_bytes, progress)
-                    return ClientResponse(response.head, whole)
-        except TimeoutError as error:
-            raise RequestError(f"{method} {url}{path}: context deadline exceeded") from error
+            response = await self.open(
+                method, url, path, headers=headers, body=body, size=size, repeatable=repeatable, until=until
+            )
+            async with response:
+                whole = await response.read_all(max_bytes, until.progress)
+        except OSError as error:
+            if until.has_expired or isinstance(error, TimeoutError):
+                raise RequestError(f"{method} {url}{path}: context deadline exceeded") from error
+            raise
+        return ClientResponse(response.head, whole)
 
     async def open(
         self,
@@ -304,6 +298,7 @@ class HttpClient:
         stall_seconds: float = limits.PEER_SNAPSHOT_STALL_SECONDS,
         answer_seconds: float | None = None,
         repeatable: bool = False,
+        until: Deadline | None = None,
     ) -> Response:
         """Send a request and wait for the headers of the answer. The caller reads the body.
 
@@ -312,6 +307,7 @@ class HttpClient:
             stall_seconds: longest wait for the peer to read more of the body.
             answer_seconds: longest wait from the end of the body to the headers of the answer; None for no
                 limit.
+            until: the deadline of the whole exchange, including the body of the answer.
 
         Raises:
             OSError: as for `request`.
@@ -321,12 +317,22 @@ class HttpClient:
         while True:
             if failpoint.enabled and failpoint.listed("peerUnreachable", key.address):
                 raise NotSentError(f"dial tcp {key.address}: connect: no route to host")
-            connection, is_fresh = await self._connection(key, reuse=may_retry)
+            connection = self._take_idle(key) if may_retry else None
+            is_fresh = connection is None
+            if connection is None:
+                dial = self._continue_dialing if may_retry and self._keeps_dialing else self._connect
+                async with timeouts.at(None if until is None else until.when):
+                    connection = await dial(key)
+            connection.set_deadline(until)
             response = Response(self, key, connection)
             connection.begin(response.take, response.end)
             try:
                 head = _request_head(method, key, path, headers, body, size)
-                await _send(connection, head, body, size, stall_seconds)
+                if isinstance(body, bytes) and len(body) <= _PIECE_BYTES:
+                    connection.write(head + body)  # one packet, so that the peer wakes up only once
+                else:
+                    connection.write(head)
+                    await _send(connection, body, size, stall_seconds, until)
                 if answer_seconds is None:
                     response.head = await connection.head()
                 else:
@@ -335,7 +341,7 @@ class HttpClient:
             except OSError:
                 is_broken = connection.failure is not None and not connection.answered
                 self._drop(connection)
-                if is_fresh or not is_broken:
+                if is_fresh or not is_broken or (until is not None and until.has_expired):
                     raise
             except BaseException:
                 self._drop(connection)
@@ -347,9 +353,8 @@ class HttpClient:
         """Take back a connection. It is kept for the next request if possible, else dropped."""
         idle = self._idle.setdefault(key, [])
         if self._keep_alive and connection.usable and len(idle) < PEER_IDLE_CONNECTIONS:
-            loop = asyncio.get_running_loop()
-            timer = loop.call_later(self._idle_seconds, self._expire, key, connection)
-            idle.append((connection, timer))
+            connection.set_deadline(Deadline(self._idle_seconds))
+            idle.append(connection)
         else:
             self._drop(connection)
 
@@ -357,37 +362,27 @@ class HttpClient:
         """Drop every connection. Running exchanges fail."""
         while self._dialing:
             self._dialing.popitem()[1].cancel()
-        for waiting in self._idle.values():
-            for _, timer in waiting:
-                timer.cancel()
         self._idle.clear()
         for connection in list(self._open):
             self._drop(connection)
 
     async def wait_closed(self) -> None:
         """Wait, after ``close``, until the transports are closed."""
-        try:
+        with suppress(TimeoutError):  # aborted transports close in the next turn; do not wait for others
             async with timeouts.after(limits.PEER_CLOSE_SECONDS):
                 while self._closing:
                     self._closed.clear()
                     await self._closed.wait()
-        except TimeoutError:
-            pass  # aborted transports close in the next turn of the loop; do not wait longer for others
 
     # --- within -------------------------------------------------------------------------------------------
 
-    async def _connection(self, key: Url, *, reuse: bool) -> tuple[ClientConnection, bool]:
-        """Return an idle connection if ``reuse`` allows it, else a new one, and whether it is new."""
-        idle = self._idle.get(key) if reuse else None
+    def _take_idle(self, key: Url) -> ClientConnection | None:
+        idle = self._idle.get(key)
         while idle:
-            connection, timer = idle.pop()
-            timer.cancel()
-            if connection.usable:
-                return connection, False
+            if (connection := idle.pop()).usable:
+                return connection
             self._drop(connection)
-        if reuse and self._keeps_dialing:
-            return await self._continue_dialing(key), True
-        return await self._connect(key), True
+        return None
 
     async def _continue_dialing(self, key: Url) -> ClientConnection:
         """Take over the attempt of an earlier request or begin one, and leave it to the next if cancelled."""
@@ -408,15 +403,12 @@ class HttpClient:
         try:
             async with timeouts.after(self._connect_seconds) as deadline:
                 connection = await self._dial(key, deadline)
-        except TimeoutError as error:
-            raise NotSentError(f"dial tcp {key.address}: i/o timeout") from error
-        except (
-            ValueError,
-            OverflowError,
-        ) as error:  # an invalid host name, or a port out of range
-            raise NotSentError(f"dial tcp {key.address}: {error}") from error
-        except (HandshakeError, NotSentError) as error:
-            raise NotSentError(str(error)) from error
+        except TimeoutError as timeout:
+            raise NotSentError(f"dial tcp {key.address}: i/o timeout") from timeout
+        except (ValueError, OverflowError) as invalid:  # an invalid host name, or a port out of range
+            raise NotSentError(f"dial tcp {key.address}: {invalid}") from invalid
+        except (HandshakeError, NotSentError) as refusal:
+            raise NotSentError(str(refusal)) from refusal
         except OSError as error:
             error.__traceback__ = None  # a cycle: its frames refer to the error
             raise NotSentError(f"dial tcp {key.address}: {_reason(error)}") from error
@@ -433,7 +425,7 @@ class HttpClient:
         """
         loop = asyncio.get_running_loop()
         host = key.host or "localhost"
-        connection = ClientConnection(loop, self._lost, key.address)
+        connection = ClientConnection(loop, partial(self._lost, key), key.address)
         handshake: ClientHandshake | None = None
         if key.secure:
             if self._tls is None:
@@ -457,18 +449,15 @@ class HttpClient:
             await handshake.secured(connection)
         return connection
 
-    def _expire(self, key: Url, connection: ClientConnection) -> None:
-        waiting = self._idle.get(key, [])
-        self._idle[key] = [pair for pair in waiting if pair[0] is not connection]
-        self._drop(connection)
-
     def _drop(self, connection: ClientConnection) -> None:
         if connection in self._open:
             del self._open[connection]
             self._closing[connection] = None
         connection.fail(RequestError("connection closed"))
 
-    def _lost(self, connection: ClientConnection) -> None:
+    def _lost(self, key: Url, connection: ClientConnection) -> None:
+        if connection in self._idle.get(key, []):
+            self._idle[key].remove(connection)
         self._open.pop(connection, None)
         self._closing.pop(connection, None)
         self._closed.set()
@@ -505,31 +494,36 @@ def _reason(error: OSError) -> str:
 
 def renewal(deadline: asyncio.Timeout, seconds: float | None) -> Callable[[], None]:
     """Return a function that starts a timeout again, so that it limits only the time without progress."""
-
-    def renew() -> None:
-        if seconds is not None and not deadline.expired():
-            deadline.reschedule(asyncio.get_running_loop().time() + seconds)
-
-    return renew
+    return partial(_renew, deadline, seconds)
 
 
-async def _in_pieces(body: bytes, progress: Callable[[], None]) -> AsyncIterator[bytes]:
-    for at in range(0, len(body), _PIECE_BYTES):
-        yield body[at : at + _PIECE_BYTES]
-        progress()
+def _renew(deadline: asyncio.Timeout, seconds: float | None) -> None:
+    if seconds is not None and not deadline.expired():
+        deadline.reschedule(asyncio.get_running_loop().time() + seconds)
 
 
 async def _send(
-    connection: ClientConnection, head: bytes, body: Body, size: int | None, stall_seconds: float
+    connection: ClientConnection, body: Body, size: int | None, stall_seconds: float, until: Deadline | None
 ) -> None:
-    """Send a request, no faster than the peer reads. Raises OSError."""
-    if isinstance(body, bytes) and len(body) <= _PIECE_BYTES:
-        connection.write(head + body)  # one packet, so that the peer wakes up only once
-        return
-    connection.write(head)
-    if isinstance(body, bytes):
+    """Send a long body, no faster than the peer reads. Raises OSError."""
+    if not isinstance(body, bytes):
+        async with timeouts.at(None if until is None else until.when):  # the source may hang, too
+            await _send_pieces(connection, body, size, stall_seconds)
+    elif until is None or not until.is_transfer:
         connection.write(body)
-        return
+    else:
+        for at in range(0, len(body), _PIECE_BYTES):
+            if connection.answered:
+                connection.spoiled = True
+                return
+            connection.write(body[at : at + _PIECE_BYTES])
+            await connection.drain(stall_seconds)
+            until.progress()
+
+
+async def _send_pieces(
+    connection: ClientConnection, body: AsyncIterator[bytes], size: int | None, stall_seconds: float
+) -> None:
     sent = 0
     async for piece in body:
         if connection.answered:

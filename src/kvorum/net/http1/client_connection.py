@@ -47,8 +47,6 @@ class NotSentError(RequestError):
 class ResponseHead:
     """Status and headers of an answer. The names are in lower case."""
 
-    __slots__ = ("headers", "status")
-
     def __init__(self, status: int, headers: Sequence[tuple[str, str]]) -> None:
         self.status: Final = status
         self.headers: Final = headers
@@ -60,17 +58,28 @@ class ResponseHead:
 
 
 @final
+class Deadline:
+    """When a request or an idle connection times out. In a transfer, progress starts the time again."""
+
+    def __init__(self, seconds: float, is_transfer: bool = False) -> None:
+        self._seconds: Final = seconds
+        self.is_transfer: Final = is_transfer
+        self.when = asyncio.get_running_loop().time() + seconds
+        self.has_expired = False
+
+    def progress(self) -> None:
+        """Note that a piece of a body was sent or received."""
+        if self.is_transfer:
+            self.when = asyncio.get_running_loop().time() + self._seconds
+
+
+@final
 class ClientConnection(asyncio.Protocol):
     """A connection, and the exchange on it.
 
     Invariant: ``_ended`` is None exactly when no exchange is running. ``reusable`` then says whether another
     one may follow. ``failure`` is set once, when the connection has failed.
     """
-
-    __slots__ = ("_address", "_bytes_without_body", "_clock", "_ended", "_head", "_headers", "_informational",
-                 "_loop", "_lost", "_parsed", "_parser", "_pieces", "_reading", "_received", "_transport",
-                 "_until_eof", "_writable", "_write_paused", "answered", "failure", "received_at", "reusable",
-                 "sink", "spoiled")  # fmt: skip
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, lost: Callable[["ClientConnection"], None], address: str
@@ -95,6 +104,9 @@ class ClientConnection(asyncio.Protocol):
         self._pieces: list[bytes] = []
         self.sink: Sink | None = None
         self._ended: Ended | None = None
+        self._deadline: Deadline | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_at = 0.0
         self._write_paused = False
         self._writable: asyncio.Future[None] | None = None
         self.failure: BaseException | None = None
@@ -193,6 +205,17 @@ class ClientConnection(asyncio.Protocol):
             self._ended = None
             self._head.set_exception(self.failure)
 
+    def set_deadline(self, deadline: Deadline | None) -> None:
+        """Replace the time at which the connection fails. Timers are costly, so an earlier one is kept."""
+        self._deadline = deadline
+        if deadline is None or self.failure is not None:
+            return
+        if self._timer is not None:
+            if self._timer_at <= deadline.when:
+                return
+            self._timer.cancel()
+        self._timer, self._timer_at = self._loop.call_at(deadline.when, self._check_deadline), deadline.when
+
     async def head(self) -> ResponseHead:
         """Wait for status and headers. Raises OSError if they do not come."""
         assert self._head is not None
@@ -258,12 +281,21 @@ class ClientConnection(asyncio.Protocol):
         if self.failure is None:
             self.failure = error
             self.reusable = False
+            if self._timer is not None:
+                self._timer.cancel()
             if self._transport is not None:
                 self._transport.abort()
             self._wake()
             self._finish(error)
 
     # --- within -------------------------------------------------------------------------------------------
+
+    def _check_deadline(self) -> None:
+        self._timer = None
+        if self._deadline is not None and self._deadline.when <= self._timer_at:
+            self._deadline.has_expired = True
+            self.fail(RequestError("i/o timeout"))
+        self.set_deadline(self._deadline)
 
     def _parse_piece(self) -> bool:
         """Parse some bytes, and pass their part of the body to the sink. Returns whether there are more."""

@@ -8,10 +8,10 @@ LeaseTimeToLive), ``server.go`` (expired leases, ensureLeadership).
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import closing
 from functools import partial
-from typing import Final, final
+from typing import Final, TypeVar, final
 
 from kvorum.base.pieces import Keep, Piece, PieceWriter, keep_in_memory
 from kvorum.base.steps import Steps
@@ -52,6 +52,8 @@ LEASE_PAUSE_BUDGET_SECONDS: Final = 30.0
 """The most that long entries in a row add to all leases. Revoking a lease of a million keys takes half."""
 LEASE_PAUSE_SHARE: Final = 0.1
 """The share of the time by which that budget grows again."""
+
+T = TypeVar("T")
 
 _KEYS_TAG: Final = b"\x2a"
 """LeaseTimeToLiveResponse: keys = 5."""
@@ -147,19 +149,9 @@ class Leases:
         self._timers: Final = timers
         self._next_id: Final = next_id
         shared = position, timers, timeout_seconds, self._can_answer
-        self.renewals: Final = LeaseRequests[int](
-            *shared,
-            confirm=self._confirm_renewal,
-            answer=lambda lease_ids: lessor.renew_many(lease_ids, lease_clock.time(), may_change_lease),
-            answer_one=self._renew_one,
-        )
+        self.renewals: Final = LeaseRequests(*shared, self._confirm_renewal, self._renew, self._renew_one)
         """Their result is the TTL, or 0 if the lease does not exist."""
-        self.queries: Final = LeaseRequests[LeaseTimeToLiveResponse](
-            *shared,
-            confirm=self.confirm_leadership,
-            answer=lambda lease_ids: [self.describe(lease_id) for lease_id in lease_ids],
-            answer_one=self._describe_one,
-        )
+        self.queries: Final = LeaseRequests(*shared, self.confirm_leadership, self._query, self._query_one)
         self.expired_total = 0
         """Leases that expired and were revoked while this member was the leader."""
         self.observe_expiry: Callable[[int, Done], Done] = lambda _lease_id, done: done
@@ -175,8 +167,8 @@ class Leases:
 
     def connect(self, to_leader: LeaderClient) -> None:
         """Forward requests from now on while another member leads."""
-        self.renewals.remote = RemoteLessor(to_leader, RENEWALS, self._as_sender)
-        self.queries.remote = RemoteLessor(to_leader, QUERIES, self._as_sender)
+        self.renewals.remote = RemoteLessor(to_leader, self._as_sender, *RENEWALS)
+        self.queries.remote = RemoteLessor(to_leader, self._as_sender, *QUERIES)
 
     def disconnect(self) -> None:
         """Stop forwarding, because the member stops."""
@@ -296,7 +288,7 @@ class Leases:
             return False
         if self.is_alone():
             return (not applies or await self._catch_up()) and self._is_primary()
-        for is_health_check in (False, True) if applies else (True,):
+        for is_health_check in [False, True] if applies else [True]:
             started = self._timers.time()
             if not await self._catch_up(is_health_check=is_health_check):
                 break
@@ -312,19 +304,19 @@ class Leases:
             await loop.run_in_executor(None, failpoint.hit, "beforeCheckpointInLeaseRenew")
         return is_confirmed
 
+    def _renew(self, lease_ids: list[int]) -> list[int | None]:
+        return self.lessor.renew_many(lease_ids, self.clock.time(), self.may_change)
+
     async def _renew_one(self, lease_id: int) -> int | None:
         """Renew a lease after the entries that it needs. An expired one waits until it is revoked."""
         while await self._confirm_renewal():
-            if self.may_change(lease_id):
-                with self._kept_alive([lease_id]):
-                    if not await self.confirm_leadership():
-                        break
+            if self.may_change(lease_id) and not await self._prolong([lease_id], self.confirm_leadership()):
+                break
             ttl = self.lessor.renew(lease_id, self.clock.time())
             if ttl is not None or not self.lessor.primary:
                 return ttl
             if self.lessor.needs_reset(lease_id):
-                with self._kept_alive([lease_id]):
-                    await self._reset_checkpoint(lease_id)
+                await self._prolong([lease_id], self._reset_checkpoint(lease_id))
             else:
                 await self._wait_until_revoked(lease_id)
         return None
@@ -333,18 +325,16 @@ class Leases:
         """As leader, wait for entries that grant or revoke these leases. Returns whether there were any."""
         if not self.lessor.primary or not any(map(self.may_change, lease_ids)):
             return False
-        with self._kept_alive(lease_ids):
-            await self._catch_up()
+        await self._prolong(lease_ids, self._catch_up())
         return True
 
-    @contextmanager
-    def _kept_alive(self, lease_ids: Sequence[int]) -> Iterator[None]:
+    async def _prolong(self, lease_ids: Sequence[int], wait: Awaitable[T]) -> T:
         """Keep leases from expiring while their renewals wait for the log."""
-        self._waiting_for_log[renewal := object()] = lease_ids
+        self._waiting_for_log[wait] = lease_ids
         try:
-            yield
+            return await wait
         finally:
-            del self._waiting_for_log[renewal]
+            del self._waiting_for_log[wait]
 
     async def _reset_checkpoint(self, lease_id: int) -> None:
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
@@ -366,7 +356,10 @@ class Leases:
 
     # --- time to live -------------------------------------------------------------------------------------
 
-    async def _describe_one(self, lease_id: int) -> LeaseTimeToLiveResponse | None:
+    def _query(self, lease_ids: list[int]) -> list[LeaseTimeToLiveResponse | None]:
+        return [self.describe(lease_id) for lease_id in lease_ids]
+
+    async def _query_one(self, lease_id: int) -> LeaseTimeToLiveResponse | None:
         return self.describe(lease_id) if await self.confirm_leadership() else None
 
     def describe(self, lease_id: int) -> LeaseTimeToLiveResponse:

@@ -9,7 +9,6 @@ no others. Source: etcd ``server/etcdserver/v3_server.go`` (LeaseRenew, LeaseTim
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Final, Generic, TypeVar, final
 
@@ -35,27 +34,29 @@ Answered = Callable[[Results[T]], None]
 
 
 @final
-@dataclass(eq=False)
 class LeaseRequests(Generic[T]):
     """The requests of one kind. At most one batch is under way, and later requests form the next one.
 
-    Attributes:
+    Args:
         can_answer: returns whether this member leads, and needs neither heartbeats nor log entries.
         confirm: waits for a majority, and returns whether it has confirmed this member as the leader.
         answer: returns the results of a confirmed leader, with None for each lease that has to wait.
         answer_one: waits for such a lease. It returns None unless this member is the confirmed leader.
     """
 
-    position: MemberPosition
-    timers: Timers
-    timeout_seconds: float
-    can_answer: Callable[[list[int], Sender], bool]
-    confirm: Callable[[], Awaitable[bool]]
-    answer: Callable[[list[int]], list[T | None]]
-    answer_one: Callable[[int], Awaitable[T | None]]
-    remote: RemoteLessor[T] | None = None
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        position: MemberPosition,
+        timers: Timers,
+        timeout_seconds: float,
+        can_answer: Callable[[list[int], Sender], bool],
+        confirm: Callable[[], Awaitable[bool]],
+        answer: Callable[[list[int]], list[T | None]],
+        answer_one: Callable[[int], Awaitable[T | None]],
+    ) -> None:
+        self.position, self.timers, self.timeout_seconds = position, timers, timeout_seconds
+        self.can_answer, self.confirm, self.answer, self.answer_one = can_answer, confirm, answer, answer_one
+        self.remote: RemoteLessor[T] | None = None
         self.budget = RenewalBudget()
         self._singles = RenewalBudget()  # they can wait for seconds, and must not make batches smaller
         self._places = FairLock(LEASE_REQUESTS_TO_LEADER)
@@ -65,9 +66,8 @@ class LeaseRequests(Generic[T]):
 
     def answer_now(self, lease_ids: list[int], sender: Sender = NO_SENDER) -> Results[T]:
         """Return the results if this member is the leader and need not wait for a majority."""
-        return (
-            self.answer(lease_ids) if self.can_answer(lease_ids, sender) and not failpoint.enabled else None
-        )
+        is_ready = self.can_answer(lease_ids, sender) and not failpoint.enabled
+        return self.answer(lease_ids) if is_ready else None
 
     async def answer_as_leader(self, lease_ids: list[int]) -> Results[T]:
         """Return the results if a majority confirms this member as the leader."""
@@ -101,7 +101,8 @@ class LeaseRequests(Generic[T]):
                     answered(results and results[start : start + len(part)])
                     start += len(part)
         finally:
-            failed, self._batch, self._task = [*self._batch, *self._queue.items()], [], None
+            failed = [*self._batch, *self._queue.items()]
+            self._batch, self._task = [], None
             self._queue.clear()
             for answered, _ in failed:
                 answered(None)
@@ -146,7 +147,8 @@ class LeaseRequests(Generic[T]):
         if self.timers.time() >= deadline:
             raise errors.ERR_TIMEOUT if self.position.leader else errors.ERR_NO_LEADER
         results: asyncio.Future[Results[T]] = asyncio.get_running_loop().create_future()
-        self.add(lease_ids, answered := partial(settle, results))
+        answered = partial(settle, results)
+        self.add(lease_ids, answered)
         try:
             await results
         finally:
