@@ -16,7 +16,7 @@ from kvorum.api.v3.service import Methods, Responder, parse_streamed
 from kvorum.errors import OK, EtcdError
 from kvorum.net.grpc.stream_call import StreamCall, StreamListener
 from kvorum.proto.rpc_pb2 import LeaseKeepAliveRequest
-from kvorum.proto.wire import read_number, varint
+from kvorum.proto.wire import varint
 from kvorum.server.leases.keeper import Leases
 
 # LeaseKeepAliveResponse: ID = 2, TTL = 3.
@@ -105,14 +105,9 @@ class _KeepAliveStream(StreamListener):
             self._check_permission()
 
     def _add_request(self, body: bytes) -> None:
-        lease_id = read_number(body)
-        if lease_id is None:
-            lease_id = parse_streamed(LeaseKeepAliveRequest, body).ID
-            encoded = varint(lease_id)
-        else:
-            encoded = body[1:]
+        lease_id = parse_streamed(LeaseKeepAliveRequest, body).ID
         self.lease_ids.append(lease_id)
-        self._id_fields.append(_ID_TAG + encoded if lease_id else b"")
+        self._id_fields.append(_ID_TAG + varint(lease_id) if lease_id else b"")
 
     def _check_permission(self) -> None:
         self._refusal = self._service.gate.check_renewal(self.call, self.lease_ids) or self._refusal

@@ -28,7 +28,6 @@ from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.timers import Timers
 from kvorum.server.observe.durations import WatchTimes
 from kvorum.state.watch.hub import WatchHub
-from kvorum.state.watch.quick_decode import PROGRESS_REQUEST, NewWatch, read_cancellation, read_creation
 from kvorum.state.watch.response import LongResponse
 from kvorum.state.watch.stream import RESERVE, WatchStream
 
@@ -158,23 +157,16 @@ class WatchService:
 
     def _handle(self, call: StreamCall, stream: WatchStream, body: bytes) -> None:
         """Carry out a request. Ignore one of an unknown kind."""
-        if (asked := read_creation(body)) is not None:
-            self._create(call, stream, asked)
-        elif (watch_id := read_cancellation(body)) is not None:
-            stream.cancel(watch_id)
-        elif body == PROGRESS_REQUEST:
+        request = parse_streamed(WatchRequest, body)
+        kind = request.WhichOneof("request_union")
+        if kind == "create_request":
+            self._create(call, stream, request.create_request)
+        elif kind == "cancel_request":
+            stream.cancel(request.cancel_request.watch_id)
+        elif kind == "progress_request":
             stream.request_progress()
-        else:
-            request = parse_streamed(WatchRequest, body)
-            kind = request.WhichOneof("request_union")
-            if kind == "create_request":
-                self._create(call, stream, request.create_request)
-            elif kind == "cancel_request":
-                stream.cancel(request.cancel_request.watch_id)
-            elif kind == "progress_request":
-                stream.request_progress()
 
-    def _create(self, call: StreamCall, stream: WatchStream, asked: NewWatch | WatchCreateRequest) -> None:
+    def _create(self, call: StreamCall, stream: WatchStream, asked: WatchCreateRequest) -> None:
         key, range_end = asked.key, asked.range_end
         refusal = None
         if self._gate.users.enabled and asked.start_revision >= 0:  # the hub refuses others, like etcd

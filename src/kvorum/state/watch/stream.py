@@ -17,7 +17,6 @@ from kvorum.base import limits
 from kvorum.proto.rpc_pb2 import WatchCreateRequest
 from kvorum.runtime import failpoint
 from kvorum.state.watch import response
-from kvorum.state.watch.quick_decode import NewWatch
 from kvorum.state.watch.response import LongResponse, Response
 from kvorum.state.watch.watcher import NO_DELETE, NO_PUT, PREV_KV, Watcher, encode_id, long_size
 
@@ -121,7 +120,7 @@ class WatchStream:
 
     # --- requests -----------------------------------------------------------------------------------------
 
-    def create(self, request: NewWatch | WatchCreateRequest, now: float) -> int:
+    def create(self, request: WatchCreateRequest, now: float) -> int:
         """Start the requested watch and queue the response; return the watch ID, -1 if it was rejected."""
         key = request.key or b"\0"
         end = request.range_end
