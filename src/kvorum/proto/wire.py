@@ -56,17 +56,6 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
             raise IndexError("a varint is longer than ten bytes")
 
 
-def read_number(message: bytes) -> int | None:
-    """Return the field 1 of a message that has only this number, not negative and in its shortest form."""
-    if not message:
-        return 0
-    last = len(message) - 1
-    if not (0 < last < 10 and message[0] == 0x08 and 0 < message[last] < 0x80):
-        return None
-    value, end = read_varint(message, 1)
-    return value if end > last else None
-
-
 _VARINT: Final = 0
 _DELIMITED: Final = 2
 _START_GROUP: Final = 3
