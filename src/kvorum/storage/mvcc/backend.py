@@ -1,7 +1,7 @@
 """The database file: an LMDB environment in which one write transaction is always open.
 
 Changes are written into that transaction on the event loop's thread, and reads use the same transaction. So
-there is no second copy of uncommitted data. ``commit`` ends the transaction and opens the next one. Changes
+reads need no copy of the uncommitted data. ``commit`` ends the transaction and opens the next one. Changes
 that must be consistent are made between two commits: after a crash, the file has either all of them or none.
 
 In a tool, a commit is durable when it returns. In a member it becomes durable later (``syncs.py``).
@@ -29,8 +29,6 @@ must stop. The disk holds the last durable commit.
 
 from __future__ import annotations
 
-import errno
-import os
 import shutil
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
@@ -53,14 +51,14 @@ from kvorum.base.limits import (
 from kvorum.base.tables import V2_TABLE_PREFIX
 from kvorum.runtime import failpoint
 from kvorum.runtime.system.file_sync import FULL_SYNC, sync_path
-from kvorum.runtime.system.regular_files import check_regular
 from kvorum.storage.layout import OLD_DATABASE_FILE
 from kvorum.storage.mvcc.checksum import KEY_TABLE as KEY_TABLE
 from kvorum.storage.mvcc.checksum import META_TABLE as META_TABLE
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
 from kvorum.storage.mvcc.file_format import FORMAT_KEY as FORMAT_KEY
 from kvorum.storage.mvcc.file_format import FORMAT_VERSION as FORMAT_VERSION
-from kvorum.storage.mvcc.lmdb.library import cause_of, open_file
+from kvorum.storage.mvcc.lmdb.library import cause_of, open_file, reserve_lock_file
+from kvorum.storage.mvcc.lmdb.library import lock_path as lock_path
 from kvorum.storage.mvcc.lmdb.walk import check_structure, writable_ranges
 from kvorum.storage.mvcc.records import RecordFile, TableRecords
 from kvorum.storage.mvcc.sync_record import Sync, SyncRecord, needs_roll_back, roll_back
@@ -93,60 +91,49 @@ _PAGE_COUNTERS: Final = ("branch_pages", "leaf_pages", "overflow_pages")
 _LEASE_TABLE: Final = b"lease"
 _BBOLT_LEASE_BYTES: Final = 28
 """The least that a lease takes in etcd's file: a leaf element of 16, a key of 8, and a record of 4."""
-_LOCK_FILE_BYTES: Final = 16384
-"""At least the size of LMDB's lock file for 126 readers, its default: 8,192 bytes on x86-64, 8,256 on
-arm64."""
-
-
-def lock_path(path: str) -> str:
-    """Return LMDB's name for the lock file of a database."""
-    return path + "-lock"
-
 
 ReadError: Final = lmdb.Error
 """What a read raises if the database is closed or has failed."""
-
-
-def _reserve_lock_file(path: str) -> None:
-    """Write zeros where the lock file of a database has no disk space yet.
-
-    LMDB maps this file. If the disk were full, its first write into the map would end the process with
-    SIGBUS.
-
-    Raises:
-        OSError: the disk is full or fails.
-    """
-    if paths.exists(lock_path(path)):
-        check_regular(lock_path(path))
-    handle = os.open(lock_path(path), os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
-    try:
-        missing = _LOCK_FILE_BYTES - os.fstat(handle).st_size
-        if missing > 0 and os.write(handle, bytes(missing)) < missing:
-            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-    finally:
-        os.close(handle)
 
 
 @final
 class Table:
     """A named table of the database, read and written in the open transaction.
 
+    The record of an adjacent put is buffered until the table's next use or the commit. So a record that each
+    log entry replaces, such as the v2 store's index, is verified and written only once for each commit.
+
     All methods raise DamagedDatabaseError if they meet a damaged record (``records.py``).
     """
 
-    __slots__ = ("_backend", "_records", "name")
+    __slots__ = ("_backend", "_buffered_key", "_buffered_value", "_records", "name")
 
     def __init__(self, backend: Backend, records: TableRecords) -> None:
         self._backend = backend
         self._records = records
+        self._buffered_key = self._buffered_value = b""
         self.name: Final = records.name
 
     def rebind(self, records: TableRecords) -> None:
         """Use the table of another database, after ``Backend.swap_contents``."""
         self._records = records
+        self._buffered_key = self._buffered_value = b""
+
+    def flush(self) -> None:
+        """Write the buffered record. It is kept after an error, so that no commit can succeed without it."""
+        if self._buffered_key:
+            self._write(self._buffered_key, self._buffered_value)
+            self._buffered_key = self._buffered_value = b""
+
+    def _write(self, key: bytes, value: bytes) -> None:
+        try:
+            self._records.put(self._backend.txn, key, value)
+        except lmdb.Error as error:
+            raise self._backend.fail("write", error) from error
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a key, or None if the key is missing."""
+        self.flush()
         return self._records.get(self._backend.txn, key)
 
     def put(self, key: bytes, value: bytes, is_adjacent: bool = False) -> None:
@@ -161,14 +148,17 @@ class Table:
         backend = self._backend
         if backend.changed is not None:
             backend.changed.add((self.name, key))
-        try:
-            self._records.put(backend.txn, key, value)
-        except lmdb.Error as error:
-            raise backend.fail("write", error) from error
+        if not is_adjacent or key != self._buffered_key:
+            self.flush()
+        if is_adjacent:
+            self._buffered_key, self._buffered_value = key, value
+        else:
+            self._write(key, value)
         backend.note_changes(1, len(key) + len(value) + (0 if is_adjacent else backend.change_bytes))
 
     def delete(self, key: bytes) -> bool:
         """Remove a key; return False if it did not exist."""
+        self.flush()
         backend = self._backend
         if backend.changed is not None:
             backend.changed.add((self.name, key))
@@ -181,6 +171,7 @@ class Table:
 
     def iterate(self, start: bytes = b"", end: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
         """Yield the records of [start, end) in order. Do not change the table or commit meanwhile."""
+        self.flush()
         for key, value in self._records.iterate(self._backend.txn, start):
             if end is not None and key >= end:
                 return
@@ -188,14 +179,17 @@ class Table:
 
     def chunk(self, after: bytes, limit: int) -> list[tuple[bytes, bytes]]:
         """Return up to ``limit`` records after the key ``after`` in order; from the first if it is empty."""
+        self.flush()
         return read_chunk(self._backend.txn, self._records, after, limit)
 
     def __len__(self) -> int:
+        self.flush()
         return self._backend.file.stat(self._backend.txn, self._records.db, "entries")
 
     @property
     def size_bytes(self) -> int:
         """The size of the table's pages."""
+        self.flush()
         file, txn, db = self._backend.file, self._backend.txn, self._records.db
         return file.stat(txn, db, "psize") * file.stat(txn, db, *_PAGE_COUNTERS)
 
@@ -343,7 +337,7 @@ class Backend:
             recover_file(path)
             if not is_new and paths.exists(path) and (paths.getsize(path) or not paths.isfile(path)):
                 check_structure(path, may_map=True)
-            _reserve_lock_file(path)
+            reserve_lock_file(path)
             self._open(map_bytes, synced)
             if member_sync is not None:  # a new file is durable before it has a record
                 self._env.close()
@@ -531,6 +525,8 @@ class Backend:
             self.before_commit()
             if failpoint.enabled:
                 failpoint.hit("commitAfterPreCommitHook")
+        for table in self._handed_out.values():
+            table.flush()
         started = self._clock()
         try:
             if failpoint.enabled:

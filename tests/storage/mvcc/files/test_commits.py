@@ -189,3 +189,36 @@ def test_an_invalid_record_with_a_right_checksum_prevents_the_start(path, table,
         backend.table(table).put(key, b"\n\xff")
     with pytest.raises(BackendError, match=text):
         Store.open(path, clock=float, synced=False)
+
+
+def test_every_use_of_a_table_sees_its_buffered_record(path):
+    with opened(path) as backend:
+        table = backend.table(b"buffered")
+        for value, read in (
+            (b"1", lambda: [(b"k", table.get(b"k"))]),
+            (b"2", lambda: list(table.iterate())),
+            (b"3", lambda: table.chunk(b"", 9)),
+            (b"4", lambda: backend.snapshot().chunk(b"buffered", b"", 9)),
+        ):
+            table.put(b"k", b"replaced", True)
+            table.put(b"k", value, True)
+            assert read() == [(b"k", value)]
+        table.put(b"l", b"deleted", True)
+        assert table.delete(b"l")
+        table.put(b"k", b"replaced", True)
+        table.put(b"k", b"5")
+        table.put(b"m", b"6", True)
+        table.put(b"n", b"7", True)
+        assert len(table) == 3
+        assert dict(table.iterate()) == {b"k": b"5", b"m": b"6", b"n": b"7"}
+
+
+def test_a_buffered_record_does_not_reach_the_database_of_a_snapshot(path):
+    with opened(path) as backend:
+        table, other = backend.table(b"buffered"), backend.open_aside(path + "-other")
+        table.put(b"k", b"outdated", True)
+        other.suspend()
+        backend.swap_contents(other)
+        other.abandon()
+        backend.commit()
+        assert table.get(b"k") is None

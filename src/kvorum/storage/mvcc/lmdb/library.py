@@ -17,12 +17,41 @@ from kvorum.base.golang import human_bytes
 from kvorum.base.limits import MAX_BACKEND_TABLES
 from kvorum.runtime.system.disk_space import disk_space
 from kvorum.runtime.system.platforms import require_64_bits
+from kvorum.runtime.system.regular_files import check_regular
 
 _SUPPORTED_RELEASES: Final = ((0, 9), (1, 0))
 _SMALL_MAP_BYTES: Final = 1024 * 1024
 """Enough for a reader without a writer, because LMDB maps at least the whole file."""
 _FULL_DISK_BYTES: Final = 1024 * 1024
 """A disk with less free space counts as full, because file systems do not give away their last blocks."""
+_LOCK_FILE_BYTES: Final = 16384
+"""At least the size of LMDB's lock file for 126 readers, its default: 8,192 bytes on x86-64, 8,256 on
+arm64."""
+
+
+def lock_path(path: str) -> str:
+    """Return LMDB's name for the lock file of a database."""
+    return path + "-lock"
+
+
+def reserve_lock_file(path: str) -> None:
+    """Write zeros where the lock file of a database has no disk space yet.
+
+    LMDB maps this file. If the disk were full, its first write into the map would end the process with
+    SIGBUS.
+
+    Raises:
+        OSError: the disk is full or fails.
+    """
+    if os.path.exists(lock_path(path)):
+        check_regular(lock_path(path))
+    handle = os.open(lock_path(path), os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+    try:
+        missing = _LOCK_FILE_BYTES - os.fstat(handle).st_size
+        if missing > 0 and os.write(handle, bytes(missing)) < missing:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+    finally:
+        os.close(handle)
 
 
 def open_file(
