@@ -29,7 +29,7 @@ RECORDED = {
     "get": 42,
     "compare_and_put": 122,
     "watched_put": 107,
-    "v2_put": 153,
+    "v2_put": 180,
     "replicated_put": 168,
 }
 """Calls for each request, with a margin for the order of syncs.

@@ -393,11 +393,10 @@ def test_a_lost_request_frees_its_body(server: Serving) -> None:
         server.wait_until(lambda: server.http.buffered.used > 0)
         (connection,) = server.http.connections
         assert isinstance(connection, HttpConnection)
-        request = connection._parser.request
-        assert request is not None
-        assert request.received == b"ab"
+        body = connection._parser._body
+        assert body == b"ab"
     server.wait_until(lambda: not server.http.connections)
-    assert not request.received
+    assert not body
 
 
 def test_garbage_of_every_kind(server: Serving) -> None:

@@ -469,7 +469,6 @@ class HttpConnection(asyncio.Protocol):
     def _answer_some(self) -> None:
         """Answer some queued requests, until one has to wait, or the client does not read."""
         self._dispatching = True
-        until = self._loop.time() + scheduler.STEP_SECONDS
         try:
             for _ in range(_RESPONSES_AT_ONCE):
                 if not self._queue or not self._is_free():
@@ -477,7 +476,7 @@ class HttpConnection(asyncio.Protocol):
                 request = self._queue.popleft()
                 self._hold(-request.size)
                 self._start(request)
-                if self._queue and self._loop.time() > until:
+                if self._queue and self.step_is_over:
                     break
         finally:
             self._dispatching = False

@@ -73,6 +73,7 @@ class RequestParser:
     """
 
     __slots__ = (
+        "_body",
         "_body_bytes",
         "_buffered",
         "_head_bytes",
@@ -102,6 +103,7 @@ class RequestParser:
         self._seen_bytes = 0
         """The size of the head with its unfinished header, which ``_head_bytes`` lacks."""
         self._host_headers = 0
+        self._body: Final = bytearray()  # not a list, because a client can send a body in pieces of one byte
         self._body_bytes = 0
         self._trailer_bytes = 0
         self._buffered = 0
@@ -130,7 +132,9 @@ class RequestParser:
         before, counted = self.request, max(self._head_bytes, self._seen_bytes)
         if before is not None and not self._in_head:
             self._trailer_bytes += len(data)  # until a piece of the body, or its end, resets the count
-        self._feed(data)
+        rest = data
+        while rest and not self.refused:
+            rest = self._feed_some(rest)
         if self._trailer_bytes > _TRAILER_BYTES:
             self._refuse(wire.BAD_REQUEST)
         if self._in_head and self.request is before:
@@ -146,8 +150,6 @@ class RequestParser:
     def close(self) -> None:
         """Free all buffers, because no more bytes will come. A reader of a streamed body gets an error."""
         self._release_buffered()
-        if self.request is not None:
-            self.request.received.clear()
         if self._reader is not None:
             self._reader.fail()
 
@@ -185,21 +187,24 @@ class RequestParser:
 
     def on_url(self, piece: bytes) -> None:
         """Add a piece of the request target."""
-        self._current().target += piece
+        assert self.request is not None
+        self.request.target += piece
         self._count_head(len(piece))
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """Add a header. Trailers are dropped."""
         if self._in_head:
+            assert self.request is not None
             name = name.lower()
-            self._current().headers.append((name, value.rstrip(b" \t")))
+            self.request.headers.append((name, value.rstrip(b" \t")))
             if name == b"host":
                 self._host_headers += 1
             self._count_head(len(name) + len(value) + HTTP1_HEADER_OVERHEAD_BYTES)
 
     def on_headers_complete(self) -> None:
         """Find the route before the body comes."""
-        request, parser = self._current(), self._parser
+        request, parser = self.request, self._parser
+        assert request is not None
         self._in_head = False
         request.method = parser.get_method().decode()
         request.version = parser.get_http_version()
@@ -223,7 +228,8 @@ class RequestParser:
 
     def on_body(self, piece: bytes) -> None:
         """Add a piece of the body, or pass it to the handler of a streamed one."""
-        request = self._current()
+        request = self.request
+        assert request is not None
         self._body_bytes += len(piece)
         self._trailer_bytes = 0
         route = request.route
@@ -236,7 +242,7 @@ class RequestParser:
         elif request.early_answer is None:
             if self._body_bytes % limits.HTTP1_PROGRESS_BYTES < len(piece):
                 self._owner.start_request_timer()
-            request.received += piece
+            self._body.extend(piece)
             self._buffered += len(piece)
             self._server.buffered.used += len(piece)
 
@@ -244,13 +250,12 @@ class RequestParser:
         """Queue a complete request."""
         if self._upgrading:
             return
-        request = self._current()
-        self.request = None
+        request, self.request = self.request, None
+        assert request is not None
         self._trailer_bytes = 0
         self._owner.stop_request_timer()
-        if request.received:
-            request.body = bytes(request.received)
-            request.received.clear()
+        if self._body:
+            request.body = bytes(self._body)
         if self._buffered:
             self._release_buffered()
         if self._reader is not None:
@@ -263,17 +268,8 @@ class RequestParser:
 
     # --- within ---------------------------------------------------------------------------------------------
 
-    def _current(self) -> HttpRequest:
-        assert self.request is not None
-        return self.request
-
-    def _feed(self, data: bytes) -> None:
-        """Parse bytes. Each request that offers another protocol ends a step."""
-        while data and not self.refused:
-            data = self._feed_some(data)
-
     def _feed_some(self, data: bytes) -> bytes:
-        """Parse bytes up to such a request. Returns those that should be parsed next."""
+        """Parse bytes up to a request that offers another protocol. Returns those to parse next."""
         rest: bytes | None = None
         try:
             self._parser.feed_data(data)
@@ -375,7 +371,6 @@ class RequestParser:
         self.request = None
         self._in_head = False
         self._release_buffered()
-        request.received.clear()
         request.early_answer = answer
         request.keep_alive = False
         if self._reader is None:
@@ -387,6 +382,7 @@ class RequestParser:
     def _release_buffered(self) -> None:
         self._server.buffered.used -= self._buffered
         self._buffered = 0
+        self._body.clear()
 
 
 def _with_escaped_target(data: bytes) -> bytes:

@@ -139,7 +139,6 @@ class HttpRequest(CallRecord):
         "path",
         "query_string",
         "reader",
-        "received",
         "request_bytes",
         "route",
         "size",
@@ -174,7 +173,6 @@ class HttpRequest(CallRecord):
         # Used by the connection only.
         self.chunk_rest = 0  # the bytes that the open chunk still needs
         self.size = 0  # the memory of headers and body
-        self.received = bytearray()  # not a list, because a client can send a body in pieces of one byte
         self.route: Any = None
         self.reader: Any = None
         self.early_answer: HttpResponse | bytes | None = None
