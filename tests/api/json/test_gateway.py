@@ -4,13 +4,14 @@ import base64
 import http.client
 import json
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from socket import create_connection
 from typing import Any, Final
 
 import pytest
 
+from kvorum.api.json.loopback import GATEWAY_IDLE_LOOPBACKS
 from kvorum.base import limits
 from tests.state.auth.users import http_call
 from tests.support.client import Client, op_put
@@ -259,6 +260,31 @@ def test_an_answer_that_is_nested_too_deeply(members: list[Member]) -> None:
     status, answer = ask(members[1].endpoint, "/v3/kv/txn", request)
     assert (status, answer["code"]) == (500, 13)
     assert answer["message"].startswith("grpc: failed to unmarshal the received message")
+
+
+def renew(connection: http.client.HTTPConnection, body: str = '{"ID":8}') -> str | None:
+    """Return the TTL of a renewed lease, or None after an error."""
+    connection.request("POST", "/v3/lease/keepalive", body)
+    ttl: str | None = json.load(connection.getresponse()).get("result", {}).get("TTL")
+    return ttl
+
+
+def test_only_the_streams_of_one_client_share_a_loopback_connection(tmp_path: Path) -> None:
+    with running_inside(tmp_path / "member") as inside, ExitStack() as stack:
+        grpc = inside.member._ports.grpc
+        assert ask(inside.endpoint, "/v3/lease/grant", {"ID": 8, "TTL": 600})[0] == 200
+        before = grpc.call_counters.connections
+        for clients in range(1, GATEWAY_IDLE_LOOPBACKS + 3):
+            connection = http.client.HTTPConnection(inside.endpoint, timeout=WAIT_SECONDS)
+            stack.enter_context(closing(connection))
+            assert [renew(connection), renew(connection)] == ["600", "600"]
+            assert grpc.call_counters.connections == before + clients
+        wait_until(lambda: grpc.loopbacks == GATEWAY_IDLE_LOOPBACKS, "the end of the oldest connections")
+        assert [renew(connection, '{"ID":[]}'), renew(connection)] == [None, "600"]
+        inside.call(lambda: list(grpc.connections)[-1].abort())
+        assert renew(connection) == "600"
+        inside.call(grpc.drain)
+        wait_until(lambda: not grpc.loopbacks, "the end of all idle connections")
 
 
 def test_calls_are_counted_once(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from websockets.frames import CloseCode
 from websockets.sync.client import ClientConnection
 from websockets.typing import Subprotocol
 
-from kvorum.api.json.handlers import GATEWAY_STREAM_BYTES
+from kvorum.api.json.loopback import GATEWAY_STREAM_BYTES
 from kvorum.base import limits
 from kvorum.net.http1.server import HttpServer
 from kvorum.runtime import scheduler

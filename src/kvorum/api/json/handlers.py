@@ -18,7 +18,7 @@ from kvorum.api.json.direct import DirectConnection, prepare
 from kvorum.api.json.from_json import JsonError, first_value, parse
 from kvorum.api.json.json_errors import error_response
 from kvorum.api.json.json_stream import JsonStream
-from kvorum.api.json.loopback import LoopbackConnection, Metadata
+from kvorum.api.json.loopback import LoopbackPool, Metadata
 from kvorum.api.json.websocket import WebSocketImport, converse, converse_once, credentials
 from kvorum.api.json.write_steps import write_in_steps
 from kvorum.base.limits import GRPC_OVERHEAD_BYTES
@@ -33,8 +33,6 @@ from kvorum.runtime.tasks import checkpoint, lanes
 
 GATEWAY_REQUESTS_REMEMBERED: Final = 128
 """Pairs of method and metadata that the JSON gateway has checked. One may have 64 KiB."""
-GATEWAY_STREAM_BYTES: Final = 1024 * 1024
-"""Answers of one stream that wait for a client of the JSON gateway."""
 
 Gate = Callable[[HttpRequest], HttpResponse | None]
 
@@ -165,6 +163,7 @@ class JsonGateway:
     def __init__(self, grpc: GrpcServer, gate: Gate, max_request_bytes: int) -> None:
         self._grpc: Final = grpc
         self._gate: Final = gate
+        self._loopbacks: Final = LoopbackPool(grpc)
         self._max_request_bytes: Final = 2 * max_request_bytes + GRPC_OVERHEAD_BYTES
         """Base64 takes a third more than the data."""
         self._prepare: Final = lru_cache(GATEWAY_REQUESTS_REMEMBERED)(partial(prepare, grpc))
@@ -274,17 +273,15 @@ class JsonGateway:
             metadata = _metadata(request)
         except StatusError as error:
             return error_response(error.code, error.message)
-        connection = LoopbackConnection(self._grpc, request.extra_info, GATEWAY_STREAM_BYTES)
-        stream = self._new_stream(method, connection, path, metadata)
+        stream = JsonStream(method, self._loopbacks, path, metadata, request, self._max_request_bytes)
         request.on_cancel = stream.close
         is_answering = False
         try:
-            stream.begin(request)
             failed = await stream.first_error()
             if failed is not None:
                 return failed
             is_answering = True
-            return HttpResponse(200, stream.chunks(), _HEADERS)
+            return HttpResponse(200, stream.answers(whole_lines=True), _HEADERS)
         finally:
             if not is_answering:
                 stream.close()
@@ -310,19 +307,13 @@ class JsonGateway:
 
         async def conversation(socket: WebSocket) -> None:
             if method.client_streaming or method.server_streaming:
-                connection = LoopbackConnection(self._grpc, socket.extra_info, GATEWAY_STREAM_BYTES)
-                await converse(socket, self._new_stream(method, connection, path, metadata))
+                stream = JsonStream(method, self._loopbacks, path, metadata, socket, self._max_request_bytes)
+                await converse(socket, stream)
             else:
                 await converse_once(socket, self._grpc, method, metadata, self._max_request_bytes)
 
         WebSocket(http, conversation, self._max_request_bytes).accept(request, subprotocol)
         return None
-
-    def _new_stream(
-        self, method: MethodDescriptor, connection: LoopbackConnection, path: str, metadata: Metadata
-    ) -> JsonStream:
-        limit = self._max_request_bytes
-        return JsonStream(method, connection, path, metadata, limit)
 
 
 def _small_response(method: MethodDescriptor, message: bytes) -> HttpResponse:

@@ -6,9 +6,8 @@ An answer is ``{"result": ...}``, and an error at the end ``{"error": ...}``.
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import aclosing
 from functools import lru_cache
-from typing import Final, Protocol, final
+from typing import Any, Final, Protocol, final
 
 from google.protobuf.descriptor import Descriptor, MethodDescriptor
 
@@ -16,9 +15,12 @@ from kvorum import errors
 from kvorum.api.json import to_json
 from kvorum.api.json.from_json import JsonError, ObjectSplitter, first_value, parse
 from kvorum.api.json.json_errors import error_line, error_response, stream_error_response
-from kvorum.api.json.loopback import LoopbackConnection, Metadata, Received
+from kvorum.api.json.loopback import STOPPED, TOO_LARGE, LoopbackPool, Metadata
 from kvorum.net.http1.types import HttpResponse
+from kvorum.net.http2 import frames
+from kvorum.net.http2.client import ClientCall, End
 from kvorum.proto.descriptors import message_class
+from kvorum.runtime.callbacks import settle
 from kvorum.runtime.tasks import checkpoint, lanes
 
 GATEWAY_SPLIT_BYTES: Final = 2048
@@ -34,6 +36,9 @@ class Body(Protocol):
     def abort(self) -> None:
         """Drop the connection."""
 
+    def extra_info(self, name: str) -> Any:
+        """Return what the transport knows, or None."""
+
     async def read(self) -> bytes:
         """Return the next piece, or b"" at the end. Raises ConnectionError if the client is gone."""
 
@@ -42,8 +47,8 @@ class Body(Protocol):
 
 
 @final
-class JsonStream:
-    """One call of a streaming method. It owns ``connection``.
+class JsonStream(ClientCall):
+    """One call of a streaming method. It sends the objects of ``body`` as they arrive, until ``close``.
 
     ``max_request_bytes`` is the size of the largest JSON object in the request. Large objects are parsed as
     ``large_requests`` allows, so that they do not delay the short ``steps`` of other streams.
@@ -52,66 +57,55 @@ class JsonStream:
     def __init__(
         self,
         method: MethodDescriptor,
-        connection: LoopbackConnection,
+        pool: LoopbackPool,
         path: str,
         metadata: Metadata,
+        body: Body,
         max_request_bytes: int,
     ) -> None:
+        super().__init__()
         self._method: Final = method
-        self._connection: Final = connection
-        self._max_request_bytes: Final = max_request_bytes
-        self._messages: Final[deque[Received]] = deque()
+        self._pool: Final = pool
+        self._connection = connection = pool.take(body.extra_info, path, metadata)
+        self._messages: Final[deque[bytes | memoryview]] = deque()
         self._status: tuple[int, str] | None = None
         self._is_unreadable = False
         """Whether the gateway has refused the request, and not the method."""
-        self._changed: Final = asyncio.Event()
-        self._call: Final = connection.begin(path, metadata, self._receive, self._end)
-        self._sending: asyncio.Task[None] | None = None
-        self._body: Body | None = None
-        self._unsent = 0
+        self._changed: asyncio.Future[None] = connection.loop.create_future()
+        self._on_sent: asyncio.Future[None] | None = None
+        self._client: Body | None = body
+        self._queued_bytes = 0
         """Bytes of answers that the client has not read."""
-
-    def begin(self, body: Body) -> None:
-        """Send the objects of the request, as they arrive."""
-        self._body = body
-        self._sending = asyncio.get_running_loop().create_task(self._send_request(body))
+        self._sending = connection.loop.create_task(self._send_request(body, max_request_bytes))
+        connection.engine.start(self, connection.headers, None, last=False)
+        connection.flush_soon()
 
     def close(self) -> None:
-        """End the call."""
-        sending, self._sending = self._sending, None  # a cancelled task refers to this stream
-        if sending is not None:
-            sending.cancel()
-        if self._body is not None:
-            self._connection.unsent.forget(self._body)
-            self._body = None
-        self._connection.close()
+        """End the call. Further calls of this method do nothing."""
+        if self._client is None:
+            return
+        self._sending.cancel()
+        del self._sending  # a cancelled task refers to this stream
+        self._connection.unsent.forget(self._client)
+        self._client = None
+        if self._status is not None and self._status[0] == errors.OK:
+            self._pool.give_back(self._connection)
+        else:
+            self._connection.close()
 
     async def first_error(self) -> HttpResponse | None:
         """Wait for the first event. Returns the whole response if the call has failed without an answer."""
-        await self._changed.wait()
+        await self._changed
         if self._messages or self._status is None or self._status[0] == errors.OK:
             return None
         return (error_response if self._is_unreadable else stream_error_response)(*self._status)
 
-    async def chunks(self) -> AsyncGenerator[bytes | deque[bytes], None]:
-        """Yield each line as one HTTP chunk, because clients such as etcd3gw parse chunk by chunk."""
-        line: deque[bytes] = deque()
-        async with aclosing(self.answers()) as pieces:
-            async for piece in pieces:
-                if not piece.endswith(b"\n"):
-                    line.append(piece)
-                    self._count_unsent(len(piece))
-                elif line:
-                    self._count_unsent(-sum(map(len, line)))
-                    line.append(piece)
-                    yield line  # the connection counts its pieces, and removes them
-                else:
-                    yield piece
+    async def answers(self, *, whole_lines: bool) -> AsyncGenerator[bytes | deque[bytes], None]:
+        """Yield the lines of the response. The pieces of a long line come singly, unless ``whole_lines``.
 
-    async def answers(self) -> AsyncGenerator[bytes, None]:
-        """Yield the lines of the response. A long line is yielded in pieces."""
-        pieces: list[bytes] = []
-        kind, scheduler = self._method.output_type, lanes()
+        Each line must be one HTTP chunk, because clients such as etcd3gw parse chunk by chunk.
+        """
+        kind, scheduler, connection = self._method.output_type, lanes(), self._connection
         try:
             while True:
                 while self._messages:
@@ -120,51 +114,77 @@ class JsonStream:
                     if len(message) <= to_json.STEP_BYTES:
                         yield _short_line(kind, bytes(message))
                     else:
-                        pieces.append(b'{"result":')
+                        pieces, line = [b'{"result":'], deque[bytes]()
                         for _ in to_json.write(kind, message, pieces):
-                            yield to_json.take(pieces)
+                            if whole_lines:
+                                line.append(to_json.take(pieces))
+                                self._count_unsent(len(line[-1]))
+                            else:
+                                yield to_json.take(pieces)
                             await checkpoint(scheduler.long)
+                        self._count_unsent(-sum(map(len, line)))  # the connection counts and removes them
                         pieces.append(b"}\n")
-                        yield to_json.take(pieces)
+                        line.append(to_json.take(pieces))
+                        yield line if len(line) > 1 else line.pop()
                     self._count_unsent(-len(message))
-                    self._connection.consumed(self._call, len(message))
+                    connection.engine.read(self, len(message))
+                    connection.flush_soon()
                     del message  # it may be long, and the next one may never come
                 if self._status is not None:
                     break
-                self._changed.clear()
-                await self._changed.wait()
+                self._changed = connection.loop.create_future()
+                await self._changed
             if self._status[0] != errors.OK:
                 yield error_line(*self._status)
         finally:
             self.close()
 
-    def _receive(self, message: Received) -> None:
-        self._messages.append(message)
-        self._count_unsent(len(message))
-        self._changed.set()
+    def message(self, data: bytes | memoryview) -> None:
+        """Queue an answer. A large one is not copied."""
+        self._messages.append(data)
+        self._count_unsent(len(data))
+        settle(self._changed, None)
+
+    assembled = message
+
+    def reset_status(self, code: int) -> End:
+        """Return the status that etcd's gateway reports."""
+        is_large = code == frames.ENHANCE_YOUR_CALM
+        return End(errors.RESOURCE_EXHAUSTED, TOO_LARGE) if is_large else End(errors.UNAVAILABLE, STOPPED)
+
+    def sent(self) -> None:
+        """Wake the sender."""
+        if self._on_sent is not None:
+            settle(self._on_sent, None)
+
+    def ended(self, end: End) -> None:
+        """Record the status."""
+        self.sent()
+        self._status = end.code, STOPPED if end.unprocessed else end.message
+        settle(self._changed, None)
 
     def _count_unsent(self, more: int) -> None:
-        self._unsent += more
-        if self._body is not None:
-            self._connection.unsent.note(self._body, self._unsent)
+        self._queued_bytes += more
+        if self._client is not None:
+            self._connection.unsent.note(self._client, self._queued_bytes)
 
-    def _end(self, code: int, message: str) -> None:
-        self._status = code, message
-        self._changed.set()
-
-    async def _send_request(self, body: Body) -> None:
-        failed = await read_requests(body, self._method, self._max_request_bytes, self._send)
+    async def _send_request(self, body: Body, max_bytes: int) -> None:
+        failed = await read_requests(body, self._method, max_bytes, self._send)
         if failed is None:
-            self._connection.send(self._call, None)
+            self._connection.engine.finish(self)
         else:
-            self._connection.cancel(self._call)
+            self._connection.engine.cancel(self)
             self._is_unreadable = True
-            self._end(*failed)
+            self.ended(End(*failed))
+        self._connection.flush_soon()
 
-    def _send(self, message: bytes) -> Awaitable[None]:
-        """Send one message. The result waits until the server has room for the next one."""
-        self._connection.send(self._call, message)
-        return self._connection.sent(self._call)
+    async def _send(self, message: bytes) -> None:
+        """Send one message, and wait until the server has room for the next one or the call has ended."""
+        self._connection.engine.send(self, message)
+        self._connection.flush_soon()
+        while self.unsent:
+            self._on_sent = self._connection.loop.create_future()
+            await self._on_sent
 
 
 @lru_cache(maxsize=4)
@@ -221,6 +241,6 @@ async def _message_of(method: MethodDescriptor, text: bytes) -> bytes:
     return parse(message_class(method.input_type), first_value(text)).SerializeToString()
 
 
-async def _turn_for(size: int) -> None:
-    """Return when the next step of an object of this size may run."""
-    await checkpoint(lanes().long if size > GATEWAY_SPLIT_BYTES else lanes().input)
+def _turn_for(size: int) -> Awaitable[None]:
+    """Wait until the next step of an object of this size may run."""
+    return checkpoint(lanes().long if size > GATEWAY_SPLIT_BYTES else lanes().input)

@@ -74,14 +74,14 @@ def credentials(request: HttpRequest) -> tuple[str, Metadata]:
 async def converse(socket: "WebSocket", stream: JsonStream) -> None:
     """Pass on the messages of both sides, until one of them ends the call."""
     try:
-        stream.begin(socket)
         failed = await stream.first_error()
         if failed is not None:
             assert isinstance(failed.body, bytes), "an error is not streamed"
             await socket.write(failed.body.removesuffix(b"\n"))
             return
-        async with aclosing(stream.answers()) as pieces:
+        async with aclosing(stream.answers(whole_lines=False)) as pieces:
             async for piece in pieces:
+                assert isinstance(piece, bytes), "pieces come singly"
                 await socket.write(piece.removesuffix(b"\n"), last=piece.endswith(b"\n"))
     finally:
         stream.close()
