@@ -16,14 +16,22 @@ class Network:
     """Two members, whose requests reach each other at once."""
 
     def __init__(self):
-        self.requests, self.heard, self.hanging = 0, [], set()
+        self.requests, self.computed, self.heard, self.hanging = 0, 0, [], set()
         self.statuses = {url("a"): runs("a", "a", joins_as=1), url("b"): runs("b", "a", joins_as=2)}
         self.exchanges = {address: self._exchange(address) for address in self.statuses}
 
     def _exchange(self, address):
         return StatusExchange(
-            self, 1, own=lambda: self.statuses[address], is_removed=lambda _: False, heard=self.heard.append
+            self,
+            1,
+            own=partial(self._own, address),
+            is_removed=lambda _: False,
+            heard=lambda _own, peer: self.heard.append(peer),
         )
+
+    def _own(self, address):
+        self.computed += 1
+        return self.statuses[address]
 
     async def post(self, address, _path, body, **_options):
         self.requests += 1
@@ -57,13 +65,14 @@ def test_one_request_tells_both_members_the_promises_while_their_logs_grow():
     network = Network()
     network.requests_in(2)
     for index in range(1000, 1005):
-        network.requests = 0
+        network.requests = network.computed = 0
         network.heard.clear()
         for address, status in network.statuses.items():
             promise = status.promise._replace(committed=index)
             network.statuses[address] = replace(status, last_index=index, promise=promise)
         assert [share(network, name) for name in "ab"] == [True, True]
         assert network.requests == 1
+        assert network.computed == 2, "each member computes its status once, for the message that it receives"
         assert {one.address: one.committed for one in network.heard} == {url("a"): index, url("b"): index}
 
 

@@ -94,7 +94,7 @@ class StatusExchange:
         timeout_seconds: the election timeout, which is also the longest wait at one URL.
         own: returns this member's status.
         is_removed: returns whether this member's data says that a member was removed.
-        heard: is called with each status of another process, at once.
+        heard: is called at once with this member's current status and each status of another process.
     """
 
     def __init__(
@@ -104,7 +104,7 @@ class StatusExchange:
         *,
         own: Callable[[], PeerStatus],
         is_removed: Callable[[int], bool],
-        heard: Callable[[PeerStatus], None],
+        heard: Callable[[PeerStatus, PeerStatus], None],
     ) -> None:
         self._client: Final = client
         self._timeout_seconds: Final = timeout_seconds
@@ -142,10 +142,10 @@ class StatusExchange:
                 sender = PeerStatus.decode(request.body)
             except ValueError as error:
                 return error_response(400, str(error))
-            if self._is_removed(sender.member_id):
-                own = own.changed(has_removed_asker=True)
             if sender.joins_as != own.joins_as:
                 self._called_by(sender, own)
+            if self._is_removed(sender.member_id):
+                own = own.changed(has_removed_asker=True)
         return HttpResponse(200, own.encode(), (APPLICATION_JSON,))
 
     def _called_by(self, sender: PeerStatus, own: PeerStatus) -> None:
@@ -154,9 +154,9 @@ class StatusExchange:
         known = next(filter(sender.continues, self.last.statuses), None) if self._healthy_as else None
         if known is None:
             self._healthy_as = None
-            self._note(sender)
+            self._note(own, sender)
             return
-        self._note(sender.changed(address=known.address))  # this very process has responded there
+        self._note(own, sender.changed(address=known.address))  # this very process has responded there
         self._told[known.address] = own.promise
         if sender.member_id < own.member_id:  # otherwise each could wait for the other's request
             self._expect_call(known.address)
@@ -192,14 +192,14 @@ class StatusExchange:
         if len(self._callers) > _MAX_CALLERS:
             del self._callers[next(iter(self._callers))]
 
-    def _note(self, peer: PeerStatus) -> None:
+    def _note(self, own: PeerStatus, peer: PeerStatus) -> None:
         known, now = self.waiting.pop(peer.joins_as, None), asyncio.get_running_loop().time()
         if peer.waits_for:
             since = known.since if known else now
             self.waiting[peer.joins_as] = WaitingPeer(peer.name, peer.waits_for, since, now)
             if len(self.waiting) > _MAX_CALLERS:
                 del self.waiting[next(iter(self.waiting))]
-        self._heard(peer)
+        self._heard(own, peer)
 
     async def share_promises(self, own: PeerStatus) -> bool:
         """Replace a survey while only the logs grow. Returns False if a survey is needed."""
@@ -216,7 +216,7 @@ class StatusExchange:
             else:
                 due.append(peer)
         self._skipped += 1
-        results = await asyncio.gather(*(self.ask([peer.address]) for peer in due)) if due else []
+        results = await asyncio.gather(*(self.ask([peer.address], own=own) for peer in due)) if due else []
         for peer, result in zip(due, results, strict=True):
             self._told[peer.address] = own.promise
             if isinstance(result, str):
@@ -299,26 +299,29 @@ class StatusExchange:
                 responses.statuses.append(result)
         return responses
 
-    async def ask(self, urls: Sequence[str], failed: Mapping[str, str] = {}) -> PeerStatus | str:
+    async def ask(
+        self, urls: Sequence[str], failed: Mapping[str, str] = {}, own: PeerStatus | None = None
+    ) -> PeerStatus | str:
         """Return the status of the process at some URLs, or why there is no response.
 
-        ``failed`` has the reasons for URLs that need not be tried.
+        ``failed`` has the reasons for URLs that need not be tried. ``own`` is this member's status, if the
+        caller has just computed it.
         """
         reason = "it has no URL"
         for url in urls:
             if url in failed:
                 reason = failed[url]
                 continue
-            own = self.own()
+            sent = own or self.own()
             try:
-                peer = await self._ask_at(url, own)
+                peer = await self._ask_at(url, sent)
             except (OSError, ValueError) as error:
                 reason = str(error) or "no response in time"
                 continue
             peer = peer.changed(address=url, is_removed=self._is_removed(peer.member_id))
-            if peer.joins_as != own.joins_as:
-                self._note(peer)
-            elif url not in (*own.peer_urls, *self.aliases):
+            if peer.joins_as != sent.joins_as:
+                self._note(self.own(), peer)  # its own status may have changed during the request
+            elif url not in (*sent.peer_urls, *self.aliases):
                 self.aliases.append(url)
             return peer
         return reason

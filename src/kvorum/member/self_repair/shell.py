@@ -332,9 +332,9 @@ class SelfRepair:
             monitor is not None and monitor.node.cluster.is_removed(member_id)
         )
 
-    def _heard(self, peer: PeerStatus) -> None:
+    def _heard(self, own: PeerStatus, peer: PeerStatus) -> None:
         if self._task is not None and self.state in WITH_RAFT:
-            self._running.heard(self.status(), peer)
+            self._running.heard(own, peer)
 
     @cached_property
     def _listed(self) -> dict[str, Urls]:
