@@ -62,10 +62,10 @@ def read_json(text: bytes | str) -> Any:
     """
     if isinstance(text, bytes):
         text = text.decode("utf-8", "surrogatepass")
-    plain = text.replace(r"\\", "").replace(r"\"", "")
-    brackets = sum(map(_STRING.sub("", plain).count, "[{"))
-    if brackets > _MAX_BRACKETS:
-        raise ValueError(f"{brackets} brackets")
+    if text.count("[") + text.count("{") > _MAX_BRACKETS:  # removing the strings costs more than parsing
+        plain = text.replace(r"\\", "").replace(r"\"", "")
+        if (brackets := sum(map(_STRING.sub("", plain).count, "[{"))) > _MAX_BRACKETS:
+            raise ValueError(f"{brackets} brackets")
     return json.loads(text)
 
 
