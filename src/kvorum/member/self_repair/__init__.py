@@ -10,6 +10,7 @@ Begin with ``planner.py``.
 | pure module | contents |
 |---|---|
 | ``history.py`` | a short summary of a log, by which members compare what they have committed |
+| ``history_tracker.py`` | extends that summary while the member runs |
 | ``status.py`` | the messages: what a member says about itself, and the request to join |
 | ``comparison.py`` | what the statuses of two members prove about each other |
 | ``evidence.py`` | what all statuses prove: which histories exist, and which of them has a quorum |

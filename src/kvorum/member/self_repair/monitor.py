@@ -9,7 +9,8 @@ from kvorum.cluster import request_ids
 from kvorum.config.settings import Config
 from kvorum.member.cluster_services import ClusterServices
 from kvorum.member.self_repair.comparison import may_talk
-from kvorum.member.self_repair.history import EMPTY, FIRST_TERM, LogHistory, mark_at
+from kvorum.member.self_repair.history import FIRST_TERM
+from kvorum.member.self_repair.history_tracker import HistoryTracker
 from kvorum.member.self_repair.inspection import history_of, with_log
 from kvorum.member.self_repair.records import RepairRecords, SavedHistory
 from kvorum.member.self_repair.states import Directory
@@ -23,46 +24,6 @@ BesideLoop = Callable[[Callable[[], None]], Awaitable[None]]
 
 _SAVE_CHECKS: Final = 10
 """Election timeouts between two versions of the files ``history`` and ``peers``, if only positions change."""
-
-
-@final
-class HistoryTracker:
-    """Extends a member's history by its committed entries, before the log in memory drops them."""
-
-    def __init__(self, parts: MemberParts, history: LogHistory) -> None:
-        self._raft: Final = parts.raft
-        self._store: Final = parts.store
-        self._history = history
-        self._end = history.end
-        """The index up to which the last mark is known to hold."""
-        self._unchanged: tuple[int, bytes] | None = None
-        """The store's term and membership. While they stay, no entry begins a mark."""
-
-    def applied(self, index: int) -> None:
-        """Note a batch of entries. Nearly all of them need not be looked at."""
-        now = self._store.term, self._store.conf_state
-        if now == self._unchanged and self._end + 1 >= self._raft.first_index:
-            self._end = max(self._end, index)
-        else:
-            marks = self.committed().marks
-            self._unchanged = None if mark_at(marks, index).digest == EMPTY else now
-
-    def committed(self) -> LogHistory:
-        """Return the history up to the commit index."""
-        log = self._raft.core.log
-        if self._history.end == self._end == log.committed:
-            return self._history
-        history = LogHistory(self._history.marks, self._end, self._history.is_restored)
-        history = history.after_snapshot(log.offset, log.offset_term)
-        self._history = history = history.extended(self._raft.committed_after(history.end))
-        self._end = history.end
-        return history
-
-    def learn(self, leader: PeerStatus) -> None:
-        """Take the marks of the entries that a snapshot has replaced from the member's leader."""
-        known = LogHistory(leader.marks, leader.last_index, leader.is_restored).until(leader.committed)
-        if (known.marks, known.is_restored) != (self._history.marks, self._history.is_restored):
-            self._history = self.committed().completed_by(known)
 
 
 @final
@@ -95,7 +56,8 @@ class Monitor:
     def _history(self) -> HistoryTracker:
         """The tracker. A member without the flags has none until another one asks for its status."""
         if self._tracker is None:
-            self._tracker = HistoryTracker(self.parts, history_of(self.parts, self._saved[0]))
+            history = history_of(self.parts, self._saved[0])
+            self._tracker = HistoryTracker(self.parts.raft, self.parts.store, history)
             self.node.position.when_applied.append(self._tracker.applied)
         return self._tracker
 
