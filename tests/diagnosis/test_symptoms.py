@@ -5,7 +5,7 @@ import pytest
 from kvorum.client import Client
 from kvorum.diagnosis.doctor.checks import judge
 from kvorum.diagnosis.doctor.facts import Facts
-from kvorum.diagnosis.doctor.probes import OTHER_DATA, Agreement, EndpointProbe, conflict_among
+from kvorum.diagnosis.doctor.probes import OTHER_DATA, EndpointProbe, ProbeResults, conflict_among
 from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto import rpc_pb2 as pb
@@ -50,12 +50,12 @@ def test_what_proves_that_two_endpoints_are_not_one_cluster(other, words):
 
 
 def test_a_failed_read_needs_action_without_a_known_cause():
-    report = judged(agreement=Agreement([probe(1), probe(2, problem="deadline exceeded", members=())]))
+    report = judged(probed=ProbeResults([probe(1), probe(2, problem="deadline exceeded", members=())]))
     assert (checks(report), report.can_lose) == ([("action", "read", "m2")], 0)
 
 
 def test_a_leader_that_serves_no_reads_proves_no_quorum_and_needs_no_survivor():
-    report = judged(agreement=Agreement([probe(n, problem="timed out", members=()) for n in (1, 2, 3)]))
+    report = judged(probed=ProbeResults([probe(n, problem="timed out", members=()) for n in (1, 2, 3)]))
     assert checks(report) == [("action", "quorum", "")]
     assert "survivor" not in str(report)
 
@@ -70,8 +70,8 @@ def test_a_tunnel_excuses_only_the_addresses_that_were_not_given():
 
 
 def test_with_two_histories_the_only_commands_are_backups():
-    agreement = Agreement([probe(1, keys=0), probe(2, keys=1200)], OTHER_DATA)
-    report = judged(third=member(3, status=None), reach=Reach(True, {0xA1: {0xA2}}), agreement=agreement)
+    probed = ProbeResults([probe(1, keys=0), probe(2, keys=1200)], OTHER_DATA)
+    report = judged(third=member(3, status=None), reach=Reach(True, {0xA1: {0xA2}}), probed=probed)
     assert checks(report) == [("action", "history", ""), ("action", "member", "m3")]
     assert "At http://m2:2379: revision 7, 1,200 keys" in report.findings[0].evidence
     assert ["snapshot save" in line for one in report.findings for line in one.commands] == [True, True]

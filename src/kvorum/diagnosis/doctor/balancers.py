@@ -13,7 +13,7 @@ from typing import Final
 from kvorum.client import AsyncClient, EtcdError, Tls
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor import probes
-from kvorum.diagnosis.doctor.probes import Agreement, EndpointProbe
+from kvorum.diagnosis.doctor.probes import EndpointProbe, ProbeResults
 from kvorum.diagnosis.members import is_among
 
 SOME_CONNECTIONS: Final = "some connections are served, but not all"
@@ -21,8 +21,8 @@ BEHIND_BALANCER: Final = "New connections to the same endpoint reach members wit
 
 
 async def look_behind(
-    client: AsyncClient, found: Agreement, learners: Sequence[str], tls: Tls | None
-) -> Agreement:
+    client: AsyncClient, found: ProbeResults, learners: Sequence[str], tls: Tls | None
+) -> ProbeResults:
     """Return the result with what further connections show. A fault must appear in two attempts.
 
     ``learners`` are the endpoints that have no probe, because their first connection has reached a learner.

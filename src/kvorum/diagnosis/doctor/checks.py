@@ -128,7 +128,7 @@ def judge(facts: Facts, shell: Shell) -> Diagnosis:
         _unchecked(facts, membership),
         [_summary(one, membership) for one in facts.members],
         name_of(membership.leader) if membership.leader else "",
-        None if facts.agreement.has_hidden_split else membership.can_lose,
+        None if facts.probed.has_hidden_split else membership.can_lose,
         max(map(large_other_data, facts.members), key=len, default=[]),
     )
 
@@ -180,7 +180,7 @@ class _Cluster:
     # --- members ------------------------------------------------------------------------------------------
 
     def _lag(self, one: MemberFacts) -> Iterator[Trouble]:
-        if self._facts.agreement.has_hidden_split:
+        if self._facts.probed.has_hidden_split:
             return  # the indexes of different logs cannot be compared
         if one.behind_entries and one.status and one.status.leader_id:
             is_far = one.behind_entries >= limits.FAR_BEHIND_ENTRIES and not one.member.is_learner
@@ -228,7 +228,7 @@ class _Cluster:
 
     def _downgrade(self) -> Iterator[Trouble]:
         """Advise a cancellation only while no member is known to run the older release."""
-        statuses = [probe.status for probe in self._facts.agreement.probes if probe.status]
+        statuses = [probe.status for probe in self._facts.probed.probes if probe.status]
         enabled = next((one.downgradeInfo for one in statuses if one.downgradeInfo.enabled), None)
         if enabled is None or self._facts.given.foreign:
             return
@@ -378,13 +378,13 @@ def _unchecked(facts: Facts, membership: Membership) -> list[Unchecked]:
         reasons = dict(one.unchecked)
         if one.status:
             reasons["requests"] = why_unchecked(one)
-            reasons.setdefault("hash", "" if one.member.is_learner else facts.agreement.why_unhashed)
+            reasons.setdefault("hash", "" if one.member.is_learner else facts.probed.why_unhashed)
         elif not reasons and membership.state_of(one) == "unreachable":
             reasons = dict.fromkeys(("read", "hash", "requests"), "it does not respond here")
         for reason in filter(None, dict.fromkeys(reasons.values())):
             checks = tuple(check for check, why in reasons.items() if why == reason)
             groups.setdefault((checks, printable(reason)), []).append(name_of(one))
-    for probe in facts.agreement.probes:
+    for probe in facts.probed.probes:
         if not (probe.problem or probe.members or probe.revision):
             groups.setdefault((("read",), "the user may not read all keys"), []).append(
                 printable(probe.endpoint)

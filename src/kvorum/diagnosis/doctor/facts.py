@@ -25,7 +25,7 @@ from kvorum.client.address import Address, parse_address
 from kvorum.diagnosis import inspect, leases, limits, metric_lines, other_data, repair_status
 from kvorum.diagnosis.doctor.balancers import look_behind
 from kvorum.diagnosis.doctor.key_space import KeySpace, measure_keys
-from kvorum.diagnosis.doctor.probes import DIFFERENT_HISTORIES, Agreement, compare
+from kvorum.diagnosis.doctor.probes import DIFFERENT_HISTORIES, ProbeResults, compare
 from kvorum.diagnosis.doctor.reach import Reach, full_members, health_at, reach_of, unanswered
 from kvorum.diagnosis.leases import LeaseSample
 from kvorum.diagnosis.member_http import NoResponseError
@@ -153,7 +153,7 @@ class Facts(NamedTuple):
     """The members that answer only over HTTP, because they wait, or because no login is possible."""
     with_leader: Sequence[str] = ()
     """The endpoints that were asked for ``leaderless``, and have a leader."""
-    agreement: Agreement = Agreement()
+    probed: ProbeResults = ProbeResults()
     silent: Mapping[str, str] = MappingProxyType({})
     """The addresses that should serve gRPC but do not, with the reasons: the caller's endpoints, and
     advertised URLs at which ``/health`` reports a failure."""
@@ -163,7 +163,7 @@ class Facts(NamedTuple):
     @property
     def is_behind_proxy(self) -> bool:
         """Whether the endpoints are gRPC proxies, which hide the members."""
-        return not self.members and bool(self.agreement.probes)
+        return not self.members and bool(self.probed.probes)
 
 
 async def gather(
@@ -191,7 +191,7 @@ async def gather(
         return Facts(time.time(), (), own, error.message, leaderless, Reach(full=full), given, seen, led)
     located = [one for one in located if one.member.id]
     committed = max((one.status.raft_index for one in located if one.status), default=0)
-    agreement, health, members, reach, full, seen = await asyncio.gather(
+    probed, health, members, reach, full, seen = await asyncio.gather(
         compare(client, _readable(answers, located), tls, is_repeated),
         health_at([at for at in unanswered(located, endpoints, tls) if _is_silent(answers.get(at, ""))], tls),
         asyncio.gather(*(_of_member(client, one, tls, committed) for one in located)),
@@ -206,13 +206,13 @@ async def gather(
     await asyncio.gather(_add_etcds_leases(client, members), _add_hashes(client, members, tls))
     await _add_uses_of_space(client, members, is_repeated)
     if is_corrupt(one.status for one in members if one.status):
-        if agreement.conflict in DIFFERENT_HISTORIES:  # the alarm's finding shows the sides, and the remedy
-            agreement = agreement._replace(conflict="")
+        if probed.conflict in DIFFERENT_HISTORIES:  # the alarm's finding shows the sides, and the remedy
+            probed = probed._replace(conflict="")
     elif not is_repeated:
         learners = [at.endpoint for at, one in answers.items() if isinstance(one, Status) and one.is_learner]
-        agreement = await look_behind(client, agreement, learners, tls)
+        probed = await look_behind(client, probed, learners, tls)
     facts = Facts(time.time(), members, own, reach=replace(reach, full=full), given=given, sightings=seen)
-    return _with_silent(facts._replace(agreement=agreement), answers, health)
+    return _with_silent(facts._replace(probed=probed), answers, health)
 
 
 def _is_silent(answer: Status | str) -> bool:

@@ -61,7 +61,7 @@ class Membership:
         self.following: Final = [one for one in self.voters if one.status and one.status.leader_id]
         """The voters that answer and have a leader."""
         self._quorum: Final = len(self.voters) // 2 + 1
-        stuck = {probe.endpoint for probe in facts.agreement.probes if probe.problem and not probe.members}
+        stuck = {probe.endpoint for probe in facts.probed.probes if probe.problem and not probe.members}
         confirmed = [one for one in self.following if one.endpoint not in stuck]
         is_served = len(self.following) >= self._quorum and bool(confirmed)
         self.has_quorum: Final = facts.reach.has_read or is_served

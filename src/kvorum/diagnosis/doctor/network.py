@@ -37,7 +37,7 @@ def describe_links(links: Sequence[BrokenLink], names: Mapping[int, str]) -> str
 def link_findings(facts: Facts, links: Sequence[BrokenLink]) -> Iterator[Trouble]:
     """Yield one finding for all broken links, because they usually have one cause."""
     kinds = {problem.kind for member in facts.members for problem in member.problems}
-    if not links or "history" in kinds or facts.agreement.has_hidden_split:
+    if not links or "history" in kinds or facts.probed.has_hidden_split:
         return  # members with different histories refuse each other on purpose
     names = {member.member.id: name_of(member) for member in facts.members}
     sources, targets = {link.source for link in links}, {link.target for link in links}

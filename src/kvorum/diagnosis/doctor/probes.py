@@ -65,7 +65,7 @@ class EndpointProbe:
 
 
 @final
-class Agreement(NamedTuple):
+class ProbeResults(NamedTuple):
     """The probes, a sentence about how they contradict each other, and why their data was not compared."""
 
     probes: Sequence[EndpointProbe] = ()
@@ -80,7 +80,7 @@ class Agreement(NamedTuple):
 
 async def compare(
     client: AsyncClient, endpoints: Sequence[str], tls: Tls | None, is_repeated: bool
-) -> Agreement:
+) -> ProbeResults:
     """Probe the endpoints. A conflict must last, because an election or a restart causes one for a moment."""
     found = await _compare_once(client, endpoints, tls, is_repeated)
     before = _uneven_revisions(found.probes)
@@ -95,30 +95,30 @@ async def compare(
     if found.conflict:
         await asyncio.gather(*(_count_keys(client, probe) for probe in found.probes))
     if found.conflict == OTHER_DATA and all(probe.keys == 0 for probe in found.probes):
-        return Agreement(found.probes)  # the releases of etcd hash a store without keys differently
+        return ProbeResults(found.probes)  # the releases of etcd hash a store without keys differently
     return found
 
 
 async def _compare_once(
     client: AsyncClient, endpoints: Sequence[str], tls: Tls | None, is_repeated: bool
-) -> Agreement:
+) -> ProbeResults:
     probes = await asyncio.gather(*(_probe(client, endpoint, tls) for endpoint in endpoints))
     serving = [probe for probe in probes if not probe.problem]
     conflict = conflict_among(probes)
     if conflict or len(serving) < 2:
-        return Agreement(probes, conflict)
+        return ProbeResults(probes, conflict)
     newest = max(probe.revision for probe in serving)
     term = max(map(_term_of_leader, serving))
     await asyncio.gather(*(read_with_retry(client, probe) for probe in serving))
     serving = [probe for probe in serving if not probe.problem]
     if any(0 < _term_of_leader(probe) < term for probe in serving):
-        return Agreement(probes, "One still serves in a term that has ended for another.")
+        return ProbeResults(probes, "One still serves in a term that has ended for another.")
     if any(0 < probe.revision < newest for probe in serving):
-        return Agreement(probes, STALE_READ)
+        return ProbeResults(probes, STALE_READ)
     max_bytes = limits.REPEATEDLY_READ_BYTES if is_repeated else limits.HASHED_BYTES
     why_unhashed = await _add_hashes(client, serving, newest, max_bytes)
     differs = _is_ambiguous(probe.data_hash for probe in serving if probe.data_hash)
-    return Agreement(probes, OTHER_DATA if differs else "", why_unhashed)
+    return ProbeResults(probes, OTHER_DATA if differs else "", why_unhashed)
 
 
 def conflict_among(probes: Sequence[EndpointProbe]) -> str:

@@ -28,7 +28,7 @@ _CHOOSE: Final = (
 
 def conflict_findings(facts: Facts, shell: Shell) -> Iterator[Trouble]:
     """Yield a finding if the endpoints are not one cluster. It shows all sides, and chooses none."""
-    probes, conflict = facts.agreement.probes, facts.agreement.conflict
+    probes, conflict = facts.probed.probes, facts.probed.conflict
     if facts.given.foreign:
         own, foreign = ", ".join(facts.given.verified), ", ".join(facts.given.foreign)
         conflict = f"The cluster ID at {foreign} is not that at {own}. The other findings cover only {own}."
@@ -70,7 +70,7 @@ def _side(probe: EndpointProbe) -> str:
 
 def safe_despite_conflict(facts: Facts, cause: Trouble) -> Trouble:
     """Withhold a remedy that assumes one cluster, because it might discard the only copy of some writes."""
-    if facts.agreement.has_hidden_split and (cause.commands or cause.check == "survivor"):
+    if facts.probed.has_hidden_split and (cause.commands or cause.check == "survivor"):
         return cause._replace(advice="Resolve the first finding, and then run doctor again.", commands=[])
     return cause
 
@@ -81,14 +81,14 @@ def read_findings(facts: Facts, causes: Sequence[Trouble], shell: Shell) -> Iter
         return
     stopped = {one.member for one in causes if one.member and one.check in _STOPS_MEMBER}
     waiting = {seen.endpoint: seen.status.name for seen in facts.sightings}
-    failures = {probe.endpoint: probe.problem for probe in facts.agreement.probes if probe.problem}
+    failures = {probe.endpoint: probe.problem for probe in facts.probed.probes if probe.problem}
     for endpoint, problem in (failures | dict(facts.silent)).items():
         member = None if problem.startswith(SOME_CONNECTIONS) else _member_at(facts, endpoint)
         name = name_of(member) if member else waiting.get(endpoint, "")
         if name not in stopped and endpoint not in facts.reach.full.values():
             yield _failed_read(endpoint, name, problem, shell)
     if not facts.members:
-        yield from _alarms_behind_proxy(facts.agreement.probes)
+        yield from _alarms_behind_proxy(facts.probed.probes)
 
 
 def _member_at(facts: Facts, endpoint: str) -> MemberFacts | None:
