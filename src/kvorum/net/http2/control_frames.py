@@ -41,7 +41,9 @@ REMEMBERED_GAPS: Final = 64
 9113 5.1.1)."""
 BUSY_PING_SECONDS: Final = 0.4
 """A connection is busy if its PINGs are closer together than this, and responses were sent between them.
-The acknowledgement then waits at most this long for other output. Keepalive timeouts are several seconds."""
+The acknowledgement then waits at most this long for other output."""
+GO_BANDWIDTH_PING: Final = bytes((2, 4, 16, 16, 9, 14, 7, 7))
+"""The payload with which grpc-go measures the bandwidth. Only this PING may wait, as it has no timeout."""
 
 _GOAWAY_PING: Final = b"drained?"
 """Payload of the PING after the first GOAWAY. Its answer shows that the client has seen the GOAWAY."""
@@ -272,7 +274,7 @@ class ConnectionControl(Outbound):
             return
         ack = _PING_ACK + payload
         self._control(ack)
-        is_busy = self.now < self.pings.last_ping + BUSY_PING_SECONDS
+        is_busy = payload == GO_BANDWIDTH_PING and self.now < self.pings.last_ping + BUSY_PING_SECONDS
         self.shareable_ack = ack if is_busy and self.answers != self.pings.seen_answers else b""
         if not self.pings.allows(len(self.streams), self.answers, self.now):
             count_closed("pings")
