@@ -105,9 +105,11 @@ class _KeepAliveStream(StreamListener):
             self._check_permission()
 
     def _add_request(self, body: bytes) -> None:
-        lease_id = parse_streamed(LeaseKeepAliveRequest, body).ID
-        self.lease_ids.append(lease_id)
-        self._id_fields.append(_ID_TAG + varint(lease_id) if lease_id else b"")
+        request = parse_streamed(LeaseKeepAliveRequest, body)
+        request.DiscardUnknownFields()
+        id_field = request.SerializeToString()  # the response has the same field with another tag
+        self.lease_ids.append(request.ID)
+        self._id_fields.append(_ID_TAG + id_field[1:] if id_field else b"")
 
     def _check_permission(self) -> None:
         self._refusal = self._service.gate.check_renewal(self.call, self.lease_ids) or self._refusal

@@ -66,8 +66,9 @@ class LeaseRequests(Generic[T]):
 
     def answer_now(self, lease_ids: list[int], sender: Sender = NO_SENDER) -> Results[T]:
         """Return the results if this member is the leader and need not wait for a majority."""
-        is_ready = self.can_answer(lease_ids, sender) and not failpoint.enabled
-        return self.answer(lease_ids) if is_ready else None
+        if failpoint.enabled and failpoint.status("beforeCheckpointInLeaseRenew") is not None:
+            return None  # ``confirm`` passes that failpoint
+        return self.answer(lease_ids) if self.can_answer(lease_ids, sender) else None
 
     async def answer_as_leader(self, lease_ids: list[int]) -> Results[T]:
         """Return the results if a majority confirms this member as the leader."""
