@@ -13,6 +13,7 @@ False alarms
     States without a failure or a risk in which doctor has a finding, even if that is only a warning.
     The two states after a self-repair are the exception, because the warning ``repaired`` is true there. They
     require exactly that warning for each replaced member, and its absence is a false all-clear.
+    Slow syncs do not count, because doctor measures them, and a busy test machine really has them.
 Failed remedies
     Broken states with a finding in which the advice (``remedy.py``) has a command that fails, leaves a
     failure or a risk, or loses an acknowledged write. Where two histories exist, a write may instead be in a

@@ -25,7 +25,7 @@ def cut_off(site, count=1, form=Site.form):
     settle()
     if count == 1:
         site.write(*members[1:])
-    site.if_advised("(check|repair) (the|its) (network|firewalls)", isolate, "before")
+    site.if_advised("(check|repair) (the|its) (network|firewalls)|its peers reach it", isolate, "before")
 
 
 def _set_unreachable(address, members):

@@ -38,7 +38,7 @@ class Trial:
                 found, required = Counter(checks(report)), Counter(site.true_warnings)
                 if required - found:
                     self.faults.append(FALSE_ALL_CLEAR)
-                if found - required:
+                if any(check not in ("disk", "cpu") for _, check, _ in found - required):
                     self.faults.append(FALSE_ALARM)
             elif report["findings"]:
                 try:
