@@ -59,6 +59,7 @@ def test_faults_lose_no_write_until_the_quorum_is_destroyed(tmp_path):
         demo.press("s", "rejoining.*rejoining.*No quorum: 2 of 3 disks were wiped")
         demo.wait(r"m\d +no leader")
         demo.press("k", "there is no leader to kill")
+        demo.press("c", "there is no leader to cut off")
         demo.press("q")
         assert demo.wait_end() == 0
         assert demo.unread == ""
@@ -66,9 +67,41 @@ def test_faults_lose_no_write_until_the_quorum_is_destroyed(tmp_path):
 
 
 @pytest.mark.slow
+def test_a_leader_that_is_cut_off_commits_nothing_and_then_catches_up(tmp_path):
+    with Demo(tmp_path) as demo:
+        demo.wait(ALL_WELL)
+        name = demo.press("c", r"Put minority/1 on (m\d): FAILED, \1 alone is not a majority")[1]
+        stuck = int(demo.wait(rf"{name} +no leader +\d+ +(\d+)  cut off.*{NOTHING_LOST}")[1])
+        endpoints = re.search(r"ETCDCTL_ENDPOINTS=(\S+)", demo.screen())[1].split(",")
+        with Client(endpoints.pop(int(name[1]) - 1)) as minority, Client(endpoints) as majority:
+            majority.put("missed", "yes")
+            assert minority.maintenance.status().revision == stuck < majority.maintenance.status().revision
+            demo.press("c", f"{ALL_WELL}.*{name} has caught up, and minority/1 was discarded")
+            assert minority.get("missed", serializable=True).text == "yes"
+            assert majority.get("minority/1") is None
+
+        demo.press("c", "Put minority/2 on m.: FAILED")
+        demo.press("w", "wiped +- +-  cut off")
+        demo.press("s", f"{ALL_WELL}.*minority/2 was discarded")
+
+
+@pytest.mark.slow
+def test_a_failed_write_commits_later_if_no_other_leader_was_elected(tmp_path):
+    with Demo(tmp_path, "--members=2") as demo:
+        demo.wait(NOTHING_LOST)
+        demo.press("c", "no leader.*no leader.*FAILED.*No quorum: it takes 2 of 2 members, with 1 available")
+        demo.press("s", f"{NOTHING_LOST}.*minority/1 was committed after all")
+        demo.press("c", "Put minority/2")
+        demo.press("q")
+        assert demo.wait_end() == 0
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.slow
 def test_lost_writes_are_counted_and_the_table_follows_a_resize(tmp_path):
     with Demo(tmp_path, "--members=1") as demo:
         demo.wait(NOTHING_LOST)
+        demo.press("c", "a single member has no peers")
         demo.press("w", "all data is lost")
         written = demo.press("w", r"(\d+) acknowledged.*no disk left")[1]
         demo.press("s", f"read back, {written} lost")

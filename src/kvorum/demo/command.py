@@ -16,6 +16,7 @@ from kvorum.console.command import listening, page_address
 from kvorum.console.server import ConsoleServer
 from kvorum.demo import table
 from kvorum.demo.members import DemoCluster
+from kvorum.demo.partition import LeaderPartition
 from kvorum.demo.terminal import END_OF_INPUT, LiveTerminal, is_interactive
 from kvorum.demo.traffic import Traffic, write_samples
 from kvorum.embed import Cluster, StartError
@@ -28,7 +29,7 @@ _USAGE: Final = f"""Usage:
 
   kvorum demo [flags]
     Start a cluster with temporary data on free ports of this machine, and serve its console.
-    In a terminal, single keys kill the leader, pause a member, wipe a disk and start members again.
+    In a terminal, single keys kill or cut off the leader, pause a member, wipe a disk and start members.
 
 Example:
   kvorum demo --members 5
@@ -86,7 +87,9 @@ async def _serve(size: int) -> None:
                 tasks.create_task(cluster.observe(member))
             tasks.create_task(traffic.run())
             if has_table:
-                tasks.create_task(_show_table(heading, cluster, traffic, stop))
+                tasks.create_task(
+                    _show_table(heading, cluster, traffic, LeaderPartition(cluster, tasks), stop)
+                )
 
 
 def _stop_at_signals() -> Callable[[], None]:
@@ -112,8 +115,16 @@ async def _console(endpoints: Sequence[str]) -> AsyncIterator[str]:
         yield page_address(host, port, server.access_key)
 
 
-async def _show_table(heading: str, cluster: DemoCluster, traffic: Traffic, stop: Callable[[], None]) -> None:
-    actions = {"k": cluster.kill_leader, "p": cluster.pause, "w": cluster.wipe, "s": cluster.start}
+async def _show_table(
+    heading: str, cluster: DemoCluster, traffic: Traffic, partition: LeaderPartition, stop: Callable[[], None]
+) -> None:
+    actions = {
+        "k": cluster.kill_leader,
+        "c": partition.toggle,
+        "p": cluster.pause,
+        "w": cluster.wipe,
+        "s": cluster.start,
+    }
 
     def on_key(key: str) -> None:
         if key in ("q", END_OF_INPUT):
@@ -125,4 +136,4 @@ async def _show_table(heading: str, cluster: DemoCluster, traffic: Traffic, stop
     with LiveTerminal(heading, on_key) as terminal:
         while True:
             await asyncio.sleep(_DRAW_SECONDS)
-            terminal.draw(table.lines(cluster, traffic))
+            terminal.draw(table.lines(cluster, traffic, partition))

@@ -55,6 +55,9 @@ class DemoCluster:
     def __init__(self, cluster: Cluster) -> None:
         self.members: Final = [DemoMember(process) for process in cluster.members]
         self.events: Final[deque[str]] = deque(maxlen=_KEPT_EVENTS)
+        self.cut_off: DemoMember | None = None
+        """The member that reaches no other member. Clients still reach it."""
+        self._processes: Final = cluster
         self._began: Final = time.monotonic()
         self._winners: Final[set[tuple[str, int]]] = set()
         """The announced leaders with their terms. One that was paused may claim its term again."""
@@ -107,6 +110,29 @@ class DemoCluster:
         leader.status = None
         self._record(f"killed the leader {leader.name}")
 
+    def cut_off_leader(self) -> DemoMember | None:
+        """Separate the leader from the other members and return it, or record why that is impossible."""
+        if len(self.members) == 1:
+            self._record("a single member has no peers to be cut off from")
+        elif (leader := self.leader) is None:
+            self._record("there is no leader to cut off")
+        else:
+            self._processes.partition(leader.process)
+            self.cut_off = leader
+            self._record(f"cut off the leader {leader.name}")
+        return self.cut_off
+
+    def heal(self) -> None:
+        """End the partition, if there is one."""
+        if self.cut_off:
+            self._processes.partition()
+            self._record(f"reconnected {self.cut_off.name}")
+            self.cut_off = None
+
+    def is_available(self, member: DemoMember) -> bool:
+        """Return whether a member is active and can reach the others."""
+        return member.is_active and member is not self.cut_off
+
     def pause(self) -> None:
         """Suspend a member with SIGSTOP."""
         if (member := self._choose([member for member in self.members if member.is_active])) is None:
@@ -130,13 +156,14 @@ class DemoCluster:
 
     def _choose(self, members: list[DemoMember]) -> DemoMember | None:
         """Return the member whose failure does the least harm: one that is already out, or a follower."""
-        return min(members, key=lambda member: (member.is_active, member is self.leader), default=None)
+        return min(members, key=lambda one: (self.is_available(one), one is self.leader), default=None)
 
     def start(self) -> None:
-        """Start or resume all members that are out. Do not wait, because each may need the others."""
+        """Bring back all members that are out. Do not wait, because each may need the others."""
         inactive = [member for member in self.members if not member.is_active]
-        if not inactive:
+        if not inactive and not self.cut_off:
             self._record("all members are already running")
+        self.heal()
         for member in inactive:
             if member.process.paused:
                 member.process.resume()

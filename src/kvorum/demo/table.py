@@ -3,15 +3,18 @@
 from collections.abc import Iterator
 
 from kvorum.demo.members import DemoCluster
+from kvorum.demo.partition import LeaderPartition
 from kvorum.demo.traffic import Traffic
 
 
-def lines(cluster: DemoCluster, traffic: Traffic) -> Iterator[str]:
+def lines(cluster: DemoCluster, traffic: Traffic, partition: LeaderPartition) -> Iterator[str]:
     """Yield the lines. The events come last, because a small terminal cuts off the end."""
     yield _row("MEMBER", "ROLE", "TERM", "REVISION")
     for member in cluster.members:
         term, revision = (member.status.raft_term, member.status.revision) if member.status else ("-", "-")
-        yield _row(member.name, member.role, term, revision)
+        yield _row(member.name, member.role, term, revision) + (
+            "  cut off" if member is cluster.cut_off else ""
+        )
     yield ""
     problem = _problem(cluster, traffic)
     checked = f"{traffic.read_back} read back, {traffic.lost} lost"
@@ -20,11 +23,13 @@ def lines(cluster: DemoCluster, traffic: Traffic) -> Iterator[str]:
     yield f"Writes: {len(traffic.acknowledged)} acknowledged, {checked}"
     if not problem and traffic.lost:
         problem = "Writes are missing, as happens if you wipe every disk or change their keys."
+    yield from partition.report
     yield problem
     for member in cluster.members:
         if not member.process.running and (failure := member.process.wait_failure(0)):
             yield str(failure)
     yield "k: kill the leader   p: pause one   w: wipe a disk   s: start again   q: quit"
+    yield f"c: reconnect {cluster.cut_off.name}" if cluster.cut_off else "c: cut the leader off"
     yield ""
     yield from cluster.events
 
@@ -38,7 +43,7 @@ def _problem(cluster: DemoCluster, traffic: Traffic) -> str:
     size = len(cluster.members)
     quorum = size // 2 + 1
     intact = [member for member in cluster.members if not member.is_wiped]
-    available = sum(member.is_active for member in intact)
+    available = sum(map(cluster.is_available, intact))
     if not intact:
         return "Every disk was wiped, so all data is lost. Press s to start an empty cluster."
     if len(intact) < quorum:
