@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from bench import chart
-from bench.lines import Line, Ratio
+from bench.lines import KVORUM, Line, Ratio
 from bench.model import ROUNDS, Sample
-from bench.rows import BUILDS, HEADLINES, PARTS, ROWS, TOPICS
+from bench.rows import BUILDS, CLAIMS, HEADLINES, PARTS, ROWS, TOPICS
 from bench.servers import COMPILED, ETCD
 
 ROOT: Final = Path(__file__).parent.parent
@@ -30,6 +30,8 @@ SIZING_PAGE: Final = "docs/reference/limits.md"
 _SIZING_ROWS: Final = ("kubernetes-deadlines", "node-leases", "get-2kB", "txn-swap")
 _HEADINGS: Final = ("", "etcd", "Kvorum", "ratio", "ahead", "run")
 _UNMEASURED: Final = "not yet measured"
+_NAMED_TOPICS: Final = 8
+"""How many further leads of etcd the README names. It counts the rest, so that it stays short."""
 _RENEWAL_SECONDS: Final = 10
 """How often a kubelet updates the Lease object of its node, by default."""
 _RUN_COLUMNS: Final = ("date", "commit", "command", "machine", "Python", "conditions")
@@ -159,21 +161,48 @@ def _with_conditions(page: str, results: Iterable[Result]) -> str:
     return _with_line(page, "Measured:", max(used, default="not yet") + others)
 
 
-def _leads_of_etcd(results: Mapping[str, Result]) -> str:
-    """Name each topic in which etcd is ahead of the compiled build, with its highest ratio."""
-    worst: dict[str, float] = {}
-    for name, (_, ratio, _) in sorted(results.items(), key=lambda item: -item[1].ratio.median):
-        if ratio.ahead == ETCD and BUILDS[name] == COMPILED:
-            worst.setdefault(TOPICS.get(name, "other loads"), ratio.median)
-    *others, last = [f"{topic} ({ratio:.2f})" for topic, ratio in worst.items()] or ["no recorded row"]
+def _listed(phrases: Sequence[str]) -> str:
+    *others, last = phrases
     return f"{', '.join(others)} and {last}" if others else last
 
 
+def _main_leads(server: str, results: Mapping[str, Result]) -> str:
+    """Return the sentences, without the first subject, for the rows of ``CLAIMS`` that a server has won."""
+    winner, loser = (ETCD, COMPILED) if server == ETCD else (COMPILED, ETCD)
+    claims = [
+        f"{claim} ({result.line.shown(winner)} against {result.line.shown(loser)})"
+        for name, claim in CLAIMS.items()
+        if (result := results.get(name)) and result.ratio.ahead == server
+    ]
+    sentences = (_listed(claims[first : first + 2]) for first in range(0, len(claims), 2))
+    return ". It ".join(sentences) or "has no clear lead in failover, peak throughput or start time"
+
+
+def _other_leads_of_etcd(results: Mapping[str, Result]) -> str:
+    """Return a further sentence with the topics of etcd's other leads, the largest first, if it has any."""
+    ratios = {
+        name: ratio.median
+        for name, (_, ratio, _) in results.items()
+        if ratio.ahead == ETCD and BUILDS[name] == COMPILED and name not in CLAIMS
+    }
+    if not ratios:
+        return ""
+    names = sorted(ratios, key=ratios.__getitem__, reverse=True)
+    topics = [*dict.fromkeys(TOPICS.get(name, "other loads") for name in names)]
+    topics[0] += f" (by a factor of up to {ratios[names[0]]:.1f})"
+    if len(rest := topics[_NAMED_TOPICS:]) > 1:
+        topics[_NAMED_TOPICS:] = [f"{len(rest)} more areas"]
+    return f". It leads in some tests of {_listed(topics)}"
+
+
 def _with_headlines(readme: str, results: Mapping[str, Result]) -> str:
+    readme = _with_line(readme, "- **Kvorum**", _main_leads(KVORUM, results))
+    readme = _with_line(readme, "- **etcd**", _main_leads(ETCD, results) + _other_leads_of_etcd(results))
     interpreted = results.get("interpreted-writes-20")
-    readme = _with_line(readme, "**etcd is ahead** in", _leads_of_etcd(results))
-    label = "For the interpreted build of `make run`, the ratio at 20 writes a second is"
-    readme = _with_line(readme, label, str(interpreted.ratio) if interpreted else _UNMEASURED)
+    cost = (
+        f"needs {interpreted.ratio.median:.1f} times etcd's CPU time" if interpreted else f"is {_UNMEASURED}"
+    )
+    readme = _with_line(readme, "At 20 writes a second, the interpreted build of `make run`", cost)
     return _with_conditions(readme, results.values())
 
 

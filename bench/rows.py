@@ -261,13 +261,24 @@ HEADLINES: Final = (
 )
 """The rows that decide a user's choice. They open the results, and the README's chart shows them."""
 
+CLAIMS: Final = {
+    "kill-leader": "replaces a killed leader sooner",
+    "peak-put": "handles more writes under full load",
+    "peak-get": "serves more reads",
+    "api-objects": "spends less CPU time on creating Kubernetes objects",
+    "start": "starts a cluster faster",
+    "idle-resident": "needs less memory when idle",
+}
+"""What the README says about the server that is ahead in a row, whichever that is."""
+
 _ROWS_BY_TOPIC: Final = {
     "idle CPU time": "idle",
     "CPU time of occasional writes": "writes-20 writes-200 five-writes-20",
     "write latency": "writes-20-latency writes-200-latency",
     "Kubernetes requests": "api-objects kubernetes-deadlines node-leases",
-    "resident memory": "idle-resident api-memory",
-    "idle heap": "idle-heap",
+    "idle memory": "idle-resident",
+    "memory use under load": "api-memory",
+    "heap size": "idle-heap",
     "peak throughput": "peak-put peak-get",
     "p99 latency under saturation": "tls-put-p99",
     "disk writes": "paced-bytes",
@@ -277,15 +288,16 @@ _ROWS_BY_TOPIC: Final = {
     "health probes": "probes-15",
     "gets": "gets-200 get-2kB",
     "concurrent writes": "put-delete txn-swap",
-    "RangeStream": "list-stream",
+    "streamed reads": "list-stream",
     "counts at old revisions": "time-old-count",
     "watches": "events-20 watch-cancel",
-    "leases": "renewals-50 lease-grant lease-renew lease-list lease-revoke follower-lease-ttl",
+    "lease renewals": "renewals-50 lease-renew",
+    "lease management": "lease-grant lease-list lease-revoke follower-lease-ttl",
     "locks and elections": "lock election-campaign election-leader election-proclaim",
     "compaction": "compact",
     "defragmentation": "defragment",
     "backups": "snapshot",
-    "hashes": "hash-database hash-kv",
+    "database checksums": "hash-database hash-kv",
     "status requests": "member-list status alarm-list downgrade auth-status",
     "membership changes": "member-add member-update member-promote",
     "leadership transfers": "move-leader",
@@ -293,7 +305,7 @@ _ROWS_BY_TOPIC: Final = {
     "user management": "user-add user-password user-grant user-get user-list",
     "role management": "role-add role-grant role-get role-list",
     "Patroni's requests": "patroni-50",
-    "v2 puts": "v2-put-64",
+    "v2 API writes": "v2-put-64",
     "the interpreted build": "interpreted-writes-20",
 }
 TOPICS: Final = {name: topic for topic, names in _ROWS_BY_TOPIC.items() for name in names.split()}

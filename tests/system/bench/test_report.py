@@ -11,7 +11,7 @@ import pytest
 from bench import report, results
 from bench.lines import Line, cell
 from bench.model import BOUND, COST, RATE, ROUNDS, Bench, Row, Sample
-from bench.rows import HEADLINES, PARTS, ROWS, TOPICS
+from bench.rows import CLAIMS, HEADLINES, PARTS, ROWS, TOPICS
 from rich.console import Console
 
 pytestmark = pytest.mark.long
@@ -140,7 +140,7 @@ def test_rows_and_parts_have_names_of_their_own() -> None:
     names = [name for part in PARTS for name in (part.name, *(row.name for row in part.rows))]
     assert len(set(names)) == len(names)
     assert len({row.title for row in ROWS.values()}) == len(ROWS)
-    assert {*HEADLINES} <= {*TOPICS} <= {*ROWS}
+    assert {*CLAIMS} <= {*HEADLINES} <= {*TOPICS} <= {*ROWS}
 
 
 def test_a_run_replaces_only_its_whole_rows(root):
@@ -166,12 +166,18 @@ def test_too_few_or_unfinished_rounds_are_not_recorded(root, rounds, finished):
     assert ABOUT["commit"] not in (root / results.SAVED).read_text()
 
 
-def test_the_readme_says_where_etcd_is_ahead_and_the_chart_has_the_headlines(root):
+def test_the_readme_says_where_each_is_ahead_and_the_chart_has_the_headlines(root):
     values = {"hash-kv": 200, "hash-database": 600, "start": 300, "peak-put": 50, "idle": 50}
+    values |= {"compact": 150, "peak-get": 400}
     results.save([_line(row, 100, 900, values.get(name, 100)) for name, row in ROWS.items()], ABOUT, root)
     readme = (root / "README.md").read_text()
-    assert "**etcd is ahead** in hashes (6.00), start time (3.00) and peak throughput (2.00).\n" in readme
-    assert "a second is 9.00 (9.00 to 9.00).\n" in readme
+    assert "- **Kvorum** serves more reads (400/s against 100/s).\n" in readme
+    assert (
+        "- **etcd** handles more writes under full load (100/s against 50.0/s)"
+        " and starts a cluster faster (100 s against 300 s)."
+        " It leads in some tests of database checksums (by a factor of up to 6.0) and compaction.\n"
+    ) in readme
+    assert "`make run` needs 9.0 times etcd's CPU time.\n" in readme
     assert "2026-01-02, on 96 cores" in readme
 
     drawn = ElementTree.parse(root / results.CHART).getroot()
@@ -186,7 +192,10 @@ def test_the_readme_says_where_etcd_is_ahead_and_the_chart_has_the_headlines(roo
 
 def test_the_readme_stays_short_if_etcd_is_ahead_everywhere(root):
     results.save([_line(row, 2, 3, 1 if row.kind == RATE else 3) for row in ROWS.values()], ABOUT, root)
-    assert len((root / "README.md").read_text().split()) < 1000
+    readme = (root / "README.md").read_text()
+    assert "- **Kvorum** has no clear lead" in readme
+    assert re.search(r" and \d+ more areas\.\n", readme)
+    assert len(readme.split()) < 1000
 
 
 def test_a_deleted_row_leaves_the_results(root):
