@@ -72,7 +72,7 @@ def test_a_follower_gets_its_missing_entries_once(tmp_path, absence, streams, lo
         assert MISSING_BYTES <= network.sent_bytes[leader.id, follower.id] <= 1.2 * MISSING_BYTES
         assert (cluster.leader(), raft.term) == (leader, term)
 
-    simulate(scenario, tmp_path, streams=streams, seed=2)
+    simulate(scenario, tmp_path, streams=streams)
 
 
 @pytest.mark.parametrize("streams", [False, True])

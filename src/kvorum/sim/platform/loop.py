@@ -1,8 +1,8 @@
 """An asyncio loop with simulated time.
 
-The loop never waits. When no callback is ready, the clock jumps to the next timer. Callbacks that are due at
-the same time run in the order in which they were scheduled. A program that takes its random numbers from a
-seed therefore does the same every time.
+The loop never waits. When no callback is ready, the clock jumps to the next timer. Timers that are due at
+the same time run in a repeatable order, but not always in the order in which they were scheduled. A program
+that takes its random numbers from a seed therefore does the same every time.
 """
 
 import asyncio

@@ -6,6 +6,7 @@ snapshot arrives complete; it may arrive twice, the second time much later.
 """
 
 import asyncio
+import math
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -95,7 +96,9 @@ class Network:
         self.carry(link, len(data))
         at = self.loop.now + self.busy_seconds(link) + self.delay()
         if self.in_order:
-            at = self._last_arrival[link] = max(at, self._last_arrival.get(link, 0.0))
+            # asyncio's heap does not keep the order of timers with equal times, so each one must be later.
+            earliest = math.nextafter(self._last_arrival.get(link, 0.0), math.inf)
+            at = self._last_arrival[link] = max(at, earliest)
         self.loop.call_at(at, self._arrive, link, data)
 
     def _arrive(self, link: tuple[int, int], data: bytes) -> None:
