@@ -12,10 +12,8 @@ import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
-from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 from mypyc.build import include_dir, mypycify
 from setuptools import Distribution
 from setuptools.command.build_ext import build_ext
@@ -53,22 +51,12 @@ RARE_FUNCTIONS = [
 """Functions of mypyc's runtime library for errors and for very large integers."""
 
 
-class CompileHook(BuildHookInterface):  # type: ignore[type-arg]
-    """Adds the compiled modules to the wheel. Hatchling finds this class by its base."""
-
-    def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Compile before hatchling writes the wheel."""
-        self._directory = TemporaryDirectory(prefix="kvorum-compile-")
-        sources = [f"src/kvorum/{name}.py" for name in Path(MODULES).read_text().split()]
-        built = compile_modules(sources, Path(self._directory.name))
-        build_data["force_include"] |= {
-            str(path): str(path.relative_to(built)) for path in built.rglob("*.so")
-        }
-        build_data["pure_python"], build_data["infer_tag"] = False, True
-
-    def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
-        """Remove what the compiler wrote."""
-        self._directory.cleanup()
+def add_to_wheel(build_data: dict[str, Any], directory: Path) -> None:
+    """Compile the listed modules below ``directory``, for build_hook.py."""
+    sources = [f"src/kvorum/{name}.py" for name in Path(MODULES).read_text().split()]
+    built = compile_modules(sources, directory)
+    build_data["force_include"] |= {str(path): str(path.relative_to(built)) for path in built.rglob("*.so")}
+    build_data["pure_python"], build_data["infer_tag"] = False, True
 
 
 class ParallelBuild(build_ext):  # type: ignore[misc]

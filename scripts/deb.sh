@@ -36,13 +36,15 @@ else # the files of an archive have the time of its commit
   revision=$(digits "$time")
 fi
 . /etc/os-release
-version=$(sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)+$revision+${ID//[^a-z]/}${VERSION_ID:-}
+version=$(python3 scripts/version.py debian)+$revision+${ID//[^a-z]/}${VERSION_ID:-}
 
 build=$(mktemp -d "${TMPDIR:-/var/tmp}/kvorum-deb.XXXXXX")
 trap 'rm -rf "$build"' EXIT
 mkdir -p "$build/kvorum" dist
 tar -c --exclude=__pycache__ --mode=u+w,go=rX "${sources[@]}" | tar -xm --no-same-owner -C "$build/kvorum"
 mv "$build"/kvorum/{deploy/,}debian
+# The copy has no repository from which the build could read the commit.
+if [[ -e .git && ! -e src/kvorum/commit.txt ]]; then git rev-parse HEAD >"$build/kvorum/src/kvorum/commit.txt"; fi
 cat >"$build/kvorum/debian/changelog" <<END
 kvorum ($version) ${VERSION_CODENAME:-unstable}; urgency=medium
 

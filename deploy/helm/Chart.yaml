@@ -2,6 +2,7 @@ apiVersion: v2
 name: kvorum
 description: A cluster of Kvorum, an etcd server, whose members join, leave and repair themselves
 type: application
-version: 0.1.0
-appVersion: 0.1.0
+# scripts/version.py writes both versions. appVersion is the default tag of the image.
+version: 0.2.0-dev.0
+appVersion: 0.2.0.dev0
 kubeVersion: ">=1.27.0-0"

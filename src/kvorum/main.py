@@ -25,7 +25,7 @@ from kvorum.config.settings import UNSET_ADVERTISE_CLIENT_URLS, Config, ConfigEr
 from kvorum.config.sources import load
 from kvorum.runtime import garbage
 from kvorum.runtime.system import kept_files
-from kvorum.runtime.system.build import build_kind
+from kvorum.runtime.system.build import COMMIT, build_kind
 from kvorum.runtime.system.mounts import wait_for_mounts
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, AddressSpaceError, require_64_bits
 from kvorum.runtime.system.process_name import drop_interpreter_from_command_line
@@ -177,6 +177,7 @@ def version_text() -> str:
         f"Kvorum Version: {__version__}\n"
         f"Python Version: {platform.python_implementation()} {platform.python_version()}\n"
         f"OS/Arch: {platform.system().lower()}/{machine}\n"
+        f"Git SHA: {COMMIT or 'unknown'}\n"
         f"Build: {build_kind()}\n"
     )
 

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from kvorum import __version__
 from kvorum.client import Client
 from tests.conftest import StartMember
 from tests.support import process
@@ -28,6 +29,7 @@ def test_a_member_reports_its_status(console: Console, member: Member, client: C
     (found,) = console.call("members")["members"]
     assert (int(found["id"], 16), found["client_urls"]) == (status.member_id, [member.url])
     assert found["status"]["is_leader"]
+    assert found["status"]["release"] == (__version__ if member.program.name == "kvorum" else "")
     assert (found["status"]["version"], found["status"]["revision"]) == (status.version, status.revision)
 
 

@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, final
 
+from kvorum import __version__
 from kvorum.api.audit.file import AuditFile
 from kvorum.api.gate import OWN_SERVICES, Gate
 from kvorum.api.load.failed_work import FailedWorkReporter
@@ -18,6 +19,7 @@ from kvorum.net.grpc.server import StreamCall
 from kvorum.net.tls.expiry.monitor import ExpiryMonitor
 from kvorum.net.tls.info import TlsInfo
 from kvorum.proto import checkup_pb2 as pb
+from kvorum.runtime.system.build import COMMIT
 from kvorum.server.node import Node
 from kvorum.server.observe.slow_syncs import SlowSyncs, causes_of
 from kvorum.storage.v2.store import V2Store
@@ -108,7 +110,9 @@ class CheckupService:
         of_cpu, of_disk = causes_of(slow, node.ready.timeline.stalls)
         compacted = node.background_jobs.compaction_times.last_ended or self._started
         response = pb.VitalsResponse(
-            last_field=38,
+            last_field=40,
+            release=__version__,
+            commit=COMMIT,
             instance=self._instance,
             quota_bytes=config.quota_bytes,
             quota_used_bytes=node.store.backend.quota_used_bytes,

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from itertools import count, permutations
 from typing import Any, Final, final
 
-from kvorum import ETCD_VERSION
+from kvorum import ETCD_VERSION, __version__
 from kvorum.api.http.health import HealthHandlers
 from kvorum.base.fault_tolerance import fault_tolerance
 from kvorum.cluster.peer.transport import PeerTransport
@@ -16,6 +16,7 @@ from kvorum.errors import DATA_LOSS, EtcdError
 from kvorum.member.start.bootstrap import DiskMetrics, MemberParts
 from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.proto.inspect_pb2 import DurationCounts, Sample
+from kvorum.runtime.system.build import COMMIT
 from kvorum.server.driver import Driver
 from kvorum.server.node import Node
 from kvorum.server.position import WRONG_DATA
@@ -179,14 +180,20 @@ def bind_metrics(
     enabled = {(name, gate.stage): int(features.is_enabled(name)) for name, gate in GATES.items()}
     bind("etcd_server_feature_enabled", lambda: _with_labels(enabled))
     bind("etcd_server_id", lambda: {(hex_id(node.position.member_id),): 1})
-    bind("etcd_server_version", lambda: {(ETCD_VERSION,): 1})
-    bind("etcd_cluster_version", lambda: {(_short(node.cluster.version),): 1} if node.cluster.version else {})
-    bind("etcd_server_go_version", lambda: {(f"python{sys.version.split()[0]}",): 1})
+    _bind_versions(metrics, node)
     for name in _PROXY_METRICS:
         bind(f"etcd_grpc_proxy_{name}", lambda: 0)
     _bind_scrapes(metrics)
     _bind_memory(metrics, node, parts)
     return metrics
+
+
+def _bind_versions(metrics: Metrics, node: Node) -> None:
+    bind = metrics.bind
+    bind("etcd_server_version", lambda: {(ETCD_VERSION,): 1})
+    bind("kvorum_build_info", lambda: {(COMMIT, __version__): 1})
+    bind("etcd_cluster_version", lambda: {(_short(node.cluster.version),): 1} if node.cluster.version else {})
+    bind("etcd_server_go_version", lambda: {(f"python{sys.version.split()[0]}",): 1})
 
 
 def _bind_scrapes(metrics: Metrics) -> None:

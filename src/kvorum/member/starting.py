@@ -4,7 +4,7 @@ import asyncio
 from functools import partial
 from typing import Final, final
 
-from kvorum import ETCD_VERSION
+from kvorum import ETCD_VERSION, __version__
 from kvorum.api.load.limit_file import read_rules
 from kvorum.api.v3.interceptors.tracing import Traces, open_traces
 from kvorum.base.duration import MILLISECOND, Duration
@@ -17,6 +17,7 @@ from kvorum.member.security import Security
 from kvorum.member.services import Services
 from kvorum.member.start.bound_ports import advertise_bound_ports
 from kvorum.member.tokens import Tokens
+from kvorum.runtime.system.build import COMMIT
 from kvorum.storage.wal import segments
 from kvorum.telemetry.logging import Logger
 
@@ -62,6 +63,8 @@ class StartingMember:
             "starting an etcd server",
             {
                 "etcd-version": ETCD_VERSION,
+                "kvorum-version": __version__,
+                "git-sha": COMMIT,
                 "member-initialized": segments.exists(str(config.wal_path)),
                 "name": config.name,
                 "data-dir": config.data_dir,

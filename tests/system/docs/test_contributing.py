@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 import yaml
 
-from kvorum import __version__
 from tests.support.ports import free_port
 from tests.support.process import clean_environment
 from tests.system.docs import shell
@@ -77,12 +76,6 @@ def test_the_table_of_dependencies_is_complete() -> None:
     required = [*project["dependencies"], *project["optional-dependencies"]["full"]]
     needed = [re.split(r"[><=;\[ ]", requirement)[0] for requirement in required]
     assert [name for name, _ in rows("dependencies")] == needed
-
-
-def test_the_version_is_the_same_in_both_places() -> None:
-    """The release steps change it in pyproject.toml and in the package."""
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    assert project["version"] == __version__
 
 
 def test_make_knows_the_targets() -> None:

@@ -132,8 +132,9 @@ def test_the_simulator_as_a_teacher(tmp_path: Path) -> None:
 def test_the_changelog_knows_this_version() -> None:
     from kvorum import __version__
 
-    text = page("CHANGELOG.md")
-    assert f"## [{__version__}]" in text or ("## [Unreleased]" in text and __version__ in text)
+    release, is_unreleased, _ = __version__.partition(".dev")
+    date = "Unreleased" if is_unreleased else r"\d{4}-\d\d-\d\d"
+    assert re.search(rf"^## \[{re.escape(release)}\] - {date}$", page("CHANGELOG.md"), re.M)
 
 
 def test_failpoint_actions_are_those_of_the_code() -> None:

@@ -46,7 +46,8 @@ class MemberIdentity:
             ("X-Server-From", hex_id(self.member_id)),
             ("X-Server-Version", ETCD_VERSION),
             ("X-Min-Cluster-Version", MIN_CLUSTER_VERSION),
-            (_KVORUM_VERSION, __version__),
+            # A simulated run depends on the length of a request, which must not change at the release.
+            (_KVORUM_VERSION, __version__.partition(".dev")[0]),
             ("X-Etcd-Cluster-ID", hex_id(self.cluster_id)),
         ]
         if self.urls:

@@ -1,15 +1,18 @@
 """The members of the cluster, each with its status. This also works while the cluster has no leader."""
 
+import asyncio
 from collections.abc import AsyncGenerator, Iterable
+from contextlib import suppress
 
-from kvorum.client import ListedMember
+from kvorum.client import EtcdError, ListedMember
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
 from kvorum.console.polling import changed_fields
-from kvorum.diagnosis import members
+from kvorum.diagnosis import inspect, members
 from kvorum.diagnosis.doctor.network import describe_links
 from kvorum.diagnosis.doctor.reach import Reach, reach_of
 from kvorum.diagnosis.members import ALARM, LocatedMember, alarms_of, is_barred, leader_of
+from kvorum.diagnosis.releases import MemberRelease, release_in_vitals
 
 
 async def locate(call: PageCall) -> list[LocatedMember]:
@@ -32,16 +35,19 @@ def list_members(call: PageCall) -> AsyncGenerator[Answer, None]:
 
     async def poll() -> Answer:
         located = await locate(call)
-        reach = await reach_of(call.client, located, call.cluster.tls)
+        reach, releases = await asyncio.gather(
+            reach_of(call.client, located, call.cluster.tls),
+            asyncio.gather(*(_release_of(call, one) for one in located)),
+        )
         alarms = alarms_of(one.status for one in located if one.status)
         links = reach.broken_links(located)
         names = {found.member.id: found.member.name or f"{found.member.id:x}" for found in located}
         return {
             "members": [
-                _described(one, reach)
+                _described(one, reach, release)
                 | {"is_only_endpoint": one.endpoint == only_endpoint}
                 | {"cannot_reach": [f"{link.target:x}" for link in links if link.source == one.member.id]}
-                for one in located
+                for one, release in zip(located, releases, strict=True)
             ],
             "leader": f"{leader_of(located):x}",
             "voters": voters_of(one.member for one in located),
@@ -53,7 +59,14 @@ def list_members(call: PageCall) -> AsyncGenerator[Answer, None]:
     return changed_fields(poll)
 
 
-def _described(found: LocatedMember, reach: Reach) -> Answer:
+async def _release_of(call: PageCall, found: LocatedMember) -> MemberRelease:
+    if found.status:
+        with suppress(EtcdError):
+            return release_in_vitals(await inspect.vitals(call.client, found.endpoint))
+    return MemberRelease()
+
+
+def _described(found: LocatedMember, reach: Reach, release: MemberRelease) -> Answer:
     member, status = found.member, found.status
     described = {
         "id": f"{member.id:x}",
@@ -72,6 +85,8 @@ def _described(found: LocatedMember, reach: Reach) -> Answer:
         "status": {
             "is_leader": status.is_leader,
             "version": status.version,
+            "release": release.version,
+            "commit": release.commit,
             "revision": status.revision,
             "term": status.raft_term,
             "committed": status.raft_index,

@@ -26,6 +26,7 @@ from kvorum.diagnosis.doctor.self_repair import repair_findings
 from kvorum.diagnosis.doctor.settings import settings_findings
 from kvorum.diagnosis.doctor.symptoms import conflict_findings, read_findings, safe_despite_conflict
 from kvorum.diagnosis.doctor.syncs import sync_trouble
+from kvorum.diagnosis.doctor.upgrade import upgrade_findings
 from kvorum.diagnosis.other_data import OtherData
 from kvorum.diagnosis.shell import Shell
 from kvorum.diagnosis.survivor import better_way
@@ -63,6 +64,9 @@ class MemberSummary(NamedTuple):
     used_bytes: int
     quota_bytes: int
     """0 if there is no limit, or if it is not known."""
+    release: str = ""
+    commit: str = ""
+    """The version of Kvorum and its commit. Each is empty for etcd, and if it is not known."""
 
 
 @final
@@ -114,6 +118,7 @@ def judge(facts: Facts, shell: Shell) -> Diagnosis:
         *repair_findings(facts),
         *(_Cluster(facts, shell, membership).findings() if facts.members else ()),
         *settings_findings(facts.members),
+        *upgrade_findings(facts.members),
         *_certificates(facts.own_certificates, "", facts.now),
     ]
     if membership.has_running_majority:
@@ -141,7 +146,10 @@ def _seriousness(finding: Trouble) -> tuple[bool, int]:
 def _summary(one: MemberFacts, membership: Membership) -> MemberSummary:
     role = "learner" if one.member.is_learner else "leader" if one is membership.leader else "follower"
     state = membership.state_of(one)
-    return MemberSummary(f"{one.member.id:x}", name_of(one), role, state, one.used_bytes, one.quota_bytes)
+    release, commit = map(printable, one.release)
+    return MemberSummary(
+        f"{one.member.id:x}", name_of(one), role, state, one.used_bytes, one.quota_bytes, release, commit
+    )
 
 
 @final

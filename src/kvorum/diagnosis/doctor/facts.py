@@ -45,6 +45,7 @@ from kvorum.diagnosis.members import (
 )
 from kvorum.diagnosis.metric_lines import MetricLines
 from kvorum.diagnosis.other_data import OtherData
+from kvorum.diagnosis.releases import MemberRelease, release_in_metrics, release_in_vitals
 from kvorum.diagnosis.repair_status import Sighting, sightings
 from kvorum.errors import ERR_USER_EMPTY
 from kvorum.net.tls.expiry.dates import CertificateExpiry, expiries_in, expiry_of
@@ -88,6 +89,7 @@ class MemberFacts:
     is_given: bool = False
     """Whether ``endpoint`` is one of the caller's endpoints."""
     is_kvorum: bool = False
+    release: MemberRelease = field(default_factory=MemberRelease)
     vitals: VitalsResponse | None = None
     metrics: tuple[MetricLines, MetricLines] | None = None
     """For etcd, two readings that are ``WATCH_DISK_SECONDS`` apart."""
@@ -363,6 +365,7 @@ def _add_kvorums(facts: MemberFacts, status: Status, vitals: VitalsResponse) -> 
         vitals.slow_sync_disk_seconds,
     )
     facts.vitals = vitals
+    facts.release = release_in_vitals(vitals)
     facts.elections, facts.problems = vitals.elections, list(vitals.problems)
     facts.repair = vitals.repair if vitals.HasField("repair") else None
     facts.quota_bytes = vitals.quota_bytes
@@ -427,6 +430,7 @@ def add_metrics(
 ) -> None:
     """Add what two readings of etcd's metrics say. They are ``WATCH_DISK_SECONDS`` apart."""
     facts.metrics = before, after
+    facts.release = release_in_metrics(after)
     facts.quota_bytes = int(after.total("etcd_server_quota_backend_bytes"))
     if facts.quota_bytes:
         facts.settings["quota-backend-bytes"] = str(facts.quota_bytes) if facts.quota_bytes > 0 else _NO_LIMIT

@@ -568,6 +568,13 @@ _METRICS: Final = (
     Metric("kvorum_recent_repairs", GAUGE, "Automatic repairs of the member within a day.", since=""),
     Metric("kvorum_set_aside_bytes", GAUGE, "Size of the former files that the member keeps.", since=""),
     Metric(
+        "kvorum_build_info",
+        GAUGE,
+        "The release of Kvorum, and its commit if that is known, as labels; always 1.",
+        ("commit", "version"),
+        since="",
+    ),
+    Metric(
         "kvorum_care_actions_total",
         COUNTER,
         "Completed actions of automatic maintenance.",

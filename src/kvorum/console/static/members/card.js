@@ -82,7 +82,7 @@ function facts({ id, client_urls, peer_urls, status }, committed) {
   if (!status) return listed;
   return [
     ...listed,
-    [texts.release, showText(status.version)],
+    [texts.release, showText(texts.releaseOf(status))],
     [texts.term, texts.number(status.term)],
     [texts.committed, texts.number(status.committed)],
     [texts.applied, texts.number(status.applied)],

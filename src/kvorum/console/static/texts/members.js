@@ -34,6 +34,8 @@ export const texts = {
   clientUrls: "Client URLs",
   peerUrls: "Peer URLs",
   release: "Release",
+  releaseOf: ({ release, commit, version }) =>
+    release ? `Kvorum ${release}${commit ? ` (${commit})` : ""}, as etcd ${version}` : version,
   term: "Term",
   committed: "Commit index",
   applied: "Applied index",

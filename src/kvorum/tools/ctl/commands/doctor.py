@@ -8,6 +8,7 @@ from kvorum.base.golang import human_bytes
 from kvorum.client import Tls
 from kvorum.diagnosis.doctor.checks import Diagnosis, judge
 from kvorum.diagnosis.doctor.facts import gather
+from kvorum.diagnosis.releases import MemberRelease
 from kvorum.diagnosis.shell import Shell, with_variable
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import coloured
@@ -68,6 +69,9 @@ def _lines(report: Diagnosis) -> Iterator[str]:
         learners = ", ".join(one.name for one in report.members if one.role == "learner")
         without = f" Learners, which have no vote: {learners}." if learners else ""
         yield f"Members that respond: {answering} of {len(report.members)}.{without}{leader}{spare}"
+    for release in sorted({MemberRelease(one.release, one.commit) for one in report.members if one.release}):
+        names = ", ".join(one.name for one in report.members if (one.release, one.commit) == release)
+        yield f"Kvorum {release} runs on {names}."
     if full := report.fullest:
         share = full.used_bytes / full.quota_bytes
         yield f"Quota: {human_bytes(full.used_bytes)} of {human_bytes(full.quota_bytes)} ({share:.0%})."

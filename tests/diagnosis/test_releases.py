@@ -1,0 +1,50 @@
+"""Members show their releases, and the doctor notes an unfinished upgrade."""
+
+from functools import partial
+from urllib.request import urlopen
+
+import pytest
+
+from kvorum import __version__
+from kvorum.diagnosis.metric_lines import MetricLines
+from kvorum.diagnosis.releases import MemberRelease, release_in_metrics
+from tests.diagnosis.advice import at, wait_finding
+from tests.diagnosis.test_doctor import found, member
+from tests.support import process
+from tests.system.cluster.conftest import form as form
+from tests.system.operating.old_releases import release
+from tests.system.repair.support import FAST, started
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_unfinished"),
+    [
+        ("0.1.0", "0.2.0 aa", True),
+        ("0.2.0.dev0 aa", "0.2.0.dev0 bb", True),
+        ("0.2.0.dev0 aa", "0.2.0.dev0", False),
+        ("0.2.0 aa", "0.2.0 bb", False),
+        ("0.2.0 aa", "", False),
+    ],
+)
+def test_only_a_known_difference_is_an_unfinished_upgrade(first, second, is_unfinished):
+    members = (member(n, release=MemberRelease(*one.split())) for n, one in enumerate((first, second), 1))
+    assert found(*members) == ([("warning", "upgrade", "")] if is_unfinished else [])
+
+
+@pytest.mark.slow
+def test_an_upgrade_from_the_first_release_beside_etcd(form, doctor, kvorumctl):
+    cluster, _ = started(form, [process.kvorum(), release("83130aeb"), process.etcd()], FAST)
+    new, old, _ = cluster.members
+    ask = partial(doctor, at(new))
+    wait_finding(ask, "upgrade", "m2: 0.1.0.")
+    releases = [MemberRelease(one["release"], one["commit"]) for one in ask()["members"]]
+    assert [one.version for one in releases] == [__version__, "0.1.0", ""]
+    for one, expected in zip(cluster.members, releases, strict=True):
+        with urlopen(f"{one.url}/metrics") as page:
+            assert release_in_metrics(MetricLines(page.read().decode())) == expected
+    assert f"Kvorum {releases[0]} runs on m1." in kvorumctl(at(new), "doctor").stdout.decode()
+    new.wait_log(f'"kvorum-version":"{__version__}","git-sha":"{releases[0].commit}"')
+    old.stop()
+    old.program = process.kvorum()
+    old.start()
+    assert "upgrade" not in [one["check"] for one in ask()["findings"]]
