@@ -31,6 +31,7 @@ def test_timeouts_may_differ_while_heartbeats_are_frequent_enough(heartbeat, exp
     assert found(usual, member(2, heartbeat_interval_ms=heartbeat, election_timeout_ms=5000)) == expected
 
 
+@pytest.mark.long
 def test_limits_must_agree_but_the_token_need_not_without_self_repair(form, doctor, tmp_path):
     cluster, _ = started(form, 2, FAST)
     limits = ["--quota-backend-bytes=-1", "--max-learners=2", "--max-txn-ops=9", "--max-request-bytes=9000"]
@@ -53,6 +54,7 @@ def test_a_mixed_cluster_has_only_the_differences_that_it_was_given(form, doctor
     assert "m3" not in wait_finding(ask, "settings", "cluster-token")["evidence"]
 
 
+@pytest.mark.long
 def test_a_different_token_is_reported_until_all_members_have_it(form, doctor):
     """The members may agree on another token than that of the founding, as they do after a restore."""
     cluster, _ = started(form)
