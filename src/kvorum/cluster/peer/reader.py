@@ -14,7 +14,7 @@ from kvorum.cluster.peer.headers import CLUSTER_ID_MISMATCH, INCOMPATIBLE_VERSIO
 from kvorum.cluster.peer.link_state import StreamState
 from kvorum.cluster.peer.peer_context import Link, MemberRemovedError
 from kvorum.net.http1.client import Response
-from kvorum.net.http1.client_connection import RequestError, Sink
+from kvorum.net.http1.client_connection import PortClosedError, RequestError, Sink
 from kvorum.telemetry.logging import hex_id
 
 PEER_DIAL_RETRY_SECONDS: Final = 0.1
@@ -87,7 +87,7 @@ class StreamReader:
             self._status.deactivate("dial", self._type, str(error) or "i/o timeout")
             if isinstance(error, MemberRemovedError):
                 self._link.member.removed_from_cluster()
-            elif isinstance(error.__cause__, ConnectionRefusedError):
+            elif isinstance(error, PortClosedError):
                 self._port_closed()
             return
         async with response:

@@ -31,6 +31,7 @@ from kvorum.net.http1.client_connection import (
     Deadline,
     Headers,
     NotSentError,
+    PortClosedError,
     RequestError,
     ResponseHead,
     Sink,
@@ -411,7 +412,10 @@ class HttpClient:
             raise NotSentError(str(refusal)) from refusal
         except OSError as error:
             error.__traceback__ = None  # a cycle: its frames refer to the error
-            raise NotSentError(f"dial tcp {key.address}: {_reason(error)}") from error
+            text = f"dial tcp {key.address}: {_reason(error)}"
+            if isinstance(error, ConnectionRefusedError):
+                raise PortClosedError(text) from error
+            raise NotSentError(text) from error
         self.has_connected = True
         if connection.failure is None:
             self._open[connection] = None

@@ -43,6 +43,11 @@ class NotSentError(RequestError):
     """There was no connection for the request, so the peer has not received it."""
 
 
+@mypyc_attr(native_class=False)
+class PortClosedError(NotSentError):
+    """The peer's host has refused the connection."""
+
+
 @final
 class ResponseHead:
     """Status and headers of an answer. The names are in lower case."""
