@@ -32,5 +32,6 @@ def open_standard_streams() -> None:
 
 def _as_utf8(error: UnicodeError) -> tuple[str | bytes, int]:
     """Print a character that the locale lacks in UTF-8, as Go does. File names keep their own bytes."""
-    assert isinstance(error, UnicodeEncodeError)
+    if not isinstance(error, UnicodeEncodeError):  # a program that captures stdout also reads from it
+        return codecs.replace_errors(error)
     return error.object[error.start : error.end].encode("utf-8", "surrogateescape"), error.end
