@@ -757,7 +757,7 @@ def test_a_member_in_the_loop_that_fails_stops_and_applies_the_entry_later(
 
 @pytest.mark.parametrize("fails", ["the start of a thread", "the last commit"])
 def test_a_member_in_the_loop_starts_again_after_a_failed_start_or_close(tmp_path: Path, fails: str) -> None:
-    etcd = LoopMember(data_dir=tmp_path)
+    etcd = LoopMember(data_dir=tmp_path, backend_batch_interval="1h")  # so that only `close` commits
     start_thread = threading.Thread.start
 
     def without_wal_thread(thread: threading.Thread) -> None:

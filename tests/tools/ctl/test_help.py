@@ -9,6 +9,7 @@ from kvorum.tools.cli.arguments import find_command, parse, values_of
 from kvorum.tools.ctl.main import TOOL as CTL
 from kvorum.tools.utl.main import TOOL as UTL
 from tests.support import process
+from tests.support.waiting import wait_until
 
 
 def split(example):
@@ -70,5 +71,9 @@ def test_the_version_is_also_a_flag(tool, capsys):
 @pytest.mark.parametrize("program", [process.kvorum, process.etcd])
 def test_https_to_a_plain_port_is_named(program, start_member, kvorumctl):
     endpoint = f"https://{start_member(program()).endpoint}"
-    (error,) = kvorumctl("--endpoints", endpoint, "--command-timeout=3s", "get", "a").error
-    assert "use http://" in error
+
+    def error_unless_reset():  # etcd's reset can overtake its response, and says nothing about TLS
+        (error,) = kvorumctl("--endpoints", endpoint, "--command-timeout=3s", "get", "a").error
+        return "connection reset" not in error and error
+
+    assert "use http://" in wait_until(error_unless_reset, "a response")
