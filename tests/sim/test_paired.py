@@ -73,10 +73,10 @@ def test_the_manual_lists_each_exemption_with_its_reason() -> None:
     ("task", "etcd_members", "exemptions"),
     [
         ("force_a_copy", 0, ("force-refused",)),
-        ("drill", 0, ()),
+        pytest.param("drill", 0, (), marks=pytest.mark.slow),
         ("reuse_host", 1, ()),
-        ("change_all_addresses", 0, ()),
-        ("mount_over", 0, ()),
+        pytest.param("change_all_addresses", 0, (), marks=pytest.mark.slow),
+        pytest.param("mount_over", 0, (), marks=pytest.mark.slow),
         ("fill_disk", 0, ()),
     ],
 )

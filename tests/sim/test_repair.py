@@ -70,7 +70,7 @@ def _lose_log(cluster: SimulatedCluster, member: SimulatedMember) -> None:
     member.volume.wipe(str(member.config.wal_path))
 
 
-@pytest.mark.parametrize("seed", range(1, 5))
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (2, 3, 4))])
 def test_a_storm(seed: int, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["--repair", "--seed", str(seed)]) == 0, capsys.readouterr().out
 
