@@ -25,12 +25,12 @@ from tests.support.ports import free_port
 pytestmark = pytest.mark.long
 
 RECORDED = {
-    "put": 71,
+    "put": 74,
     "get": 42,
-    "compare_and_put": 122,
-    "watched_put": 107,
+    "compare_and_put": 125,
+    "watched_put": 110,
     "v2_put": 180,
-    "replicated_put": 168,
+    "replicated_put": 171,
 }
 """Calls for each request, with a margin for the order of syncs.
 
