@@ -97,6 +97,7 @@ def test_certificates_that_end_tomorrow(release, tmp_path, doctor):
     else:
         assert named == visible
         assert ["certificates"] in [one["checks"] for one in report["unchecked"]]
+        assert any("watches" in one["checks"] for one in report["unchecked"])
     assert len(urgent(report)) == len(named)
 
 

@@ -58,6 +58,8 @@ _VITALS: Final = ("disk", "elections", "quota", "history", "leases", "certificat
 """The checks that need more than a status."""
 _NEWER_VITALS: Final = ("leases", "data besides keys", "v2 access", "audit-log", "failures of jobs")
 """The checks for which a member without ``last_field`` sends nothing."""
+_ONLY_IN_VITALS: Final = ("auth revision", "watches", "lease renewals", "v2 requests")
+"""The parts of the symptoms that are not judged on etcd."""
 _NO_LIMIT: Final = "no limit"
 
 
@@ -410,6 +412,7 @@ def _add_settings(facts: MemberFacts, vitals: VitalsResponse) -> None:
 
 
 async def _add_etcds(facts: MemberFacts, status: Status, tls: Tls | None) -> None:
+    facts.unchecked |= dict.fromkeys(_ONLY_IN_VITALS, "doctor judges this only with Kvorum's own report")
     if any(url.startswith("https") for url in (facts.endpoint, *facts.member.peer_urls)):
         facts.unchecked["certificates"] = "etcd shows only that of its client port"
     try:
