@@ -6,15 +6,15 @@ SHELL  := /bin/bash
 PIP    := $(BIN)/python -m pip -q --disable-pip-version-check
 INSTALL = scripts/environment.sh '$(PYTHON)' $(VENV)
 INTO   := installed
-SOURCE := pyproject.toml scripts/build_hook.py scripts/compile_modules.py scripts/compiled_modules.txt $(shell find src -name '*.py' -o -path '*/static/*')
+SOURCE := pyproject.toml scripts/build_hook.py scripts/metadata_hook.py scripts/compile_modules.py scripts/compiled_modules.txt $(shell find src -name '*.py' -o -path '*/static/*')
 
 # The development tools are installed without bytecode, so Python must be allowed to cache what it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help run demo install deb wheels \
+.PHONY: help run demo install deb wheels artifacts \
 	dev peers check docs reference proto lock screenshot clean \
 	test test-long test-release coverage mutations test-compiled test-guides test-portable test-lowest test-types test-browser \
-	test-arm64 test-deb test-debian test-machines test-newest test-pythons test-stress \
+	test-arm64 test-artifacts test-deb test-debian test-machines test-newest test-pythons test-stress \
 	slow sim differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-network test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
 
@@ -69,6 +69,9 @@ wheels: dist/compiled ## write two packages to dist: one for any machine, and on
 	rm -f dist/*.whl
 	$(PIP) wheel --no-deps --no-build-isolation -w dist .
 	PATH=$(BIN):$$PATH auditwheel repair -w dist dist/compiled/*.whl
+
+artifacts: $(VENV)/.run ## write the sdist, both wheels, the Debian package, the chart and their checksums to dist/artifacts
+	scripts/artifacts.sh $(ARGS)
 
 ##@ Develop
 
@@ -144,8 +147,8 @@ test-stress: $(VENV)/.run $(VENV)/.dev ## the quick tests in a random order, bes
 	trap 'kill $$(jobs -p)' EXIT; for _ in {1..8}; do yes >/dev/null & done; \
 	PYTEST_ADDOPTS=--random-order-seed=$(or $(SEED),$(shell echo $$RANDOM)) make test
 
-# The web frameworks of examples/services, and gevent; and Patroni. Only slow tests use them.
-dist/examples dist/patroni: dist/%: requirements/%.lock | $(VENV)/.run
+# The web frameworks of examples/services, and gevent; Patroni; and PyPI's renderer. Only slow tests use them.
+dist/examples dist/patroni dist/twine: dist/%: requirements/%.lock | $(VENV)/.run
 	rm -rf $@ $@.new
 	$(PIP) install --no-warn-conflicts --require-hashes --target $@.new -r $<
 	mv $@.new $@
@@ -299,6 +302,9 @@ test-hosts: dist/kubernetes $(VENV)/.dev ## deploy/ under real systemd and a rea
 
 test-deb: $(VENV)/.run $(VENV)/.dev ## the package, its unit and the guides with real packages, in containers with Debian 12 and 13 (needs root and debootstrap)
 	$(BIN)/python -m pytest --timeout=3600 $(patsubst %,tests/system/hosts/test_%.py,package mounts migration guides) $(ARGS)
+
+test-artifacts: dist/twine dist/kubernetes $(VENV)/.dev ## the files of make artifacts, also as upgrades of the last release (needs root on Debian 12, debootstrap and make peers)
+	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest --timeout=3600 tests/system/hosts/test_artifacts.py $(ARGS)
 
 test-machines: $(VENV)/.run $(VENV)/.dev ## make run and make test on bare Debian 12 and 13, with each Python and unusual settings (needs root, debootstrap and micromamba)
 	$(BIN)/python -m pytest --timeout=3600 tests/system/hosts/test_two_commands.py $(ARGS)

@@ -5,11 +5,16 @@ FROM python:3.12-slim AS build
 RUN apt-get update
 RUN apt-get install -y --no-install-recommends gcc libc6-dev make
 WORKDIR /src
-COPY Makefile pyproject.toml README.md LICENSE ./
+COPY Makefile pyproject.toml README.md LICENSE NOTICE ./
 COPY requirements/run.lock requirements/compile.lock requirements/
 COPY scripts ./scripts
 COPY src ./src
+# The build context has no repository. For `kvorum --version`, add --build-arg COMMIT=$(git rev-parse HEAD).
+ARG COMMIT
+RUN if [ -n "$COMMIT" ]; then echo "$COMMIT" >src/kvorum/commit.txt; fi
 RUN make install INTO=/opt/kvorum
+COPY deploy/debian/copyright ./
+RUN cp NOTICE /opt/kvorum && scripts/licenses.sh copyright /opt/kvorum >/opt/kvorum/copyright
 # If the compiler fails, make install continues with the slower build. An image must not.
 RUN /opt/kvorum/bin/kvorum --version | grep -x 'Build: compiled' || { cat dist/compile.log; exit 1; }
 # Some builders round the times of files, after which Python would ignore bytecode that is validated by time.

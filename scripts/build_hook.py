@@ -1,6 +1,7 @@
 """Adds to a package what the source tree lacks: its commit and, on request, the compiled modules."""
 
 import os
+from importlib.metadata import files
 from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -26,6 +27,7 @@ class BuildHook(BuildHookInterface):  # type: ignore[type-arg]
             os.getenv(name) in ("1", "true") for name in COMPILE_VARIABLES
         ):
             self._load("scripts/compile_modules.py").add_to_wheel(build_data, Path(self._directory.name))
+            self._add_license_of_mypyc(build_data)
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
         """Remove the additional files."""
@@ -39,6 +41,12 @@ class BuildHook(BuildHookInterface):  # type: ignore[type-arg]
             record.write_text(f"{build.COMMIT}\n")
             package = "kvorum" if self.target_name == "wheel" else "src/kvorum"
             build_data["force_include"][str(record)] = f"{package}/{record.name}"
+
+    def _add_license_of_mypyc(self, build_data: dict[str, Any]) -> None:
+        """Add the license of mypyc's runtime library, which the compiled modules contain."""
+        (file,) = (file for file in files("mypy") or () if file.match("*.dist-info/licenses/LICENSE"))
+        folder = f"kvorum-{self.metadata.version}.dist-info/licenses"
+        build_data["force_include"][str(file.locate())] = f"{folder}/LICENSE.mypyc"
 
     def _load(self, path: str) -> ModuleType:
         spec = spec_from_file_location(Path(path).stem, Path(self.root, path))

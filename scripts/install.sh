@@ -18,7 +18,7 @@ headers=$(.venv/bin/python -c 'import sysconfig; print(sysconfig.get_path("inclu
 if ! ${CC:-cc} -E -I "$headers" - <<<'#include <Python.h>' >/dev/null 2>&1; then
   result="without compiled modules. For a faster server, install a C compiler and the header files of Python \
 (on Debian: gcc and python3-dev), then run make install again"
-elif echo "Compiling takes one or two minutes." && make dist/compiled >$log 2>&1; then
+elif echo "Compiling takes several minutes." && make dist/compiled >$log 2>&1; then
   package=(dist/compiled/*.whl)
   result="with compiled modules"
 else

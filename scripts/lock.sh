@@ -23,6 +23,7 @@ lock dev --extra full --extra build --extra dev --extra tracing --extra s3 --ext
 beside compile 'mypy[mypyc]' types-protobuf
 beside docs sphinx myst-parser furo
 beside wheels auditwheel patchelf
+beside twine twine 'readme-renderer[md]'
 beside browser playwright axe-playwright-python
 beside types basedpyright
 beside coverage coverage

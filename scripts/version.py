@@ -18,7 +18,8 @@ CHART = "deploy/helm/Chart.yaml"
 DIGESTS = "tests/guards/released_digests.txt"
 SOURCE = (
     "src/kvorum/**/*", "deploy/**/*", "pyproject.toml", "requirements/run.lock", "requirements/compile.lock",
-    "scripts/build_hook.py", "scripts/compile*", "scripts/deb.sh", "scripts/man_pages.py",
+    "scripts/*_hook.py", "scripts/compile*", "scripts/deb.sh", "scripts/licenses.sh", "scripts/man_pages.py",
+    "LICENSE", "NOTICE",
 )  # fmt: skip
 """The files that decide what a user installs."""
 NOT_SOURCE = re.compile(r"/__pycache__/|/\.|(~|\.orig|\.pyc|\.so|/commit\.txt)$")

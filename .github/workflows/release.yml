@@ -1,5 +1,5 @@
-# Builds the packages of a release, and attaches them to a draft of it. pyproject.toml has the options of cibuildwheel.
-# A run that is started by hand only builds them.
+# Builds the files of a release, attaches them to a draft of it, and publishes the Python packages and the image.
+# A run that is started by hand only builds them. docs/design/releasing.md lists the settings that an owner must make.
 name: Release
 
 on:
@@ -10,8 +10,38 @@ on:
 permissions:
   contents: read
 
+env:
+  KVORUM_REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
+  KVORUM_MAINTAINER: ${{ vars.KVORUM_MAINTAINER }}
+  KVORUM_IMAGE: ${{ vars.KVORUM_IMAGE }}
+
 jobs:
+  # The files that fit every machine. pip takes this wheel where no compiled one fits.
+  portable:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+      # The lock files are resolved for this version.
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - run: make artifacts ARGS='sdist wheel chart'
+      - name: Check that the tag names this release, and that it has a maintainer
+        if: github.event_name == 'push'
+        run: |
+          fail() { echo "::error::$1"; exit 1; }
+          [[ -e dist/artifacts/kvorum-${GITHUB_REF_NAME#v}.tar.gz ]] || fail 'The tag differs from the version in src/kvorum/__init__.py.'
+          [[ $GITHUB_REF_NAME != *.dev* ]] || fail 'A development version is not a release.'
+          [[ $KVORUM_MAINTAINER ]] || fail 'Set the variable KVORUM_MAINTAINER, as docs/design/releasing.md says.'
+      - uses: actions/upload-artifact@v4
+        with:
+          name: files-portable
+          path: dist/artifacts/kvorum*
+
+  # pyproject.toml has the options of cibuildwheel.
   compiled:
+    needs: portable
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
@@ -22,23 +52,12 @@ jobs:
       - run: pipx run cibuildwheel==4.4.0 --output-dir dist
       - uses: actions/upload-artifact@v4
         with:
-          name: compiled-${{ matrix.runner }}
-          path: dist/*.whl
-
-  # pip takes this wheel where no compiled one fits.
-  interpreted:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 10
-    steps:
-      - uses: actions/checkout@v4
-      - run: pipx run build --wheel --outdir dist
-      - uses: actions/upload-artifact@v4
-        with:
-          name: interpreted
+          name: files-compiled-${{ matrix.runner }}
           path: dist/*.whl
 
   # A package fits only the release on which it was built.
   deb:
+    needs: portable
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
@@ -58,12 +77,39 @@ jobs:
       - run: apt-get install -y ./dist/kvorum_*.deb && /usr/lib/kvorum/bin/python3 -m kvorum.sim --seeds 0..4
       - uses: actions/upload-artifact@v4
         with:
-          name: deb-${{ strategy.job-index }}
+          name: files-deb-${{ strategy.job-index }}
           path: dist/*.deb
+
+  image:
+    needs: portable
+    strategy:
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, architecture: amd64 }
+          - { runner: ubuntu-24.04-arm, architecture: arm64 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    env:
+      ARCHITECTURE: ${{ matrix.architecture }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: |
+          commit=$(git rev-parse HEAD)
+          version=$(sed -n 's/^appVersion: //p' deploy/helm/Chart.yaml)
+          docker build -f deploy/Dockerfile -t "kvorum:$ARCHITECTURE" --build-arg COMMIT="$commit" \
+            --label org.opencontainers.image.version="$version" --label org.opencontainers.image.revision="$commit" \
+            --label org.opencontainers.image.source="$KVORUM_REPOSITORY_URL" .
+          docker run -d --name member "kvorum:$ARCHITECTURE"
+          docker exec member kvorumctl --dial-timeout=60s --command-timeout=60s put colour green
+          docker save -o "$ARCHITECTURE.tar" "kvorum:$ARCHITECTURE"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: image-${{ matrix.architecture }}
+          path: ${{ matrix.architecture }}.tar
 
   draft:
     if: github.event_name == 'push'
-    needs: [compiled, interpreted, deb]
+    needs: [compiled, deb, image]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
@@ -71,10 +117,53 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with:
+          pattern: files-*
           path: dist
           merge-multiple: true
-      - name: Check that the tag names the version of the packages
-        run: ls "dist/kvorum-${GITHUB_REF_NAME#v}-py3-none-any.whl"
-      - run: gh release create "$GITHUB_REF_NAME" dist/*.whl dist/*.deb --repo "$GITHUB_REPOSITORY" --draft --verify-tag --notes "See CHANGELOG.md."
+      - run: cd dist && sha256sum kvorum* >SHA256SUMS
+      - run: >-
+          gh release create "$GITHUB_REF_NAME" dist/* --repo "$GITHUB_REPOSITORY" --draft --verify-tag
+          --notes "See [the changelog]($KVORUM_REPOSITORY_URL/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
         env:
           GH_TOKEN: ${{ github.token }}
+
+  pypi:
+    needs: draft
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    environment: release
+    permissions:
+      id-token: write # for trusted publishing, which needs no stored token
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: files-*
+          path: files
+          merge-multiple: true
+      # The action fails if dist has any other file.
+      - run: mkdir dist && mv files/*.whl files/*.tar.gz dist
+      - uses: pypa/gh-action-pypi-publish@release/v1
+
+  registry:
+    if: vars.KVORUM_IMAGE != ''
+    needs: draft
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    environment: release
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: image-*
+          merge-multiple: true
+      - run: |
+          docker login --username "$REGISTRY_USER" --password-stdin "${KVORUM_IMAGE%%/*}" <<<"$REGISTRY_TOKEN"
+          image=$KVORUM_IMAGE:${GITHUB_REF_NAME#v}
+          for architecture in amd64 arm64; do
+            docker load -i "$architecture.tar"
+            docker tag "kvorum:$architecture" "$image-$architecture"
+            docker push "$image-$architecture"
+          done
+          docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
+        env:
+          REGISTRY_USER: ${{ secrets.REGISTRY_USER }}
+          REGISTRY_TOKEN: ${{ secrets.REGISTRY_TOKEN }}

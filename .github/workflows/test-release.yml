@@ -18,7 +18,7 @@ jobs:
         stages:
           - docs test-types test-compiled test-debian test-newest test-pythons test-windows test-browser test-guides
           - test-long test-stress differential soak power-cuts damage
-          - test-arm64 test-deb test-machines
+          - test-arm64 test-deb test-artifacts test-machines
           - test-network test-kubernetes test-helm ecosystem
           - slow
           - test-hosts

@@ -1,5 +1,6 @@
 """A version names one source, and a package knows its own commit."""
 
+import re
 import shutil
 import subprocess
 import sys
@@ -16,7 +17,7 @@ ROOT = Path(__file__).parents[2]
 FILES = (
     "LICENSE", "README.md", "pyproject.toml", "deploy/helm/Chart.yaml", "scripts/build_hook.py",
     "scripts/version.py", "src/kvorum/__init__.py", "src/kvorum/runtime/system/build.py",
-    "tests/guards/released_digests.txt",
+    "tests/guards/released_digests.txt", "NOTICE", "scripts/metadata_hook.py",
 )  # fmt: skip
 
 
@@ -108,3 +109,14 @@ def test_a_wheel_has_the_version_and_the_commit(source, tmp_path, through_sdist)
     with zipfile.ZipFile(tmp_path / f"{name}-py3-none-any.whl") as wheel:
         wheel.extractall(tmp_path / "site")
     assert commit_of(tmp_path / "site/kvorum") == commit
+
+
+@pytest.mark.long
+def test_a_build_without_a_repository_has_no_dead_link_and_no_stray_file(source, tmp_path):
+    (source / "ca.key").touch()
+    run(source, sys.executable, "-m", "hatchling", "build", "-d", tmp_path, "-t", "sdist")
+    run(tmp_path, "tar", "-xf", f"kvorum-{__version__}.tar.gz", "--strip-components=1")
+    description = (tmp_path / "PKG-INFO").read_text()
+    assert "**etcd in Python.**" in description
+    assert not re.search(r"\]\((?!https://)", description)
+    assert not (tmp_path / "ca.key").exists()

@@ -27,3 +27,13 @@ def copy_as_published(target: Path) -> None:
         subprocess.run([peers.program("git"), "clone", "-q", "--no-hardlinks", ROOT, target], check=True)
     else:
         copy_source(target)
+
+
+def export_commit(commit: str, target: Path) -> Path:
+    """Write the files of a commit to a new directory, and return it."""
+    done = subprocess.run([peers.program("git"), "archive", commit], cwd=ROOT, capture_output=True)
+    if done.returncode:
+        peers.leave_out(f"no commit {commit} in the history")
+    target.mkdir()
+    subprocess.run(["tar", "-x", "-C", target], input=done.stdout, check=True)
+    return target

@@ -47,6 +47,7 @@ STAGES = (
     Stage("damage"),
     Stage("test-arm64", needs=("qemu-aarch64", "apt-get")),
     Stage("test-deb", needs=("root", "debootstrap", "ip")),
+    Stage("test-artifacts", needs=(*_CONDA, "root", "debootstrap", "dh", "ip", peers.HELM)),
     Stage("test-machines", needs=("root", "debootstrap", "ip", "micromamba")),
     Stage("test-network", needs=(*_PEERS, "nft", "tc")),
     Stage("test-kubernetes", needs=_CONDA),

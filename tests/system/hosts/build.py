@@ -10,17 +10,22 @@ import sys
 import time
 from pathlib import Path
 
+from tests.release.checkout import export_commit
 from tests.system.deploy.files import ROOT, instructions
+from tests.system.operating.old_releases import LAST_RELEASE
 
 CACHE = ROOT / "dist/hosts"
 IMAGE = "docker.io/library/kvorum:latest"
+IMAGE_COMMIT = "0123abcd"
+"""It is not the checkout's, because the image is kept until its files change."""
 ADDRESSES = {f"host{number}": f"10.0.0.{number}" for number in range(1, 5)} | {"node": "10.0.0.10"}
 GATEWAY = "10.0.0.254"
 """The address of the tests, the control plane and the DNS server."""
 
 FILES = Path(__file__).with_name("files")
-_SOURCE = ("Makefile", "pyproject.toml", "README.md", "LICENSE", "requirements", "scripts", "src")
+_SOURCE = ("Makefile", "pyproject.toml", "README.md", "LICENSE", "NOTICE", "requirements", "scripts", "src")
 _PACKAGING = ("deploy/debian", "deploy/systemd")
+_FOR_IMAGE = (".dockerignore", "deploy/debian/copyright", "deploy/entrypoint.sh", "deploy/healthcheck")
 _FOR_DOWNLOADS = ("/etc/resolv.conf", "/etc/pip.conf", "/etc/ssl/certs/ca-certificates.crt")
 
 
@@ -152,11 +157,11 @@ def builder13(target):
     builder(target, "debian13")
 
 
-def deb(target, system="builder"):
+def deb(target, system="builder", copy_source=_copy_source):
     """The package, built by an unprivileged user from a copy of the source without ``.git``."""
     root = target / "root"
     _copy_root(system, root)
-    _copy_source(root)
+    copy_source(root)
     _inside(root, "mv ~/kvorum /srv; cd /srv/kvorum; chown -R builder: .; runuser -u builder make deb")
     _run("mv", *root.glob("srv/kvorum/dist/*.deb"), target)
     shutil.rmtree(root)
@@ -164,6 +169,11 @@ def deb(target, system="builder"):
 
 def deb13(target):
     deb(target, "builder13")
+
+
+def last_deb(target):
+    """The package of the last release, for Debian 12."""
+    deb(target, copy_source=lambda root: export_commit(LAST_RELEASE, root / "root/kvorum"))
 
 
 def installed(target, system="bare"):
@@ -214,7 +224,7 @@ def image(target):
     commit(CACHE / "base", path, f"docker.io/library/{_base_name()}")
     buildah(
         "build", "--isolation=chroot", "--pull-never", "--format=docker", "--file=deploy/Dockerfile",
-        f"--tag=docker-archive:{target}/kvorum.tar:{IMAGE}", ".",
+        f"--build-arg=COMMIT={IMAGE_COMMIT}", f"--tag=docker-archive:{target}/kvorum.tar:{IMAGE}", ".",
     )  # fmt: skip
     shutil.rmtree(storage)
 
@@ -250,10 +260,11 @@ _INPUTS = {
     builder13: ((debian13,), ()),
     deb: ((builder,), (*_SOURCE, *_PACKAGING, __file__)),
     deb13: ((builder13,), (*_SOURCE, *_PACKAGING, __file__)),
+    last_deb: ((builder,), ("tests/system/operating/old_releases.py",)),
     installed: ((bare,), (*_SOURCE, "deploy/systemd")),
     installed13: ((bare13,), (*_SOURCE, "deploy/systemd", __file__)),
     base: ((debian,), ("deploy/Dockerfile",)),
-    image: ((base,), (*_SOURCE, ".dockerignore", "deploy/entrypoint.sh", "deploy/healthcheck")),
+    image: ((base,), (*_SOURCE, *_FOR_IMAGE)),
     node: ((guest, image), (FILES, __file__)),
     coredns: ((), ()),
 }

@@ -2,8 +2,10 @@
 
 import pytest
 
+from kvorum import __version__
 from kvorum.client import Client, Tls
 from tests.support.certificates import Authority
+from tests.system.hosts.build import IMAGE_COMMIT
 from tests.system.hosts.guest import Guest, wait_for
 
 
@@ -32,6 +34,14 @@ def start(node, arguments):
 def stop(node, container):
     """Return the exit status, which is 137 if Docker has had to kill the member."""
     return int(node.run(f"docker stop -t 120 {container} >/dev/null && docker wait {container}"))
+
+
+def test_the_image_names_its_release_and_its_licenses(node):
+    version = node.run("docker run --rm kvorum --version")
+    assert __version__ in version
+    assert IMAGE_COMMIT in version
+    text = node.run("docker run --rm --entrypoint cat kvorum /opt/kvorum/NOTICE /opt/kvorum/copyright")
+    assert all(word in text for word in ("The etcd Authors", "/LICENSE.mypyc", "/crc32c-", "libuv"))
 
 
 def test_a_volume_keeps_the_data(node):

@@ -144,8 +144,8 @@ class ControlPlane(ExitStack):
     def helm(self, *words, values=None):
         return helm(*words, f"--namespace={self.namespace}", values=values, kubeconfig=self.kubeconfig)
 
-    def upgrade(self, values, *flags, release="kvorum"):
-        return self.helm("upgrade", "--install", "--reset-values", release, CHART, *flags, values=values)
+    def upgrade(self, values, *flags, release="kvorum", chart=CHART):
+        return self.helm("upgrade", "--install", "--reset-values", release, chart, *flags, values=values)
 
     def is_rolled_out(self):
         stateful = self.get("StatefulSet", "kvorum")

@@ -30,6 +30,8 @@ class Node(ExitStack):
         super().__init__()
         self.network, self.api = network, api
         self.pods = {}
+        self.images = {}
+        """Variables by the name of an image, with which its pods run another release."""
         self.faults = []
         self.guards_quorum = True
         self.ending = threading.Event()
@@ -166,7 +168,7 @@ class Pod:
         return True
 
     def _start(self):
-        self.variables = {}
+        self.variables = dict(self.node.images.get(self.container["image"], {}))
         for source in self.container.get("envFrom", ()):
             secret = self.node.api.get("Secret", source["secretRef"]["name"])
             self.variables |= {name: base64.b64decode(data).decode() for name, data in secret["data"].items()}
