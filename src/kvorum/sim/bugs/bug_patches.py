@@ -13,7 +13,7 @@ from kvorum.cluster.forward import UnknownOutcomeError
 from kvorum.cluster.reconfigure import _Waiter
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.proto.rpc_pb2 import TxnRequest
-from kvorum.raft.core import LEADER, Raft
+from kvorum.raft.core import FOLLOWER, LEADER, Raft
 from kvorum.raft.log import NOT_MATCHING, RaftLog
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.reads import ReadState
@@ -38,10 +38,13 @@ Function: TypeAlias = Callable[..., Any]
 
 
 def forget_vote(original: Function) -> Function:
-    """Forget the vote of this member at each request for a vote."""
+    """Forget the vote of a follower at each request for a vote.
+
+    A candidate or leader that did so would fail its own assertions, which explain nothing about elections.
+    """
 
     def handle_vote(raft: Raft, m: Message) -> None:
-        if m.type == MSG_VOTE and m.term == raft.term:
+        if m.type == MSG_VOTE and m.term == raft.term and raft.role == FOLLOWER:
             raft.vote = NONE
             raft.lead = NONE
         original(raft, m)
