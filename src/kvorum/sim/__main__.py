@@ -1,5 +1,7 @@
 """Run the simulator: ``python -m kvorum.sim``."""
 
+import os
+import signal
 import sys
 
 from kvorum.sim.bugs.source_imports import prefer_source
@@ -9,4 +11,10 @@ if any(argument.startswith("--bug") for argument in sys.argv):
 
 from kvorum.sim.cli import main
 
-sys.exit(main(sys.argv[1:]))
+try:
+    status = main(sys.argv[1:])
+    sys.stdout.flush()
+except BrokenPipeError:  # a reader such as head has seen enough
+    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Python flushes again at its exit
+    status = 128 + signal.SIGPIPE
+sys.exit(status)
