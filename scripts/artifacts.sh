@@ -56,7 +56,7 @@ cd "$build/unpacked"
 tar -xmf "$build"/kvorum-*.tar.gz --strip-components=1
 if wanted wheel; then "$python" -m hatchling build -t wheel -d "$out"; fi
 if wanted compiled; then
-  make wheels PYTHON="$python"
+  PATH=$root/.venv/bin:$PATH make wheels PYTHON=python # PYTHON is split at spaces
   cp dist/*linux*.whl "$out"
 fi
 if wanted chart; then

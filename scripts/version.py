@@ -9,6 +9,8 @@ import argparse
 import hashlib
 import math
 import re
+import shutil
+import subprocess
 import sys
 from pathlib import Path
 
@@ -41,13 +43,26 @@ def order_of(version: str) -> tuple[float, ...]:
     return *map(int, release.split(".")), int(development) if development else math.inf
 
 
-def source_digest() -> str:
-    """Return a hash of the names and contents of the source files."""
+def source_names() -> list[str]:
+    """Return the sorted paths of the source files, relative to the root."""
     paths = (path for pattern in SOURCE for path in ROOT.glob(pattern) if path.is_file())
+    names = (path.relative_to(ROOT).as_posix() for path in paths)
+    return sorted(name for name in names if not NOT_SOURCE.search(name))
+
+
+def untracked_source() -> list[str]:
+    """Return the source files of a clone that a commit would lack, such as a user's values for the chart."""
+    if not ((ROOT / ".git").exists() and shutil.which("git")):
+        return []
+    listed = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True, check=False)
+    return [] if listed.returncode else sorted({*source_names()} - {*listed.stdout.split("\0")})
+
+
+def source_digest() -> str:
+    """Return a hash of the names and contents of the source files, without the untracked ones."""
     digest = hashlib.sha256()
-    for name in sorted(path.relative_to(ROOT).as_posix() for path in paths):
-        if not NOT_SOURCE.search(name):
-            digest.update(f"{name}\0".encode() + hashlib.sha256((ROOT / name).read_bytes()).digest())
+    for name in sorted({*source_names()} - {*untracked_source()}):
+        digest.update(f"{name}\0".encode() + hashlib.sha256((ROOT / name).read_bytes()).digest())
     return digest.hexdigest()
 
 

@@ -21,9 +21,9 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       # The lock files are resolved for this version.
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
       - run: make artifacts ARGS='sdist wheel chart'
@@ -34,7 +34,7 @@ jobs:
           [[ -e dist/artifacts/kvorum-${GITHUB_REF_NAME#v}.tar.gz ]] || fail 'The tag differs from the version in src/kvorum/__init__.py.'
           [[ $GITHUB_REF_NAME != *.dev* ]] || fail 'A development version is not a release.'
           [[ $KVORUM_MAINTAINER ]] || fail 'Set the variable KVORUM_MAINTAINER, as docs/design/releasing.md says.'
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: files-portable
           path: dist/artifacts/kvorum*
@@ -48,9 +48,9 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - run: pipx run cibuildwheel==4.4.0 --output-dir dist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: files-compiled-${{ matrix.runner }}
           path: dist/*.whl
@@ -69,13 +69,13 @@ jobs:
       DEBIAN_FRONTEND: noninteractive
     steps:
       - run: apt-get update && apt-get install -y build-essential debhelper git python3-dev python3-venv
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # the version counts the commits
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: make deb
       - run: apt-get install -y ./dist/kvorum_*.deb && /usr/lib/kvorum/bin/python3 -m kvorum.sim --seeds 0..4
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: files-deb-${{ strategy.job-index }}
           path: dist/*.deb
@@ -92,7 +92,7 @@ jobs:
     env:
       ARCHITECTURE: ${{ matrix.architecture }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - run: |
           commit=$(git rev-parse HEAD)
           version=$(sed -n 's/^appVersion: //p' deploy/helm/Chart.yaml)
@@ -102,7 +102,7 @@ jobs:
           docker run -d --name member "kvorum:$ARCHITECTURE"
           docker exec member kvorumctl --dial-timeout=60s --command-timeout=60s put colour green
           docker save -o "$ARCHITECTURE.tar" "kvorum:$ARCHITECTURE"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: image-${{ matrix.architecture }}
           path: ${{ matrix.architecture }}.tar
@@ -115,7 +115,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           pattern: files-*
           path: dist
@@ -135,7 +135,7 @@ jobs:
     permissions:
       id-token: write # for trusted publishing, which needs no stored token
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           pattern: files-*
           path: files
@@ -151,7 +151,7 @@ jobs:
     timeout-minutes: 20
     environment: release
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           pattern: image-*
           merge-multiple: true

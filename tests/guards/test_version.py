@@ -80,6 +80,18 @@ def test_a_change_after_a_release_needs_a_higher_version(source):
 
 
 @pytest.mark.long
+def test_a_file_counts_as_source_only_when_git_tracks_it(source):
+    set_version(source, "90.9.0")
+    commit_in(source)
+    (source / "deploy/helm/my-values.yaml").touch()
+    assert error_of(source, "record") == ""
+    (source / "deploy/helm/my-values.yaml").rename(source / "deploy/helm/other.yaml")
+    assert error_of(source, "check") == ""
+    commit_in(source)
+    assert "has changed since the release" in error_of(source, "check")
+
+
+@pytest.mark.long
 def test_each_kind_of_checkout_knows_its_commit(source, tmp_path):
     first = commit_in(source)
     run(source, "git", "worktree", "add", "-q", "../branch")

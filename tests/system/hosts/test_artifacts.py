@@ -35,7 +35,7 @@ SDIST, WHEEL, COMPILED, DEB, CHART = KINDS = "*.tar.gz", "*-any.whl", "*manylinu
 def artifact(tmp_path_factory):
     """Return a function that finds a file by its pattern. The clone that has built the files is gone."""
     folder = tmp_path_factory.mktemp("artifacts")
-    copy_as_published(clone := folder / "clone")
+    copy_as_published(clone := folder / "a clone")
     (clone / "deploy/helm/private.key").write_text("untracked")
     (clone / ".peers").symlink_to(ROOT / ".peers")
     variables = f"KVORUM_REPOSITORY_URL={REPOSITORY}", f"KVORUM_IMAGE={IMAGE}"
