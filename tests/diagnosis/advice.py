@@ -38,7 +38,8 @@ def wait_checks(ask, expected):
     """Return a report with exactly these findings, each as its level, check and member."""
     reports = []
     with suppress(WaitError):
-        wait_until(lambda: reports.append(ask()) or checks(reports[-1]) == expected)
+        # On a busy machine, doctor rightly remembers a few slow syncs for a minute.
+        wait_until(lambda: reports.append(ask()) or checks(reports[-1]) == expected, "the findings", 100)
     assert checks(reports[-1]) == expected, reports[-1]["findings"]
     return reports[-1]
 
