@@ -86,6 +86,20 @@ def test_a_leader_that_is_cut_off_commits_nothing_and_then_catches_up(tmp_path):
 
 
 @pytest.mark.slow
+def test_a_partition_heals_although_a_member_was_suspended_from_outside(tmp_path):
+    with Demo(tmp_path) as demo:
+        demo.wait(ALL_WELL)
+        children = psutil.Process(demo.process.pid).children()
+        ports = re.findall(r":(\d+)", re.search(r"ETCDCTL_ENDPOINTS=(\S+)", demo.screen())[1])
+        port = int(ports[int(demo.wait(r"m(\d) +follower")[1]) - 1])
+        (member,) = {one for one in children for link in one.net_connections() if link.laddr.port == port}
+        member.suspend()
+        demo.press("c", "only some links have changed")
+        member.resume()
+        demo.press("s", f"{ALL_WELL}.*reconnected")
+
+
+@pytest.mark.slow
 def test_a_failed_write_commits_later_if_no_other_leader_was_elected(tmp_path):
     with Demo(tmp_path, "--members=2") as demo:
         demo.wait(NOTHING_LOST)

@@ -117,17 +117,25 @@ class DemoCluster:
         elif (leader := self.leader) is None:
             self._record("there is no leader to cut off")
         else:
-            self._processes.partition(leader.process)
-            self.cut_off = leader
-            self._record(f"cut off the leader {leader.name}")
+            self.cut_off = leader  # an incomplete partition needs healing too
+            if self._partition(leader.process):
+                self._record(f"cut off the leader {leader.name}")
         return self.cut_off
 
     def heal(self) -> None:
         """End the partition, if there is one."""
-        if self.cut_off:
-            self._processes.partition()
+        if self.cut_off and self._partition():
             self._record(f"reconnected {self.cut_off.name}")
             self.cut_off = None
+
+    def _partition(self, *minority: Member) -> bool:
+        """Return whether all members have changed their links. Another program may have suspended one."""
+        try:
+            self._processes.partition(*minority)
+        except ValueError:
+            self._record("a member does not respond, so only some links have changed")
+            return False
+        return True
 
     def is_available(self, member: DemoMember) -> bool:
         """Return whether a member is active and can reach the others."""

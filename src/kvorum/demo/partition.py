@@ -39,6 +39,7 @@ class LeaderPartition:
         try:
             await member.client.put(key, "sent during the partition")
             self.report = [f"{put}: acknowledged, because it reached a majority in time"]
+            return
         except EtcdError as error:
             is_alone = member is self._cluster.cut_off and not member.needs_login
             reason = f"{member.name} alone is not a majority" if is_alone else error
