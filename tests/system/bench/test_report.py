@@ -175,7 +175,8 @@ def test_the_readme_says_where_each_is_ahead_and_the_chart_has_the_headlines(roo
     assert (
         "- **etcd** handles more writes under full load (100/s against 50.0/s)"
         " and starts a cluster faster (100 s against 300 s)."
-        " It leads in some tests of database checksums (by a factor of up to 6.0) and compaction.\n"
+        " It leads in some tests of hashing the whole database for a corruption check"
+        " (by a factor of up to 6.0) and compaction.\n"
     ) in readme
     assert "`make run` needs 9.0 times etcd's CPU time.\n" in readme
     assert "2026-01-02, on 96 cores" in readme
