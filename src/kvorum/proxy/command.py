@@ -9,10 +9,11 @@ from collections.abc import Coroutine, Mapping, Sequence
 from itertools import takewhile
 from typing import Any, Final
 
+from kvorum import __version__
 from kvorum.config.flags import Flag, FlagError, Value, parse_command_line
 from kvorum.config.stray_text import stray_text_warnings
 from kvorum.proxy.process import serve
-from kvorum.runtime.system.build import build_kind
+from kvorum.runtime.system.build import COMMIT, build_kind
 from kvorum.telemetry.log_outputs import FdOutput
 from kvorum.telemetry.logging import Logger, capture_standard_logging, parse_level
 from kvorum.telemetry.redaction import without_credentials, without_secrets
@@ -42,7 +43,8 @@ def run(arguments: Sequence[str]) -> int:
     values = {flag.name: flag.default_value for flag in table.values()} | dict(line.values)
     level = parse_level("debug") if values.get("debug") else parse_level("info")
     log = Logger([FdOutput(2)], level=level)
-    log.info("Running: ", args=["kvorum", *without_secrets(arguments)], build=build_kind())
+    release = {"kvorum-version": __version__, "git-sha": COMMIT}
+    log.info("Running: ", release, args=["kvorum", *without_secrets(arguments)], build=build_kind())
     for warning in stray_text_warnings(line.values, "flag --"):
         log.warn(warning)
     restore = capture_standard_logging(log)

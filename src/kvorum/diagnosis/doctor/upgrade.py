@@ -19,7 +19,8 @@ def upgrade_findings(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
         )
         summary = "A rolling upgrade is unfinished: the members run different releases of Kvorum"
         advice = (
-            "Install the same release on all hosts, and restart the remaining members one at a time."
+            "Install the same release on all hosts. Once all members are healthy, restart the remaining ones"
+            " one at a time, and wait until each is healthy again, because the others must keep a quorum."
             " A member keeps its release until it restarts."
         )
         yield Trouble("warning", "upgrade", "", summary, evidence, advice, [])
