@@ -89,7 +89,7 @@ def test_a_leader_that_is_cut_off_commits_nothing_and_then_catches_up(tmp_path):
 def test_a_partition_heals_although_a_member_was_suspended_from_outside(tmp_path):
     with Demo(tmp_path) as demo:
         demo.wait(ALL_WELL)
-        children = psutil.Process(demo.process.pid).children()
+        children = psutil.Process(demo.process.pid).children(recursive=True)
         ports = re.findall(r":(\d+)", re.search(r"ETCDCTL_ENDPOINTS=(\S+)", demo.screen())[1])
         port = int(ports[int(demo.wait(r"m(\d) +follower")[1]) - 1])
         (member,) = {one for one in children for link in one.net_connections() if link.laddr.port == port}
