@@ -19,12 +19,12 @@ jobs:
       options: --privileged --init
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # The upgrade test runs an earlier release from the history.
           fetch-depth: 0
       # `make peers` builds etcd 3.6 and 3.7.
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
           go-version: "1.26"
           cache: false

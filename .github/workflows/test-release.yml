@@ -30,10 +30,10 @@ jobs:
       options: --privileged --init --volume /dev:/dev # for new loop devices
     timeout-minutes: 360
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
           go-version: "1.26"
           cache: false
@@ -45,7 +45,7 @@ jobs:
       - run: ls -d /usr/lib/postgresql/*/bin >>"$GITHUB_PATH"
       - run: make test-release ARGS='--only peers ${{ matrix.stages }}'
       - if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: logs-${{ strategy.job-index }}
           path: dist/release
