@@ -22,10 +22,13 @@ python=$(readlink "$home/root/usr/bin/python3")
     --python-version "${python#python}" --platform=manylinux{2014,_2_{17..36}}_aarch64 \
     --require-hashes -r requirements/run.lock
 
-# -0 makes this script sys.executable, so that child processes are emulated too.
+# --argv0 makes this script sys.executable, so that child processes are emulated too. QEMU's own option for the
+# libraries, -L, would also replace the directory "/", from which kvorumutl opens a path one name at a time.
+loader=$(find "$home/root" -type f -name ld-linux-aarch64.so.1)
+libraries=$home/root/lib/aarch64-linux-gnu:$home/root/usr/lib/aarch64-linux-gnu
 cat >"$home/python" <<END
 #!/bin/sh
 export PYTHONHOME='$home/root/usr' PYTHONPATH='$PWD/src:$home/site'
-exec qemu-aarch64 -L '$home/root' -0 '$home/python' '$home/root/usr/bin/$python' "\$@"
+exec qemu-aarch64 '$loader' --library-path '$libraries' --argv0 '$home/python' '$home/root/usr/bin/$python' "\$@"
 END
 chmod +x "$home/python"
