@@ -25,7 +25,7 @@ def handler_installed():
 
 
 def _is_clients(frame):
-    return frame is not None and frame.f_globals["__name__"].startswith("kvorum.")
+    return frame is not None and frame.f_globals.get("__name__", "").startswith("kvorum.")
 
 
 def interrupt_at(point, function):
