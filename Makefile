@@ -177,15 +177,16 @@ dist/lowest: pyproject.toml | $(VENV)/.run
 test-lowest: dist/lowest $(VENV)/.dev ## some tests with the oldest versions of all dependencies that pyproject.toml allows
 	PYTHONPATH=$(CURDIR)/dist/lowest $(PYTEST) $(call again,libraries)
 
-# Make the target an environment like .venv, for the Python $(1). Debian's may lack pip, so that of .venv installs.
+# Make the target an environment like .venv, for the Python $(1), with the pip $(2).
 define environment
 $(1) -m venv --clear --without-pip $(@D)
-$(PIP) --python $(@D) install --no-compile --require-hashes -r requirements/dev.lock
-$(PIP) --python $(@D) install --no-deps --no-build-isolation -e .
+$(2) --python $(@D) install --no-compile --require-hashes -r requirements/dev.lock
+$(2) --python $(@D) install --no-deps --no-build-isolation -e .
 endef
 
+# Debian's Python may lack pip, so that of .venv installs.
 dist/debian/.dev: requirements/dev.lock $(VENV)/.run
-	$(call environment,/usr/bin/python3)
+	$(call environment,/usr/bin/python3,$(PIP))
 	$(PIP) --python $(@D) install --no-compile --no-warn-conflicts $$($(BIN)/python scripts/lowest_versions.py)
 	touch $@
 
@@ -196,12 +197,12 @@ test-debian: dist/debian/.dev ## the system's Python (3.11.2 on Debian 12), with
 conda_python = version=$(2); micromamba create -q -y -p $(1) --override-channels -c conda-forge \
 	python=$$version "python_abi=$$version=*_cp$${version/./}"
 
-# The last version among the classifiers.
+# The last version among the classifiers. The pip of .venv may be too old to run on it.
 dist/newest/.dev: RELEASE = $(lastword $(VERSIONS))
 dist/newest/.dev: requirements/dev.lock $(VENV)/.run
 	rm -rf dist/python
-	$(call conda_python,$(CURDIR)/dist/python,$(RELEASE))
-	$(call environment,dist/python/bin/python)
+	$(call conda_python,$(CURDIR)/dist/python,$(RELEASE)) pip
+	$(call environment,dist/python/bin/python,dist/python/bin/python -m pip -q --disable-pip-version-check)
 	touch $@
 
 test-newest: dist/newest/.dev ## the newest supported Python, without what only Linux has (needs micromamba)
