@@ -19,14 +19,19 @@ VERSION_FILE = "src/kvorum/__init__.py"
 CHART = "deploy/helm/Chart.yaml"
 DIGESTS = "tests/guards/released_digests.txt"
 SOURCE = (
-    "src/kvorum/**/*", "deploy/**/*", "pyproject.toml", "requirements/run.lock", "requirements/compile.lock",
-    "scripts/*_hook.py", "scripts/compile*", "scripts/deb.sh", "scripts/licenses.sh", "scripts/man_pages.py",
-    "LICENSE", "NOTICE",
+    "src/kvorum/**/*", "deploy/**/*", "LICENSE", "NOTICE", "Makefile", "pyproject.toml",
+    "requirements/compile.lock", "requirements/run.lock", "requirements/wheels.lock",
+    "scripts/*_hook.py", "scripts/artifacts.sh", "scripts/compile*", "scripts/deb.sh",
+    "scripts/environment.sh", "scripts/install.sh", "scripts/licenses.sh", "scripts/man_pages.py",
 )  # fmt: skip
 """The files that decide what a user installs."""
 NOT_SOURCE = re.compile(r"/__pycache__/|/\.|(~|\.orig|\.pyc|\.so|/commit\.txt)$")
 """What Python, editors and builds leave among them."""
 RECORD = "run `python scripts/version.py record`"
+WITHOUT_GIT = (
+    ".\nGit cannot list the project's files here, so a file of your own below src or deploy also counts as"
+    " a change. If that is the cause, move the file elsewhere instead."
+)
 
 
 def current_version() -> str:
@@ -50,18 +55,21 @@ def source_names() -> list[str]:
     return sorted(name for name in names if not NOT_SOURCE.search(name))
 
 
-def untracked_source() -> list[str]:
-    """Return the source files of a clone that a commit would lack, such as a user's values for the chart."""
+def untracked_source() -> list[str] | None:
+    """Return the source files that a commit would lack, such as a user's values for the chart.
+
+    Returns None if Git cannot tell, as in a source archive or in the clone of another user.
+    """
     if not ((ROOT / ".git").exists() and shutil.which("git")):
-        return []
+        return None
     listed = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True, check=False)
-    return [] if listed.returncode else sorted({*source_names()} - {*listed.stdout.split("\0")})
+    return None if listed.returncode else sorted({*source_names()} - {*listed.stdout.split("\0")})
 
 
 def source_digest() -> str:
     """Return a hash of the names and contents of the source files, without the untracked ones."""
     digest = hashlib.sha256()
-    for name in sorted({*source_names()} - {*untracked_source()}):
+    for name in sorted({*source_names()} - {*(untracked_source() or ())}):
         digest.update(f"{name}\0".encode() + hashlib.sha256((ROOT / name).read_bytes()).digest())
     return digest.hexdigest()
 
@@ -87,6 +95,7 @@ def check(version: str) -> None:
         sys.exit(
             f"The source has changed since the release {version}:"
             f" set the next version, with .dev0, in {VERSION_FILE}, and {RECORD}"
+            + (WITHOUT_GIT if untracked_source() is None else "")
         )
     if not recorded and ".dev" not in version:
         sys.exit(f"The release {version} has no digest in {DIGESTS}: {RECORD}")
@@ -99,6 +108,8 @@ def record(version: str) -> None:
     if version not in released_digests(version):
         (ROOT / CHART).write_text(chart_with(version))
         if ".dev" not in version:
+            if forgotten := [name for name in untracked_source() or () if name.startswith("src/")]:
+                sys.exit(f"The release would lack {', '.join(forgotten)}: run `git add` first")
             with (ROOT / DIGESTS).open("a") as file:
                 file.write(f"{version} {source_digest()}\n")
     check(version)

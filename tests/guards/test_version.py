@@ -1,6 +1,8 @@
 """A version names one source, and a package knows its own commit."""
 
+import fnmatch
 import re
+import runpy
 import shutil
 import subprocess
 import sys
@@ -89,6 +91,35 @@ def test_a_file_counts_as_source_only_when_git_tracks_it(source):
     assert error_of(source, "check") == ""
     commit_in(source)
     assert "has changed since the release" in error_of(source, "check")
+
+
+@pytest.mark.long
+def test_a_release_is_not_recorded_without_a_new_module(source):
+    set_version(source, "90.9.0")
+    commit_in(source)
+    (source / "src/kvorum/new.py").touch()
+    assert "src/kvorum/new.py" in error_of(source, "record")
+    commit_in(source)
+    assert error_of(source, "record") == ""
+
+
+@pytest.mark.long
+def test_a_file_that_git_cannot_classify_is_named_as_a_possible_cause(source):
+    set_version(source, "90.9.0")
+    assert error_of(source, "record") == ""
+    (source / "deploy/helm/my-values.yaml").touch()
+    assert "a file of your own" in error_of(source, "check")
+    (source / ".git").write_text("gitdir: moved")
+    assert "a file of your own" in error_of(source, "check")
+
+
+def test_each_script_and_lock_file_that_a_build_uses_counts_as_source():
+    names = runpy.run_path(str(ROOT / "scripts/version.py"))["source_names"]()
+    builds = "deploy/Dockerfile", "deploy/debian/rules", *fnmatch.filter(names, "scripts/*")
+    texts = [(ROOT / name).read_text() for name in builds]
+    texts.append((ROOT / "Makefile").read_text().partition("##@ Develop")[0])
+    used = set(re.findall(r"(?:scripts|requirements)/\w+\.(?:sh|py|lock|txt)", "\n".join(texts)))
+    assert {"Makefile", *used} <= {*names, "scripts/version.py"}
 
 
 @pytest.mark.long
