@@ -21,19 +21,22 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:
+      # A run that is started by hand checks this too, so that the owner learns of it before there is a tag.
+      - name: Check that the release has a maintainer
+        if: vars.KVORUM_MAINTAINER == ''
+        run: echo '::error::Set the variable KVORUM_MAINTAINER, as docs/design/releasing.md says.'; exit 1
       - uses: actions/checkout@v6
       # The lock files are resolved for this version.
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
       - run: make artifacts ARGS='sdist wheel chart'
-      - name: Check that the tag names this release, and that it has a maintainer
+      - name: Check that the tag names this release
         if: github.event_name == 'push'
         run: |
           fail() { echo "::error::$1"; exit 1; }
           [[ -e dist/artifacts/kvorum-${GITHUB_REF_NAME#v}.tar.gz ]] || fail 'The tag differs from the version in src/kvorum/__init__.py.'
           [[ $GITHUB_REF_NAME != *.dev* ]] || fail 'A development version is not a release.'
-          [[ $KVORUM_MAINTAINER ]] || fail 'Set the variable KVORUM_MAINTAINER, as docs/design/releasing.md says.'
       - uses: actions/upload-artifact@v6
         with:
           name: files-portable
