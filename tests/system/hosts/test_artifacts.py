@@ -158,7 +158,7 @@ def test_apt_upgrades_the_last_release_under_a_running_member_and_rolls_back(art
 
 
 def test_helm_upgrades_the_last_release_while_a_client_writes(artifact, last_release, tmp_path):
-    """The pods run the source of each release in place of its image."""
+    """The commands are those of the Helm guide. The pods run each release's source in place of its image."""
     helm("lint", "--strict", artifact(CHART))
     old_chart = last_release / "deploy/helm"
     old_version = re.search(r"appVersion: (.*)", helm("show", "chart", old_chart))[1]
@@ -166,13 +166,17 @@ def test_helm_upgrades_the_last_release_while_a_client_writes(artifact, last_rel
         api.start()
         with Node(network, api) as node:
             node.images[f"kvorum:{old_version}"] = {"PYTHONPATH": str(last_release / "src")}
-            api.upgrade({}, chart=old_chart)
+            api.upgrade({"image": {"tag": old_version}}, chart=old_chart)
             members, writer = settle(node, 3), Writer(node)
             new = f'"kvorum-version":"{__version__}"'
             assert not any(new in pod.machine.log.read_text() for pod in node.members().values())
-            api.upgrade({}, chart=artifact(CHART))
+            flags = "--reset-then-reuse-values", f"--set=image.tag={__version__}"
+            api.helm("upgrade", "kvorum", artifact(CHART), *flags)
             assert settle(node, 3) == members
             for pod in node.members().values():
                 assert pod.container["image"] == f"{IMAGE}:{__version__}"
                 assert new in pod.machine.log.read_text()
+            api.helm("rollback", "kvorum")
+            assert settle(node, 3) == members
+            assert {pod.container["image"] for pod in node.members().values()} == {f"kvorum:{old_version}"}
             writer.check()
