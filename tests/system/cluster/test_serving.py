@@ -139,6 +139,7 @@ def test_hashes_of_the_cluster(trio: Cluster) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(3600)  # the fixture ends by replaying the log of each member
 def test_the_deletion_of_a_million_keys_costs_no_election(form: Form) -> None:
     cluster = form(3, ["--heartbeat-interval=100", "--election-timeout=1000"])
     leader = cluster.wait_leader()
