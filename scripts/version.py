@@ -105,13 +105,16 @@ def check(version: str) -> None:
 
 def record(version: str) -> None:
     """Update the chart, and add the digest of a release. An existing digest is never replaced."""
-    if version not in released_digests(version):
+    if version not in (digests := released_digests(version)):
         (ROOT / CHART).write_text(chart_with(version))
         if ".dev" not in version:
-            if forgotten := [name for name in untracked_source() or () if name.startswith("src/")]:
-                sys.exit(f"The release would lack {', '.join(forgotten)}: run `git add` first")
-            with (ROOT / DIGESTS).open("a") as file:
-                file.write(f"{version} {source_digest()}\n")
+            if untracked := untracked_source():
+                sys.exit(
+                    f"Git does not track {', '.join(untracked)}:"
+                    " run `git add` for the files that belong to the release, and move the others elsewhere"
+                )
+            digests[version] = source_digest()
+            (ROOT / DIGESTS).write_text("".join(f"{name} {digest}\n" for name, digest in digests.items()))
     check(version)
 
 

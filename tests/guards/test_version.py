@@ -85,22 +85,30 @@ def test_a_change_after_a_release_needs_a_higher_version(source):
 def test_a_file_counts_as_source_only_when_git_tracks_it(source):
     set_version(source, "90.9.0")
     commit_in(source)
-    (source / "deploy/helm/my-values.yaml").touch()
     assert error_of(source, "record") == ""
-    (source / "deploy/helm/my-values.yaml").rename(source / "deploy/helm/other.yaml")
+    (source / "deploy/helm/my-values.yaml").touch()
     assert error_of(source, "check") == ""
     commit_in(source)
     assert "has changed since the release" in error_of(source, "check")
 
 
 @pytest.mark.long
-def test_a_release_is_not_recorded_without_a_new_module(source):
+@pytest.mark.parametrize("name", ["src/kvorum/new.py", "deploy/helm/values.schema.json"])
+def test_a_release_is_not_recorded_without_a_new_file(source, name):
     set_version(source, "90.9.0")
     commit_in(source)
-    (source / "src/kvorum/new.py").touch()
-    assert "src/kvorum/new.py" in error_of(source, "record")
+    (source / name).touch()
+    assert name in error_of(source, "record")
     commit_in(source)
     assert error_of(source, "record") == ""
+
+
+@pytest.mark.long
+def test_a_digest_is_added_to_a_file_without_a_final_newline(source):
+    set_version(source, "90.9.0")
+    (source / "tests/guards/released_digests.txt").write_text("0.1.0 0123")
+    assert error_of(source, "record") == ""
+    assert (source / "tests/guards/released_digests.txt").read_text().startswith("0.1.0 0123\n90.9.0 ")
 
 
 @pytest.mark.long
