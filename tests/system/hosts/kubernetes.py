@@ -61,10 +61,11 @@ class Kubernetes(ControlPlane):
         # The controller that removes this taint does not run, because it would evict pods from a slow node.
         self.kubectl("taint", "node", self.node.name, "node.kubernetes.io/not-ready-")
 
-    def kubectl(self, *words, text=None):
+    def run_kubectl(self, *words, **options):
         flags = f"--kubeconfig={self.kubeconfig}", f"--namespace={self.namespace}", "--cache-dir=cache"
-        done = subprocess.run(
-            ["kubectl", *flags, *words], cwd=self.directory, input=text, capture_output=True, text=True
-        )
+        return subprocess.run(["kubectl", *flags, *words], cwd=self.directory, capture_output=True, **options)
+
+    def kubectl(self, *words, text=None):
+        done = self.run_kubectl(*words, input=text, text=True)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout

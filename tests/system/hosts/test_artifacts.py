@@ -170,13 +170,13 @@ def test_helm_upgrades_the_last_release_while_a_client_writes(artifact, last_rel
             members, writer = settle(node, 3), Writer(node)
             new = f'"kvorum-version":"{__version__}"'
             assert not any(new in pod.machine.log.read_text() for pod in node.members().values())
-            flags = "--reset-then-reuse-values", f"--set=image.tag={__version__}"
+            flags = "--reset-then-reuse-values", f"--set-string=image.tag={__version__}"
             api.helm("upgrade", "kvorum", artifact(CHART), *flags)
             assert settle(node, 3) == members
             for pod in node.members().values():
                 assert pod.container["image"] == f"{IMAGE}:{__version__}"
                 assert new in pod.machine.log.read_text()
-            api.helm("rollback", "kvorum")
+            api.helm("rollback", "kvorum", "1")
             assert settle(node, 3) == members
             assert {pod.container["image"] for pod in node.members().values()} == {f"kvorum:{old_version}"}
             writer.check()

@@ -4,6 +4,7 @@ The tests of the chart are the steps in the life of one release, so they run in 
 """
 
 import base64
+import hashlib
 import socket
 import sys
 import threading
@@ -13,10 +14,12 @@ from functools import partial
 
 import pytest
 
+from kvorum import __version__
 from kvorum.client import Client, DeadlineExceededError, EtcdError, Tls, UnavailableError
 from tests.support.certificates import Authority
 from tests.system.deploy.files import DEPLOY
 from tests.system.deploy.helm.chart import PASSWORD, SECURE, render, secrets_for
+from tests.system.hosts.build import IMAGE_COMMIT
 from tests.system.hosts.guest import wait_for
 from tests.system.hosts.kubernetes import Kubernetes
 from tests.system.hosts.recorder import recording, retried
@@ -124,6 +127,19 @@ def test_the_installation_requires_a_password(api, connect):
     with connect(ENDPOINTS, user="", password="") as client, pytest.raises(EtcdError, match="denied"):
         client.get("colour")
     assert api.kubectl("exec", "kvorum-0", "--", "id", "-u") == f"{USER}\n"
+
+
+def test_the_guides_commands_before_an_upgrade_show_the_release_and_save_a_snapshot(api, connect):
+    def kvorumctl(*words):
+        command = "exec", "-i", "kvorum-0", "--", "kvorumctl", *words, "--user", "root"
+        return api.run_kubectl(*command, input=PASSWORD.encode())
+
+    settle(api, connect)
+    report = kvorumctl("doctor")  # its exit status depends on the speed of the emulation
+    assert f"Kvorum {__version__} ({IMAGE_COMMIT}) runs on".encode() in report.stdout, report
+    saved = kvorumctl("snapshot", "save", "--stdout")
+    assert saved.returncode == 0, saved.stderr
+    assert hashlib.sha256(saved.stdout[:-32]).digest() == saved.stdout[-32:]
 
 
 def test_a_rolling_update(api, connect):
