@@ -2,8 +2,10 @@
 
 import random
 import shutil
+import struct
 
 import grpc
+import lmdb
 import pytest
 
 from kvorum.server.checks.log_note import update_note
@@ -145,6 +147,34 @@ def test_a_damaged_role_is_left_out(purged, repair, out):
     overwrite(database_of(purged), b"permitted-key")
     assert names(repair(purged), "role") == {b"reader"}
     assert b"reader" not in contents(out).tables[b"authRoles"]
+
+
+def may_lack_any(report, kind):
+    return any(
+        (each["kind"], each.get("name"), each.get("end")) == (kind, "", "AA==") for each in report["losses"]
+    )
+
+
+def test_a_damaged_name_does_not_hide_that_another_user_is_lost(purged, repair, out):
+    overwrite(database_of(purged), b"alice\n\x05alice", b"#?!#?!", 3)
+    assert may_lack_any(repair(purged), "user")
+    assert list(contents(out).tables[b"authUsers"]) == [b"root"]
+
+
+def test_an_old_page_of_the_free_list_is_not_taken_for_damaged_records(purged, repair, out):
+    """A lost write leaves what the page held before, which can have as many records as the table."""
+    path = database_of(purged)
+    with lmdb.open(str(path), subdir=False, max_dbs=2) as file, file.begin(write=True) as transaction:
+        for table in (file.open_db(name, transaction) for name in (b"authRoles", b"v2_node")):
+            for number, key in enumerate(list(transaction.cursor(table).iternext(values=False)), 18):
+                transaction.delete(key, db=table)
+                transaction.put(struct.pack("<Q", number), struct.pack("<3Q", 2, 41, 40), db=table)
+    for text in (b"permitted-key", b"v2-green"):
+        zero_around(path, text)
+    report = repair(purged)
+    assert contents(out).has_v2_auth
+    assert may_lack_any(report, "role")
+    assert names(report, "role") == {b""}
 
 
 def test_the_keys_of_a_lost_lease_still_expire(purged, repair, out, sample):

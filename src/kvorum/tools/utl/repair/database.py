@@ -110,9 +110,7 @@ class Salvaged:
                 has_records = True
                 if self._take(table, *item):
                     continue
-                if not self.has_checksums or all(
-                    unseal(one, *item) is None for one in TABLES if one != table
-                ):
+                if not self._is_of_another_table(table, *item):
                     damage.records[DamagedRecord(*item)] = None
                 elif _FOREIGN_PAGE not in damage.ranges:  # its keys say nothing about those that are lost
                     damage.ranges.append(_FOREIGN_PAGE)
@@ -127,6 +125,18 @@ class Salvaged:
                 any(self._take(table, key, stored) for table in lacking)
         if self._has_sealed_damage:
             self._distrust_checksums()
+
+    def _is_of_another_table(self, table: bytes, key: bytes, stored: bytes) -> bool:
+        """After a lost write, a page has the records of its last owner, which may be LMDB's free list."""
+        if (
+            len(key) == 8
+            and len(stored) % 8 == 0
+            and 0 < int.from_bytes(stored[:8], "little") < len(stored) // 8
+        ):
+            return True  # a transaction's ID, and a count that is followed by page numbers
+        return self.has_checksums and any(
+            unseal(one, key, stored) is not None for one in TABLES if one != table
+        )
 
     def _distrust_checksums(self) -> None:
         """Continue as with format 4, because checksums and digests were computed from damaged records."""

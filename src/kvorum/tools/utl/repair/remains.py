@@ -18,6 +18,7 @@ from typing import Final
 from kvorum.api.v2.users import User as V2User
 from kvorum.base.keyset import name_of
 from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.proto.auth_pb2 import User
 from kvorum.proto.go_strings import raw_bytes, text
 from kvorum.server.checks.replay import Replica
 from kvorum.state.auth.store import ROOT, AuthStore
@@ -126,6 +127,9 @@ def _prepare_users(database: Salvaged, doubts: Doubts) -> None:
 def _lost_names(backend: Backend, table: bytes, kind: str, damage: TableDamage) -> Iterator[Loss]:
     for record in sorted(damage.records):
         yield Loss(kind, "its record is damaged; add it again", record.key)
+    # The record of a user or role begins with a second copy of its name.
+    if not all(each.stored.startswith(User(name=each.key).SerializeToString()) for each in damage.records):
+        yield Loss(kind, "the name in a record is damaged, so any may be lost", b"", b"\0")
     for lost in damage.ranges:
         yield Loss(
             kind, f"any with a name in this range may be lost: {lost.fault}", lost.start, lost.end or b"\0"
