@@ -1,4 +1,4 @@
 #compdef kvorum
-# Unlike bash and fish, zsh does not complete file names after --flag= by itself.
+# Unlike fish, zsh does not complete file names after --flag= by itself.
 compset -P 1 '-*='
 _files
