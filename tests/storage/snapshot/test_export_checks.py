@@ -65,7 +65,9 @@ def test_an_export_that_is_older_than_the_store_is_refused(tmp_path, direct):
     filled(tmp_path / "older", 3).close()
     for suffix in ("", "-lock"):
         shutil.move(tmp_path / f"older{suffix}", tmp_path / f"db{suffix}")
-    with pytest.raises(OSError, match=f"the copy has revision 4 .* applied revision {KEYS + 1}"):
+    with pytest.raises(
+        OSError, match=f"the copy has revision 4 .* applied revision {KEYS + 1} .* is damaged"
+    ):
         asyncio.run(SnapshotSource(store, str(tmp_path)).open_for_member(direct=direct))
     store.close()
 

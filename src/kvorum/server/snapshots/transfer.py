@@ -207,7 +207,8 @@ def _check_contents(exported: ExportResult, v2: bytes, revision: int, index: int
     if exported.revision < revision or exported.index < index:
         raise OSError(
             f"cannot export the database: the copy has revision {exported.revision} and log index"
-            f" {exported.index}, but the member had already applied revision {revision} and index {index}"
+            f" {exported.index}, but the member had already applied revision {revision} and index {index},"
+            " so its database file is damaged or was replaced"
         )
 
 
