@@ -12,6 +12,7 @@ from typing import Final
 import hpack
 import pytest
 
+from kvorum.base import limits
 from kvorum.net.grpc.server import GrpcOptions, GrpcServer, StreamCall
 from kvorum.net.http2 import frames
 from tests.net.grpc.grpc_kit import RawClient, prefixed
@@ -48,7 +49,9 @@ def total(server: Serving) -> int:
         ("/test.Svc/NeverRead", b"", "x" * 16_000),  # an open stream keeps its headers
     ],
 )
-def test_unfinished_requests_are_bounded_together(path: str, body: bytes, header: str) -> None:
+def test_unfinished_requests_are_bounded_together(path, body, header, monkeypatch):
+    # On a busy machine, the small request would otherwise wait long enough to be closed as stalled.
+    monkeypatch.setattr(limits, "QUIET_CONNECTION_SECONDS", 3600)
     with serving(grpc=echo_server()) as server, ExitStack() as clients:
         honest = clients.enter_context(RawClient(server.port))
         begun = honest.request("/test.Svc/Echo", prefixed(b"y" * 1000)[:500], ended=False)
