@@ -23,10 +23,9 @@ def searched(bound: SearchBound) -> ModelSearch:
 
 
 def run(arguments: str) -> None:
-    """Search in another process, which returns its memory."""
+    """Search in another process, which returns its memory. ``-rP`` shows the number of states."""
     command = [sys.executable, "-m", "kvorum.sim.repair_model", *arguments.split()]
-    result = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert result.returncode == 0, result.stdout + result.stderr
+    assert subprocess.call(command) == 0
 
 
 def test_raft_mixes_two_logs_that_have_used_the_same_term() -> None:
