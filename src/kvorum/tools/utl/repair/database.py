@@ -182,6 +182,15 @@ class Salvaged:
             None if self._digests is None else (self._digests.get(table, 0) - self._sums[table]) % (1 << 64)
         )
 
+    def may_be_outdated(self, table: bytes) -> bool:
+        """Return whether a table's damage could hide a lost write, which leaves intact but old records.
+
+        It cannot if the checksums of the damaged records are exactly what the table's digest lacks.
+        """
+        damage = self.damage[table]
+        explained = sum(checksum_in(record.stored) for record in damage.records)
+        return bool(damage) and self.lacking_sum(table) != explained
+
     def check_digests(self) -> bool:
         """Forget the damage of tables that have their digests again. Returns whether all tables are whole."""
         for table in TABLES if self._digests is not None else ():

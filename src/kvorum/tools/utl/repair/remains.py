@@ -27,6 +27,7 @@ from kvorum.storage.mvcc import keyvalue
 from kvorum.storage.mvcc.backend import KEY_TABLE, META_TABLE, Backend
 from kvorum.storage.mvcc.revision import MAX_MAIN, REVISION_BYTES, is_tombstone, main_of
 from kvorum.storage.mvcc.store import Store
+from kvorum.storage.v2.node import TreeNode
 from kvorum.storage.v2.stats import Stats
 from kvorum.storage.v2.tables import EVENT_TABLE, NODE_TABLE, STATE_TABLE, Records, StoredTree, orphans_among
 from kvorum.telemetry.logging import hex_id
@@ -117,8 +118,11 @@ def _prepare_users(database: Salvaged, doubts: Doubts) -> None:
     backend = database.backend
     for table, kind in _NAMED.items():
         doubts.losses += _lost_names(backend, table, kind, database.damage[table])
-    if damage := database.damage[b"auth"]:
-        flag = None if damage.is_stale else backend.table(b"auth").get(b"authEnabled")
+        if database.may_be_outdated(table) and any(backend.table(table).iterate()):
+            note = f"the remaining {kind}s may be outdated if the disk has also lost a write: check them"
+            doubts.losses.append(Loss(losses.AUTHENTICATION, note))
+    if database.damage[b"auth"]:
+        flag = None if database.may_be_outdated(b"auth") else backend.table(b"auth").get(b"authEnabled")
         may_have_root = bool(database.damage[b"authUsers"]) or AuthStore(backend).user(ROOT) is not None
         doubts.needs_auth = flag is None and may_have_root
         doubts.losses.append(Loss(losses.METADATA, "records of this internal table are lost", b"auth"))
@@ -154,15 +158,26 @@ def _prepare_v2(database: Salvaged, doubts: Doubts, bump: int) -> None:
         doubts.losses.append(Loss(losses.V2, f"{count} nodes are lost, whose paths are not known"))
     tree = StoredTree(records.nodes())
     if (users := (tree.root.children or {}).get("2")) is not None:
-        doubts.needs_v2_auth = bool(damage) and "enabled" not in (users.children or {})
+        _prepare_v2_users(database, doubts, (users.children or {}).get("enabled"))
     else:
         has_traces = any(name in _V2_AUTH_NAMES for _, name in orphans)
-        doubts.needs_v2_auth = has_traces or bool(damage.ranges) or damage.is_stale
+        may_lack_all = bool(damage.ranges) or damage.is_stale or len(damage.records) >= len(_V2_AUTH_NAMES)
+        doubts.needs_v2_auth = has_traces or may_lack_all
     index = max([records.load_state(Stats()), *(node.modified_index for node in tree.nodes)])
     records.replace_events(())
     records.put_state(index + bump, Stats())
     doubts.has_lost_v2 = True
     doubts.losses.append(Loss(losses.V2, f"the history of events is lost, and the index jumps by {bump}"))
+
+
+def _prepare_v2_users(database: Salvaged, doubts: Doubts, enabled: TreeNode | None) -> None:
+    if database.may_be_outdated(NODE_TABLE):
+        note = "other nodes may be outdated if the disk has also lost a write: check the users and roles"
+        doubts.losses.append(Loss(losses.V2, note))
+        if enabled is not None and enabled.value != "true":
+            Records(database.backend).delete_node(enabled)  # a later log entry may still set it
+            enabled = None
+    doubts.needs_v2_auth = bool(database.damage[NODE_TABLE]) and enabled is None
 
 
 # --- after the log ------------------------------------------------------------------------------------------
