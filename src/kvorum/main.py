@@ -248,8 +248,13 @@ def _check_release(asked: str) -> None:
         )
 
 
+def _log_command(log: Logger, arguments: list[str]) -> None:
+    release = {"kvorum-version": __version__, "git-sha": COMMIT}
+    log.info("Running: ", release, args=["kvorum", *without_secrets(arguments)], build=build_kind())
+
+
 def _refused(log: Logger, arguments: list[str], error: Exception) -> int:
-    log.info("Running: ", args=["kvorum", *without_secrets(arguments)], build=build_kind())
+    _log_command(log, arguments)
     # etcd logs a warning. The reason must also be there if warnings are off, as with --ephemeral.
     (log.warn if log.enabled(WARN) else log.fatal)("failed to verify flags", error=str(error))
     if str(error) == UNSET_ADVERTISE_CLIENT_URLS:
@@ -266,7 +271,7 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
             " will be ignored if provided",
             path=config.value("config-file"),
         )
-    log.info("Running: ", args=["kvorum", *without_secrets(arguments)], build=build_kind())
+    _log_command(log, arguments)
     for name, reason in config.without_effect().items():
         log.info("flag has no effect", flag=f"--{name}", reason=reason)
     if not config.value("data-dir"):

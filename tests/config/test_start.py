@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from kvorum import __version__
 from kvorum.main import default_host
 from tests.support import process
 from tests.support.process import Member, Program
@@ -56,6 +57,7 @@ def test_console_form(tmp_path: Path) -> None:
         assert (level, message) == ("info", "Running: ")
         assert caller.startswith("kvorum/main.py:")
         assert json.loads(fields)["args"][0] == "kvorum"
+        assert json.loads(fields)["kvorum-version"] == __version__
 
 
 def test_default_host_is_an_address_or_nothing() -> None:
