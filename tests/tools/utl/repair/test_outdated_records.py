@@ -1,23 +1,33 @@
 """A table's digest reveals a lost write. Further damage in that table must not make old records trusted."""
 
+from base64 import b64encode
+from urllib.request import Request, urlopen
+
 import lmdb
 import pytest
 
+from kvorum.server.checks.log_note import update_note
 from kvorum.storage.mvcc.backend import Backend
 from kvorum.storage.mvcc.checksum import seal, unseal
-from tests.tools.utl.repair.conftest import contents, database_of, overwrite
+from kvorum.storage.wal.expected import LogEnd
+from tests.support import process
+from tests.support.clients.v2_keys import v2_set
+from tests.support.process import Member
+from tests.tools.utl.repair.conftest import contents, copy, database_of, overwrite, purge_log
 
 pytestmark = pytest.mark.long
 
 
 def edit(root, table, change):
-    """Replace the stored bytes of each record, and leave no copy of them in a free page."""
+    """Replace the stored bytes of each record, or delete it for None. No free page keeps a copy."""
     path = database_of(root)
     with lmdb.open(str(path), subdir=False, max_dbs=1) as file:
         with file.begin(write=True) as transaction:
             opened = file.open_db(table, transaction)
             for key, stored in list(transaction.cursor(opened)):
-                transaction.put(key, change(key, stored), db=opened)
+                transaction.delete(key, db=opened)
+                if (changed := change(key, stored)) is not None:
+                    transaction.put(key, changed, db=opened)
         file.copy(str(path.with_name("copy")), compact=True)
     path.with_name("copy").rename(path)
 
@@ -65,6 +75,39 @@ def test_v2_authentication_stays_enabled_if_all_its_nodes_are_damaged(purged, re
     destroy(purged, b"v2_node", b"")
     assert "v2 API is enabled" in notes_on_authentication(repair(purged))
     assert contents(out).has_v2_auth
+
+
+def test_a_page_from_before_the_first_v2_user_does_not_disable_authentication(purged, repair, out):
+    edit(purged, b"v2_node", lambda _, stored: stored if b"v2-green" in stored else None)
+    destroy(purged, b"v2_node", b"v2-green")
+    assert "v2 API is enabled" in notes_on_authentication(repair(purged))
+    assert contents(out).has_v2_auth
+
+
+def test_a_later_log_entry_still_disables_v2_authentication(purged, repair, out, tmp_path):
+    earlier = copy(database_of(purged), tmp_path / "earlier")
+    with Member(process.kvorum(), purged) as member:
+        root = {"Authorization": f"Basic {b64encode('root:sécret'.encode()).decode()}"}
+        urlopen(Request(f"{member.url}/v2/auth/enable", headers=root, method="DELETE")).close()
+        member.stop()
+    update_note(str(copy(earlier, database_of(purged))), end=LogEnd())
+    outdate(purged, b"v2_node", b"enabledtrue", b"enabledfalse")
+    destroy(purged, b"v2_node", b"v2-green")
+    assert notes_on_authentication(repair(purged)) == ""
+    assert not contents(out).has_v2_auth
+
+
+def test_damaged_v2_values_do_not_enable_authentication_that_was_never_used(repair, out, tmp_path):
+    with Member(process.kvorum(), tmp_path / "open", flags=["--snapshot-count=1"]) as member:
+        for number in range(12):
+            v2_set(member, f"/key{number}", value="to-be-damaged" if number < 5 else "intact")
+        member.wait_log("saved snapshot")
+        member.stop()
+    purge_log(member.data_dir)
+    edit(member.data_dir, b"v2_node", lambda _, stored: stored.replace(b"to-be", b"#####"))
+    report = repair(member.data_dir)
+    assert (report["result"], notes_on_authentication(report)) == ("incomplete", "")
+    assert not contents(out).has_v2_auth
 
 
 def test_the_list_says_that_a_remaining_role_may_be_outdated(purged, repair):

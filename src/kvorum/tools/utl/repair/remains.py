@@ -39,6 +39,7 @@ from kvorum.tools.utl.repair.replay import Doubts
 _LEASE_SECONDS: Final = 3600
 """The TTL of a lease whose record is lost. Its keys must expire, but not before an operator has looked."""
 _DEFAULT_PEER_URL: Final = "http://localhost:2380"
+_MAX_CHECKSUM: Final = (1 << 32) - 1
 _NAMED: Final = {b"authUsers": losses.USER, b"authRoles": losses.ROLE}
 _OTHER_TABLES: Final = (META_TABLE, b"alarm", b"cluster", b"members", b"members_removed")
 _V2_AUTH_NAMES: Final = ("enabled", "users", "roles", ROOT)
@@ -157,12 +158,8 @@ def _prepare_v2(database: Salvaged, doubts: Doubts, bump: int) -> None:
         count = "any number of" if damage.ranges or damage.is_stale else len(damage.records)
         doubts.losses.append(Loss(losses.V2, f"{count} nodes are lost, whose paths are not known"))
     tree = StoredTree(records.nodes())
-    if (users := (tree.root.children or {}).get("2")) is not None:
-        _prepare_v2_users(database, doubts, (users.children or {}).get("enabled"))
-    else:
-        has_traces = any(name in _V2_AUTH_NAMES for _, name in orphans)
-        may_lack_all = bool(damage.ranges) or damage.is_stale or len(damage.records) >= len(_V2_AUTH_NAMES)
-        doubts.needs_v2_auth = has_traces or may_lack_all
+    if damage:
+        _prepare_v2_users(database, doubts, tree, {name for _, name in orphans})
     index = max([records.load_state(Stats()), *(node.modified_index for node in tree.nodes)])
     records.replace_events(())
     records.put_state(index + bump, Stats())
@@ -170,14 +167,31 @@ def _prepare_v2(database: Salvaged, doubts: Doubts, bump: int) -> None:
     doubts.losses.append(Loss(losses.V2, f"the history of events is lost, and the index jumps by {bump}"))
 
 
-def _prepare_v2_users(database: Salvaged, doubts: Doubts, enabled: TreeNode | None) -> None:
-    if database.may_be_outdated(NODE_TABLE):
+def _prepare_v2_users(database: Salvaged, doubts: Doubts, tree: StoredTree, orphans: set[str]) -> None:
+    may_be_outdated = database.may_be_outdated(NODE_TABLE)
+    if may_be_outdated and tree.nodes:
         note = "other nodes may be outdated if the disk has also lost a write: check the users and roles"
         doubts.losses.append(Loss(losses.V2, note))
-        if enabled is not None and enabled.value != "true":
-            Records(database.backend).delete_node(enabled)  # a later log entry may still set it
-            enabled = None
-    doubts.needs_v2_auth = bool(database.damage[NODE_TABLE]) and enabled is None
+    if (users := (tree.root.children or {}).get("2")) is None:
+        doubts.needs_v2_auth = not orphans.isdisjoint(_V2_AUTH_NAMES) or _may_lack_all_v2_users(database)
+    elif (enabled := (users.children or {}).get("enabled")) is None:
+        doubts.needs_v2_auth = True
+    elif may_be_outdated and enabled.value != "true":
+        doubts.needs_v2_auth = True
+        # It is replaced before the log is applied, in which an entry may disable authentication again.
+        Records(database.backend).put_node(
+            TreeNode(enabled.id, users, enabled.name, enabled.modified_index, "true")
+        )
+
+
+def _may_lack_all_v2_users(database: Salvaged) -> bool:
+    """Return whether all nodes of authentication can be lost, so that none shows that it was used."""
+    damage = database.damage[NODE_TABLE]
+    most_explained = len(damage.records) * _MAX_CHECKSUM
+    if damage.ranges or damage.is_stale or (database.lacking_sum(NODE_TABLE) or 0) > most_explained:
+        return True
+    has_names = any(name.encode() in each.stored for each in damage.records for name in _V2_AUTH_NAMES)
+    return len(damage.records) >= len(_V2_AUTH_NAMES) and (has_names or database.may_be_outdated(NODE_TABLE))
 
 
 # --- after the log ------------------------------------------------------------------------------------------
@@ -264,7 +278,7 @@ def _finish_users(replica: Replica, doubts: Doubts, bump: int) -> None:
 
 def _finish_v2_users(replica: Replica, doubts: Doubts) -> None:
     tree = replica.v2
-    if doubts.needs_v2_auth and tree.peek("/2/enabled") is None:
+    if doubts.needs_v2_auth and tree.peek("/2/enabled") != "false":
         tree.set("/2/enabled", False, "true")
         note = "that of the v2 API is enabled, because a lost record may have said so"
         doubts.losses.append(Loss(losses.AUTHENTICATION, note))
