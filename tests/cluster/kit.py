@@ -204,6 +204,9 @@ class Machine:
     def drop_log(self, index: int) -> None:
         """Do nothing: no other member gets the log."""
 
+    def make_durable(self, done: Callable[[], None]) -> None:
+        done()
+
     def set_conf_state(self, encoded: bytes) -> None:
         self.conf_state = decode_conf_state(encoded)
 

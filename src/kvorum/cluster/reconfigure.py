@@ -119,6 +119,9 @@ class ReconfigureHost(Protocol):
     def set_conf_state(self, encoded: bytes) -> None:
         """Store Raft's configuration in the open transaction, together with the data."""
 
+    def make_durable(self, done: Callable[[], None]) -> None:
+        """Commit the open transaction, and call ``done`` once a crash cannot undo it."""
+
     def drop_log(self, index: int) -> None:
         """Send members that lack the entry at ``index`` a snapshot instead of the log."""
 
@@ -491,7 +494,14 @@ class Reconfigure:
                 self._apply_step(step)
         if self._depended_on_limit(steps, error):
             self._host.drop_log(entry.index)
-        if isinstance(change, ConfChange):
+        if not isinstance(change, ConfChange):
+            return
+        is_last_voter = error is None and conf_state.voters == (self._cluster.local_id,)
+        if is_last_voter and change.type == CONF_CHANGE_REMOVE_NODE:
+            # The log on disk may not call this entry committed yet. After a crash, committing it again would
+            # need the vote of the removed member, which never starts again.
+            self._host.make_durable(partial(self._answer, change.id, None))
+        else:
             self._answer(change.id, error)
 
     def _depended_on_limit(self, steps: Sequence[Change], error: EtcdError | None) -> bool:

@@ -366,3 +366,7 @@ class _ReconfigureHost:
 
     def set_conf_state(self, encoded: bytes) -> None:
         self.store.conf_state = encoded
+
+    def make_durable(self, done: Callable[[], None]) -> None:
+        self.store.commit()
+        self.store.backend.syncs.when_durable(done)

@@ -324,3 +324,16 @@ def test_a_stopping_leader_transfers_its_leadership(form: Form) -> None:
         load.wait_acknowledged(20)
         leader.start()
     load.check()
+
+
+@pytest.mark.parametrize("survivor_leads", [True, False])
+def test_the_last_voter_remembers_an_acknowledged_removal_after_a_crash(form: Form, survivor_leads) -> None:
+    """Otherwise it would wait forever for the vote of the removed member."""
+    cluster = form(2, ["--backend-batch-interval=1m"])
+    leader, (follower,) = cluster.wait_leader(), cluster.followers()
+    survivor, removed = (leader, follower) if survivor_leads else (follower, leader)
+    cluster.remove(removed, through=survivor)
+    survivor.kill()
+    removed.kill()
+    cluster.client(survivor.start()).put(b"alone", b"yes")
+    assert cluster.client(survivor).get(b"alone") == b"yes"

@@ -91,6 +91,9 @@ class _InertHost:
     def drop_log(self, index: int) -> None:
         """Do nothing: no other member gets the log."""
 
+    def make_durable(self, done: Callable[[], None]) -> None:
+        done()
+
     def set_conf_state(self, encoded: bytes) -> None:
         self._store.conf_state = encoded
 
