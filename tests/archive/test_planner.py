@@ -133,6 +133,16 @@ def test_one_wrong_time_expires_nothing(wrong, error):
     assert retention.due(8 * DAY) in snapshots[-2:]
 
 
+@pytest.mark.parametrize("error", [YEAR, -YEAR, -8 * DAY])
+def test_uploaders_whose_clocks_disagree_expire_nothing_by_taking_turns(error):
+    """Each takes the other's snapshot for overdue, so these follow each other within minutes."""
+    snapshots = [snapshot(entry, 60 * entry + error * (entry % 2)) for entry in range(100)]
+    retention = Retention(7 * DAY, 6 * HOUR)
+    retention.listed(snapshots, 0, 1000 * (START + 6000 + max(0, error)))
+    assert retention.due(6 * DAY) is None
+    assert retention.due(8 * DAY) == snapshots[-1]
+
+
 @pytest.mark.parametrize(("snapshot_error", "own_error"), [(0, 0), (YEAR, 0), (0, -YEAR), (50, 0)])
 def test_no_wrong_time_stops_the_snapshots(snapshot_error, own_error):
     member = Member(listing(9, snapshot(5, snapshot_error)))

@@ -2,7 +2,8 @@
 
 A snapshot has expired when two measures of its age agree. One is the wall clock. The other is a lower bound
 that no single wrong time can raise by much: the time for which the member has seen the snapshot, by its
-monotonic clock, plus at most one snapshot interval for each snapshot that had followed it by then.
+monotonic clock, plus at most one snapshot interval for each snapshot that had followed it by then. No period
+counts twice, because the times go back and forth if members whose clocks disagree take turns in uploading.
 
 The same holds for ``archive prune``: one wrong time, on the machine or in a file's name, expires nothing, and
 changes before a step of a clock count as no older than the step.
@@ -37,7 +38,7 @@ class Retention:
             if later_ms is not None:
                 bound -= min(max(0, later_ms - time_ms) / 1000, self._interval)
             made_by[snapshot] = bound = min(bound, self._made_by.get(snapshot, inf))
-            later_ms = time_ms
+            later_ms = time_ms if later_ms is None else min(later_ms, time_ms)
         self._made_by = made_by
         self._expiries = [
             (each, max(made, now - (wall_ms - each.position.time_ms) / 1000) + self._seconds)
