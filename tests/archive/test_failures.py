@@ -27,6 +27,7 @@ from kvorum.base.utc import time_text
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.rpc_pb2 import PutRequest
 from kvorum.raft.types import Entry
+from kvorum.server.observe.clock_periods import read_note
 from tests.archive.small_s3 import URL, SmallS3, error, use_store
 from tests.archive.support import archiving, metric, restored_hash, wait_archived
 from tests.support import process
@@ -52,6 +53,17 @@ def kvorumctl(*words):
 
 def with_path(folder):
     return {"PYTHONPATH": os.pathsep.join(filter(None, (str(folder), os.environ.get("PYTHONPATH"))))}
+
+
+def clock_behind(folder, seconds):
+    """Return a file whose size is the number of seconds by which members ``with_path(folder)`` are behind."""
+    behind = folder / "behind"
+    (folder / "sitecustomize.py").write_text(
+        "import os, time\n"
+        f"time.time_ns = lambda real=time.time_ns: real() - os.stat({str(behind)!r}).st_size * 10**9\n"
+    )
+    behind.write_bytes(bytes(seconds))
+    return behind
 
 
 def problems(member):
@@ -190,12 +202,7 @@ def test_the_times_of_an_earlier_release_are_searched_in_the_batches(tmp_path):
 def test_a_correction_of_the_clock_leaves_candidates_for_the_times_of_earlier_runs(
     case, tmp_path, connect, kvorumutl, request
 ):
-    folder, behind = tmp_path / "archive", tmp_path / "behind"
-    (tmp_path / "sitecustomize.py").write_text(
-        "import os, time\n"
-        f"time.time_ns = lambda real=time.time_ns: real() - os.stat({str(behind)!r}).st_size * 10**9\n"
-    )
-    behind.write_bytes(bytes(HOUR))
+    folder, behind = tmp_path / "archive", clock_behind(tmp_path, HOUR)
     member = process.Member(
         process.kvorum(), tmp_path / "data", flags=archiving(folder), env=with_path(tmp_path)
     )
@@ -223,6 +230,25 @@ def test_a_correction_of_the_clock_leaves_candidates_for_the_times_of_earlier_ru
     assert {2, 3} <= {*candidates(refused.stderr)}
     refused = kvorumctl("--endpoints", member.endpoint, "revert", "key", "--to-time", moment, "--yes")
     assert {2, 3} <= {*candidates(refused.stderr.decode())}
+
+
+@pytest.mark.slow
+def test_a_wrong_clock_is_remembered_from_a_run_that_found_no_quorum(tmp_path):
+    """That run sets the time of the log's file, by which the next one dates the entries that it finds."""
+    folder, behind = tmp_path / "archive", clock_behind(tmp_path, 0)
+    with forming(tmp_path, [process.kvorum()] * 2, archiving(folder), env=with_path(tmp_path)) as cluster:
+        wait_archived(folder, cluster.client(cluster.wait_leader()).put(b"key", b"").header.revision)
+        cluster.kill_all()
+        os.truncate(behind, HOUR)
+        for member in cluster.members:
+            note = Path(member.data_dir, "member/archive-clock")
+            before = read_note(note)
+            member.start(wait=False)
+            wait_until(lambda note=note, before=before: read_note(note) != before, "the clock is saved")
+            member.kill()
+        os.truncate(behind, 0)
+        cluster.restart_all()
+        wait_until(lambda: any(folder.glob("*/blocks/*-clock-*[0-9]")), "the step is recorded")
 
 
 @pytest.mark.slow

@@ -63,6 +63,8 @@ _SLEEP: Final = 0.2
 """That time while the planner rests. It is shorter than any member waits with new changes."""
 _LONGEST_REST_SECONDS: Final = 10.0
 """The longest time between two decisions, which also end the reports of old losses."""
+_SYNC_POLL_SECONDS: Final = 0.01
+"""The pause of an upload whose last entries are still being written to the member's log."""
 _LATE_SECONDS: Final = 2.5
 """A member confirms each second that it has all committed entries. Without that, it may apply old ones."""
 
@@ -129,6 +131,7 @@ class Archiver:
         if self._was_behind:
             self.planner.unprotected_since = node.timers.time() - self._age_at_start_seconds
         self._tasks: Final[dict[asyncio.Task[None], None]] = {}
+        self._is_joining = True
         self._is_running = self._is_asleep = self._is_noting_lag = False
         self._failures_total = self._bytes_total = self._enough_bytes = 0
         self._rests_until = self._decided_at = self._next_watch = 0.0
@@ -217,7 +220,7 @@ class Archiver:
 
     def start(self) -> None:
         """Begin to upload. The member must have joined its cluster."""
-        self._is_running = True
+        self._is_joining, self._is_running = False, True
         if self._precautions is not None:
             self._spawn(
                 self._precautions.watch(self._node.problems, self._node.cluster.id, self._own_timeline)
@@ -229,7 +232,7 @@ class Archiver:
 
     async def stop(self) -> None:
         """Upload the last changes, if that is quick. Call it while the member still has its peers."""
-        self._is_running = False
+        self._is_joining = self._is_running = False
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -261,12 +264,19 @@ class Archiver:
 
     def _on_raft_tick(self, now: float) -> None:
         """Notice what cannot wait for the end of a sleep. The member is awake for Raft anyway."""
-        if now >= self._next_watch and self._is_asleep and self._is_running:
+        if self._is_joining:  # the next run may have to date entries by the time of this run's log file
+            self._node.timers.call_later(0, self._follow_clock_while_joining)
+        elif now >= self._next_watch and self._is_asleep and self._is_running:
             self._next_watch = now + self._watch_seconds
             is_due = now >= self._rests_until or self._node.memory.archive.used >= self._enough_bytes
             has_other_leader = self._node.position.leader != self._decided_on[0]
             if is_due or has_other_leader or self._clock.may_have_stepped(self._checked):
                 self._node.timers.call_later(0, self._check)  # an error within Raft's tick stops the member
+
+    def _follow_clock_while_joining(self) -> None:
+        if self._is_joining:
+            self._read_clock()
+            self._save_clock_soon()
 
     def _check(self) -> None:
         if not self._is_running:
@@ -280,6 +290,9 @@ class Archiver:
         if not self._is_noting_lag and (write := self._lag_note.update(now_ms, lag_seconds)):
             self._is_noting_lag = True
             self._spawn(self._note_lag(write))
+        self._save_clock_soon()
+
+    def _save_clock_soon(self) -> None:
         if not self.own_times.periods.is_saved and not self._saving_clock.locked():
             self._spawn(self._save_clock())
 
@@ -420,7 +433,7 @@ class Archiver:
         if taken is None:
             return False
         pieces, end = taken
-        self.own_times.uploading(after.entry, end.mark.entry)
+        await self._begin_upload(after.entry, end.mark.entry)
         await self._save_clock()
         pieces = self.own_times.with_doubt(after.entry, pieces)
         if tip is not None:  # listings need times that increase, whatever the clocks do
@@ -437,6 +450,15 @@ class Archiver:
             self._reports.new_timeline(former.timeline, at.now)
         await self._save_note()
         return True
+
+    async def _begin_upload(self, after: int, last: int) -> None:
+        """Wait until this member's disk has the entries, which it may have applied before its own sync.
+
+        After a crash, the end of its log tells which times in the archive can be from its clock.
+        """
+        while self._raft.durable_index < last:  # noqa: ASYNC110 (an event would cost time in each sync)
+            await asyncio.sleep(_SYNC_POLL_SECONDS)
+        self.own_times.uploading(after, last)
 
     def _check_own_data(self) -> None:
         """Leave the uploads to other members if this one would record wrong revisions or hashes."""
@@ -460,7 +482,7 @@ class Archiver:
             if position is None:
                 raise ArchiveError("the database was copied within a batch of entries")
             snapshot = FullSnapshot(position, self._surroundings.random_hex(4))
-            self.own_times.uploading(position.mark.entry - 1, position.mark.entry)
+            await self._begin_upload(position.mark.entry - 1, position.mark.entry)
             await self._record_steps()
             size = await snapshots.upload(files, exported, snapshot, self._beside, self._file_bytes())
         self._bytes_total += size
