@@ -51,6 +51,21 @@ def test_a_storm_with_an_archive() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "seed",
+    [
+        712700968,  # a member with a wrong clock is killed while its disk stalls
+        712700987,  # a member has a wrong clock only in a run without a quorum
+        712701141,  # a member is added after the storm
+        712701273,  # members whose clocks disagree take turns in uploading
+    ],
+)
+def test_a_rare_storm(seed):
+    verdict = run(seed)
+    assert not verdict.checker, verdict.what
+
+
+@pytest.mark.slow
 def test_a_storm_with_many_faults() -> None:
     """This storm takes longest, so it must have had several terms and restarts."""
     profile = adjusted(Profile(), {"members": 5, "faults": draw(3).faults, "snapshot_count": 15})

@@ -405,6 +405,8 @@ class Run:
                 member.machine.sync_seconds = min(member.machine.sync_seconds, LAST_SYNC_SECONDS)
         await self._repair()
         for member in self._current_members():
+            if not member.removed and not member.require().published.is_set():
+                await self._settle()  # an addition from the storm has waited until now
             if member.removed or member.require().node.cluster.is_learner:
                 continue
             if cluster.oracle.model.users.enabled:  # by a request that was applied after its timeout
