@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Install programs that tests and benchmarks need and that PyPI does not have: etcd 3.4, to compare the v2 API with,
 # load generators, a browser, MinIO, Helm, common tools, and, where Go is installed, etcd 3.6 and 3.7 in .peers/, with the tools of 3.7.
-# `peers.sh bench` installs no packages. It builds the Go programs that only `make bench` needs, and etcd 3.7.
+# `peers.sh bench` installs no packages. It builds the Go programs that only `make bench` and its tests need, and etcd 3.7.
 # `peers.sh guides` installs only the packages that `make test-guides` needs in addition.
 set -euo pipefail
 cd "$(dirname "$0")/.."
