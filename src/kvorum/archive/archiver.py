@@ -246,7 +246,7 @@ class Archiver:
                         break
                     await self._record_steps()
         except (ArchiveError, EtcdError, OSError) as error:
-            reason = str(error) or "the archive's storage is too slow"
+            reason = str(error) or "the archive's storage, or this member's disk, is too slow"
             self._log.warn("stopping before the last changes are in the archive", error=reason)
 
     # --- running the planner's actions -------------------------------------------------------------------

@@ -359,7 +359,9 @@ class Planner:
         for job in (Work.LISTING, Work.CHANGES):
             if self._has_waited(at, self._jobs[job].began, _PATIENCE):
                 causes.setdefault(
-                    job, f"the archive's storage has not responded for more than {patience:g} s"
+                    job,
+                    f"the archive's storage has not responded for more than {patience:g} s,"
+                    " or this member's disk stalls",
                 )
         # This follows from the names alone, so it also shows a snapshot that hangs or ends the process.
         last, interval = self._snapshot, self._schedule.snapshot_seconds
