@@ -143,6 +143,14 @@ def test_uploaders_whose_clocks_disagree_expire_nothing_by_taking_turns(error):
     assert retention.due(8 * DAY) == snapshots[-1]
 
 
+@pytest.mark.parametrize("wrong", [-START, YEAR])
+def test_a_wrong_time_at_each_boot_does_not_keep_files_forever(wrong):
+    snapshots = [snapshot(entry, 6 * HOUR * entry if entry % 8 else wrong) for entry in range(44)]
+    retention = Retention(7 * DAY, 6 * HOUR)
+    retention.listed(snapshots, 0, snapshots[-1].position.time_ms)
+    assert retention.due(0) in snapshots[-34:-28]
+
+
 @pytest.mark.parametrize(("snapshot_error", "own_error"), [(0, 0), (YEAR, 0), (0, -YEAR), (50, 0)])
 def test_no_wrong_time_stops_the_snapshots(snapshot_error, own_error):
     member = Member(listing(9, snapshot(5, snapshot_error)))

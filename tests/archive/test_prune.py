@@ -70,6 +70,12 @@ def test_one_wrong_clock_expires_nothing_that_is_retained(tmp_path, days, now, f
     assert not rest.missing
 
 
+def test_the_long_turn_of_an_uploader_whose_clock_is_behind_does_not_expire(tmp_path):
+    timeline = write_timeline(tmp_path, [-9, -8, *(day - 365 for day in range(-7, 0)), 0])
+    rest = pruning.expired(timeline, NOW_MS, round(3.5 * DAY_MS), ProgressLine).rest
+    assert rest.spans[0].start.revision <= 2
+
+
 def test_a_snapshot_of_another_past_does_not_replace_the_earlier_ones(tmp_path):
     timeline = write_timeline(tmp_path, TEN_DAYS)
     own = timeline.snapshots[2]

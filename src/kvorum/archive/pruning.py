@@ -67,7 +67,7 @@ def _old_snapshots(timeline: ArchivedTimeline, now_ms: int, retention_ms: int) -
     The period ends with the timeline, in case this machine's clock is ahead. A snapshot is old only if all
     files before it and the one after it are too, in case a member's clock was behind. A time in the future
     is ignored, because it would keep its file and all later ones for ever. What a step of a clock has put in
-    doubt is as young as that step.
+    doubt is as young as that step. A snapshot that claims to be older than an earlier one has no known age.
     """
     positions = _positions(timeline)
     if not positions:
@@ -78,10 +78,13 @@ def _old_snapshots(timeline: ArchivedTimeline, now_ms: int, retention_ms: int) -
     young = min([young, *(step.after + 1 for step in steps if cutoff_ms < step.latest_ms <= now_ms)])
     old = (each.mark.entry for each in positions if each.time_ms <= cutoff_ms and each.mark.entry < young)
     last_old = max(old, default=0)
+    reached_ms = 0
     for snapshot in timeline.snapshots:
-        entry = snapshot.position.mark.entry
+        entry, time_ms = snapshot.position.mark.entry, snapshot.position.time_ms
+        if time_ms <= now_ms:
+            reached_ms = max(reached_ms, time_ms)
         around = (span for span in timeline.spans if span.start.mark.entry < entry <= span.end.mark.entry)
-        is_old = entry < last_old and snapshot.position.time_ms <= cutoff_ms
+        is_old = entry < last_old and reached_ms <= time_ms <= cutoff_ms
         if is_old and all(snapshot in span.snapshots for span in around):
             yield snapshot
 

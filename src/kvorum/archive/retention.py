@@ -9,7 +9,7 @@ The same holds for ``archive prune``: one wrong time, on the machine or in a fil
 changes before a step of a clock count as no older than the step.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from math import inf
 from typing import Final, final
 
@@ -32,18 +32,27 @@ class Retention:
     def listed(self, snapshots: Sequence[FullSnapshot], now: float, wall_ms: int) -> None:
         """Take the timeline's snapshots, in the order of the log."""
         made_by: dict[FullSnapshot, float] = {}
-        bound, later_ms = now, None
-        for snapshot in reversed(snapshots):
-            time_ms = snapshot.position.time_ms
-            if later_ms is not None:
-                bound -= min(max(0, later_ms - time_ms) / 1000, self._interval)
-            made_by[snapshot] = bound = min(bound, self._made_by.get(snapshot, inf))
-            later_ms = time_ms if later_ms is None else min(later_ms, time_ms)
+        bound = now
+        for snapshot, pause in reversed(list(self._pauses(snapshots, wall_ms))):
+            made_by[snapshot] = min(bound, self._made_by.get(snapshot, inf))
+            bound = made_by[snapshot] - pause
         self._made_by = made_by
         self._expiries = [
             (each, max(made, now - (wall_ms - each.position.time_ms) / 1000) + self._seconds)
             for each, made in made_by.items()
         ]
+
+    def _pauses(
+        self, snapshots: Sequence[FullSnapshot], wall_ms: int
+    ) -> Iterator[tuple[FullSnapshot, float]]:
+        """Yield each snapshot with the seconds by which it advances the time. A future time is ignored."""
+        reached_ms = None
+        for snapshot in snapshots:
+            time_ms, pause = snapshot.position.time_ms, 0.0
+            if time_ms <= wall_ms and (reached_ms is None or time_ms > reached_ms):
+                pause = 0.0 if reached_ms is None else min((time_ms - reached_ms) / 1000, self._interval)
+                reached_ms = time_ms
+            yield snapshot, pause
 
     def due(self, now: float) -> FullSnapshot | None:
         """Return the snapshot that the oldest retained moment needs, if files before it may be left."""
