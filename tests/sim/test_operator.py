@@ -39,6 +39,12 @@ def test_tasks_with_accidents(seed: int, capsys: pytest.CaptureFixture[str]) -> 
 
 
 @pytest.mark.slow
+def test_a_member_joins_anew_after_its_clone_has_taken_its_place(capsys):
+    assert cli.main(["--operator", "--seed", "712700474", "--verbose"]) == 0
+    assert "m2: the member will join its cluster anew" in capsys.readouterr().out
+
+
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace() -> None:
     tasks = "restore", "mount_late", "clone"
     assert _trace(2, *tasks) == _trace(2, *tasks)

@@ -188,7 +188,8 @@ class Rounds:
         done = self._hosts.round
         if self._hosts.is_healthy and not done.has_new_ids:
             for host, member_id in before.items():
-                if host.id != member_id and host.name not in done.lost | done.unmounted:
+                lacks_data = host.name in done.lost | done.unmounted or member_id in done.superseded
+                if host.id != member_id and not lacks_data:
                     raise ViolationError(
                         "keeps-id", f"{host.name} has a new ID, although it had all its data"
                     )

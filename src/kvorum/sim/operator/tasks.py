@@ -211,6 +211,8 @@ class OperatorTasks:
         await hosts.pause()
         await self._accident()
         await asyncio.sleep(NOTICE_SECONDS + 2)
+        if clone.running and clone.running.node.position.leader and clone not in hosts.separate:
+            hosts.round.superseded |= {clone.id} & {host.id for host in hosts.stopped}
 
     async def restore(self) -> None:
         """Restore a backup on all hosts, with the old or a new token."""
