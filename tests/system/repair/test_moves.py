@@ -4,6 +4,7 @@ import pytest
 
 from tests.support import process
 from tests.system.repair.support import (
+    FAST,
     JOIN,
     copy_of,
     doubt,
@@ -119,10 +120,14 @@ def test_a_single_member_moves_to_another_address(form):
     assert read(cluster, moved.start(), b"account") == b"amount=1000"
 
 
-def test_a_copy_at_another_address_waits_for_member_update(form):
-    cluster, before = started(form)
+@pytest.mark.parametrize("is_among_etcd", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_a_copy_at_another_address_waits_for_member_update(form, is_among_etcd):
+    if is_among_etcd:
+        cluster, before = started(form, [process.etcd(), process.etcd(), process.kvorum()], FAST)
+    else:
+        cluster, before = started(form)
     first, _, original = cluster.members
-    moved = cluster.make(process.kvorum(), ["--name=m3", "--election-timeout=1000"])
+    moved = cluster.make(process.kvorum(), ["--name=m3", "--election-timeout=1000", "--auto-repair"])
     cluster.gone.append(moved)
     original.stop()
     mount(moved, copy_of(original))

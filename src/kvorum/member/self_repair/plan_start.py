@@ -99,7 +99,17 @@ def _entry_at_other_address(state: RepairState, evidence: Evidence) -> MemberInf
     if newest.voters == [own.member_id]:
         return None  # no other member could carry out ``member update``
     entry = newest.member(own.member_id) or newest.named(own.name) or own.entry
-    return None if own.is_at(entry) else entry
+    return None if own.is_at(entry) or _is_announced_to_etcd(evidence) else entry
+
+
+def _is_announced_to_etcd(evidence: Evidence) -> bool:
+    """Return whether the peers, which all run etcd, have applied a ``member update`` to this address.
+
+    etcd does not tell its commit index, so the member's own list would always count as the newest.
+    """
+    own, peers = evidence.own, evidence.same_history
+    entries = (peer.member(own.member_id) if peer.state == FOREIGN else None for peer in peers)
+    return all(entry and own.is_at(entry) for entry in entries) and majority_among(peers)
 
 
 def _waits_for_own_history(state: RepairState, evidence: Evidence) -> bool:
