@@ -39,6 +39,14 @@ def test_a_bad_outcome_fails_unless_the_control_has_it_too(outcome: ServiceRecor
     assert compare(outcome, outcome) == ()
 
 
+def test_a_hidden_rollback_excuses_only_lost_writes() -> None:
+    lost, foreign, control = map(_outcome, (Service.INCOMPLETE, Service.FOREIGN, Service.CORRECT))
+    lost.loses_by_chance = foreign.loses_by_chance = True
+    assert compare(lost, control) == ()
+    with pytest.raises(ViolationError, match="foreign-data"):
+        compare(foreign, control)
+
+
 def test_a_short_outage_is_tolerated_and_an_exempt_one_is_counted() -> None:
     control = _outcome(Service.CORRECT)
     assert compare(_outcome(Service.NONE, TOLERATED_SECONDS), control) == ()

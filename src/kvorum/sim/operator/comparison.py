@@ -8,7 +8,8 @@ isolated hosts and missing volumes, and then waits as long again. The pair fails
 happens only with self-repair:
 
 - ``lost-write``: a response lacks an acknowledged write, or such a write is on no member's disk at the end.
-  Writes whose last copy the operator has destroyed do not count.
+  Writes whose last copy the operator has destroyed do not count. Neither do those that a majority has lost
+  in a rollback which members of etcd hide from it, because the next election decides that in both runs.
 - ``foreign-data``: a response has a key of another cluster.
 - ``serves-removed``: a host responds for more than 3 seconds in all, during which it exits as removed in the
   other run. A host that has joined with an empty directory does not count, nor does one that has all writes
@@ -82,6 +83,8 @@ class ServiceRecord:
     seconds: list[dict[str, Sample]] = field(default_factory=list)
     destroyed: int = 0
     """How many acknowledged writes are on no member's disk at the end, although the operator left a copy."""
+    loses_by_chance: bool = False
+    """Whether, in both runs alike, writes survive only if the right member wins an election."""
     next_choice: float = 0.0
     """The operator's next random number, which shows whether both runs have made the same choices."""
 
@@ -151,11 +154,13 @@ def compare(repaired: ServiceRecord, control: ServiceRecord) -> tuple[str, ...]:
         raise ViolationError("program", "the operator has made different choices in the two runs")
     used: set[str] = set()
     for checker, service in (("foreign-data", Service.FOREIGN), ("lost-write", Service.INCOMPLETE)):
+        if service is Service.INCOMPLETE and repaired.loses_by_chance:
+            continue
         if (wrong := repaired.find(service)) and not control.find(service):
             second, name, _ = wrong[0]
             what = f"{name} {service.value} in second {second} of the task, but only with self-repair"
             raise ViolationError(checker, what)
-    if repaired.destroyed and not control.destroyed:
+    if repaired.destroyed and not control.destroyed and not repaired.loses_by_chance:
         raise ViolationError("lost-write", f"{repaired.destroyed} writes survive only without self-repair")
     for name in sorted({name for samples in repaired.seconds for name in samples}):
         _check_removal(name, repaired, control)

@@ -41,6 +41,8 @@ class Round:
     """The hosts that have started without their volume."""
     is_forked: bool = False
     """Whether the operator has made a second history possible, and may have to give up one."""
+    is_rollback_hidden: bool = False
+    """Whether a majority was rolled back, and cannot learn that because members run etcd."""
     superseded: set[int] = field(default_factory=set)
     """The IDs under which a clone has followed the leader, so that the stopped original is an old copy."""
     has_new_ids: bool = False

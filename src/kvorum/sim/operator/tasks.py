@@ -128,6 +128,10 @@ class OperatorTasks:
         await asyncio.sleep(EXCHANGE_SECONDS)
         hosts.stop(*(members if peers_know else hosts.members))
         hosts.round.is_forked = not peers_know
+        if peers_know and self._cluster.profile.etcd_members:
+            has_witness = any(host.config.auto_repair for host in hosts.members if host not in members)
+            unaware = [host for host in members if not (has_witness and host.config.auto_repair)]
+            hosts.round.is_rollback_hidden = 2 * len(unaware) > len(hosts.members)
         for host in members:
             hosts.round.lost.add(host.name)
             with hosts.changing(host, "is rolled back without a trace"):
