@@ -15,7 +15,7 @@ unexport PYTHONDONTWRITEBYTECODE
 	dev peers check docs reference proto lock screenshot clean \
 	test test-long test-release coverage mutations test-compiled test-guides test-portable test-lowest test-types test-browser \
 	test-arm64 test-artifacts test-deb test-debian test-machines test-newest test-pythons test-stress \
-	slow sim differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-network test-windows \
+	slow sim sim-seeds sim-model differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-network test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
 
 ##@ Build
@@ -264,12 +264,16 @@ slow: dist/examples $(VENV)/.run $(VENV)/.dev ## the slow tests, and property te
 # SEED is the first of $(1) seeds. test-release draws a new one.
 seeds = --seeds $$(($(SEED) + 0))..$$(($(SEED) + $(1) - 1))
 
-sim: $(VENV)/.run $(VENV)/.dev ## a thousand simulated clusters with faults, 400 with self-repair, and its model checker
+sim: sim-seeds sim-model ## sim-seeds and sim-model
+
+sim-seeds: $(VENV)/.run $(VENV)/.dev ## a thousand simulated clusters with faults, and 400 with self-repair
 	$(BIN)/python -m kvorum.sim $(call seeds,1000) --processes 2
 	$(BIN)/python -m kvorum.sim $(call seeds,10) --set link_bytes_per_second=125000 --processes 2
 	$(BIN)/python -m kvorum.sim --repair $(call seeds,200) --processes 2
 	$(BIN)/python -m kvorum.sim --operator $(call seeds,100) --processes 2
 	$(BIN)/python -m kvorum.sim --paired $(call seeds,100) --processes 2
+
+sim-model: $(VENV)/.run $(VENV)/.dev ## the model checker of self-repair, with up to three events
 	for events in 1 2 3; do $(BIN)/python -m kvorum.sim.repair_model --events $$events || exit; done
 
 differential: $(VENV)/.run $(VENV)/.dev ## send the same random requests to etcd and Kvorum, and compare the responses

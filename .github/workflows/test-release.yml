@@ -22,7 +22,7 @@ jobs:
           - test-network test-kubernetes test-helm ecosystem
           - slow
           - test-hosts
-          - sim
+          - sim-seeds sim-model
     runs-on: ubuntu-latest
     # ci.yml explains the container and the first steps.
     container:

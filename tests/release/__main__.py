@@ -14,7 +14,12 @@ def main():
     targets = [stage.target for stage in STAGES]
     parser = argparse.ArgumentParser("make test-release ARGS=", epilog=f"Stages: {', '.join(targets)}.")
     parser.add_argument(
-        "--only", nargs="+", action="extend", choices=targets, metavar="STAGE", help="run only these stages"
+        "--only",
+        nargs="+",
+        action="extend",
+        choices=[*targets, "sim"],
+        metavar="STAGE",
+        help="run only these stages; sim stands for sim-seeds and sim-model",
     )
     parser.add_argument("--fresh", action="store_true", help="repeat passed stages too, with new seeds")
     parser.add_argument("--seed", type=int, help="the first seed (a random one)")
@@ -26,7 +31,10 @@ def main():
         signal.signal(number, signal.default_int_handler)
     if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:  # nohup ignores it
         signal.signal(signal.SIGHUP, signal.default_int_handler)
-    chosen = [stage for stage in STAGES if stage.target in (options.only or targets)]
+    names = options.only or targets
+    if "sim" in names:
+        names += ["sim-seeds", "sim-model"]
+    chosen = [stage for stage in STAGES if stage.target in names]
     try:
         status = run(chosen, root, is_fresh=options.fresh, seed=options.seed)
     except (OSError, ReleaseError, subprocess.CalledProcessError) as error:

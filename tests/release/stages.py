@@ -60,5 +60,6 @@ STAGES = (
         "test-hosts",
         needs=(*_CONDA, "root", "buildah", "debootstrap", "qemu-img", "qemu-system-x86_64", "ssh"),
     ),
-    Stage("sim"),
+    Stage("sim-seeds"),
+    Stage("sim-model"),
 )
