@@ -70,6 +70,15 @@ def test_one_wrong_clock_expires_nothing_that_is_retained(tmp_path, days, now, f
     assert not rest.missing
 
 
+@pytest.mark.parametrize("is_hint", [False, True])
+def test_files_from_before_the_correction_of_a_clock_are_as_young_as_the_correction(tmp_path, is_hint):
+    files = write_timeline(tmp_path, [-33, -32.5, -32, -31.5, -31, -30.5, -30.2, -0.001]).files
+    last = Position(NOW_MS - 1000, 0, Mark(7, names.NO_DIGEST))
+    files.write(names.ClockStep(last, 0, 1, NOW_MS - 1000, is_hint=is_hint).name, [b""])
+    timeline = ArchivedTimeline(files, files.names())
+    assert pruning.expired(timeline, NOW_MS, 7 * DAY_MS, ProgressLine).unneeded == []
+
+
 def test_the_long_turn_of_an_uploader_whose_clock_is_behind_does_not_expire(tmp_path):
     timeline = write_timeline(tmp_path, [-9, -8, *(day - 365 for day in range(-7, 0)), 0])
     rest = pruning.expired(timeline, NOW_MS, round(3.5 * DAY_MS), ProgressLine).rest

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from kvorum.archive import names, snapshots
 from kvorum.archive.catalogue import ArchivedTimeline
 from kvorum.archive.errors import ArchiveError, DamagedError
-from kvorum.archive.names import FullSnapshot, Position
+from kvorum.archive.names import ClockStep, FullSnapshot, Position
 from kvorum.archive.restore.replay import BeginStep, read_ahead
 
 _DELETED_AT_ONCE: Final = 1000
@@ -61,6 +61,12 @@ def _positions(timeline: ArchivedTimeline) -> list[Position]:
     return sorted(found, key=lambda each: each.mark.entry)
 
 
+def _past_steps(timeline: ArchivedTimeline, now_ms: int) -> list[ClockStep]:
+    """Return the steps of clocks. One after a reboot counts too, because it may correct an older error."""
+    steps = [*names.clock_steps_in(timeline.listed), *names.clock_steps_in(timeline.listed, hints=True)]
+    return [step for step in steps if step.latest_ms <= now_ms]
+
+
 def _old_snapshots(timeline: ArchivedTimeline, now_ms: int, retention_ms: int) -> Iterator[FullSnapshot]:
     """Yield the snapshots from which the whole retention period can be restored, oldest first.
 
@@ -74,8 +80,8 @@ def _old_snapshots(timeline: ArchivedTimeline, now_ms: int, retention_ms: int) -
         return
     cutoff_ms = min(now_ms, positions[-1].time_ms) - retention_ms
     young = next((each.mark.entry for each in positions if cutoff_ms < each.time_ms <= now_ms), inf)
-    steps = names.clock_steps_in(timeline.listed)
-    young = min([young, *(step.after + 1 for step in steps if cutoff_ms < step.latest_ms <= now_ms)])
+    steps = _past_steps(timeline, now_ms)
+    young = min([young, *(step.after + 1 for step in steps if cutoff_ms < step.latest_ms)])
     old = (each.mark.entry for each in positions if each.time_ms <= cutoff_ms and each.mark.entry < young)
     last_old = max(old, default=0)
     reached_ms = 0
@@ -108,8 +114,7 @@ def objections(
     if end is None:
         return []
     last_ms = max(each.time_ms for each in _positions(timeline)[-2:])
-    steps = (step for step in names.clock_steps_in(timeline.listed) if step.latest_ms <= now_ms)
-    last_ms = max([last_ms, *(step.latest_ms for step in steps)])
+    last_ms = max([last_ms, *(step.latest_ms for step in _past_steps(timeline, now_ms))])
     later = [each for each in others if each.end is not None and each.end.time_ms > last_ms]
     newest_ms = max((each.end.time_ms for each in later if each.end is not None), default=last_ms)
     reasons = []
