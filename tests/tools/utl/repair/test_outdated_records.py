@@ -97,17 +97,31 @@ def test_a_later_log_entry_still_disables_v2_authentication(purged, repair, out,
     assert not contents(out).has_v2_auth
 
 
-def test_damaged_v2_values_do_not_enable_authentication_that_was_never_used(repair, out, tmp_path):
+@pytest.fixture
+def without_users(tmp_path):
     with Member(process.kvorum(), tmp_path / "open", flags=["--snapshot-count=1"]) as member:
         for number in range(12):
             v2_set(member, f"/key{number}", value="to-be-damaged" if number < 5 else "intact")
         member.wait_log("saved snapshot")
         member.stop()
     purge_log(member.data_dir)
-    edit(member.data_dir, b"v2_node", lambda _, stored: stored.replace(b"to-be", b"#####"))
-    report = repair(member.data_dir)
+    return member.data_dir
+
+
+def test_damaged_v2_values_do_not_enable_authentication_that_was_never_used(without_users, repair, out):
+    edit(without_users, b"v2_node", lambda _, stored: stored.replace(b"to-be", b"#####"))
+    report = repair(without_users)
     assert (report["result"], notes_on_authentication(report)) == ("incomplete", "")
     assert not contents(out).has_v2_auth
+
+
+def test_any_difference_that_the_damaged_v2_nodes_do_not_explain_may_be_lost_users(
+    without_users, repair, out
+):
+    """A lost write can have added the users and deleted other nodes, so that the sum hardly changes."""
+    destroy(without_users, b"v2_node", b"key0")
+    assert "v2 API is enabled" in notes_on_authentication(repair(without_users))
+    assert contents(out).has_v2_auth
 
 
 def test_the_list_says_that_a_remaining_role_may_be_outdated(purged, repair):

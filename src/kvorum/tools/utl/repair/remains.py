@@ -39,7 +39,6 @@ from kvorum.tools.utl.repair.replay import Doubts
 _LEASE_SECONDS: Final = 3600
 """The TTL of a lease whose record is lost. Its keys must expire, but not before an operator has looked."""
 _DEFAULT_PEER_URL: Final = "http://localhost:2380"
-_MAX_CHECKSUM: Final = (1 << 32) - 1
 _NAMED: Final = {b"authUsers": losses.USER, b"authRoles": losses.ROLE}
 _OTHER_TABLES: Final = (META_TABLE, b"alarm", b"cluster", b"members", b"members_removed")
 _V2_AUTH_NAMES: Final = ("enabled", "users", "roles", ROOT)
@@ -187,11 +186,11 @@ def _prepare_v2_users(database: Salvaged, doubts: Doubts, tree: StoredTree, orph
 def _may_lack_all_v2_users(database: Salvaged) -> bool:
     """Return whether all nodes of authentication can be lost, so that none shows that it was used."""
     damage = database.damage[NODE_TABLE]
-    most_explained = len(damage.records) * _MAX_CHECKSUM
-    if damage.ranges or damage.is_stale or (database.lacking_sum(NODE_TABLE) or 0) > most_explained:
+    has_digest = database.lacking_sum(NODE_TABLE) is not None
+    if damage.ranges or damage.is_stale or (has_digest and database.may_be_outdated(NODE_TABLE)):
         return True
     has_names = any(name.encode() in each.stored for each in damage.records for name in _V2_AUTH_NAMES)
-    return len(damage.records) >= len(_V2_AUTH_NAMES) and (has_names or database.may_be_outdated(NODE_TABLE))
+    return len(damage.records) >= len(_V2_AUTH_NAMES) and (has_names or not has_digest)
 
 
 # --- after the log ------------------------------------------------------------------------------------------
