@@ -47,6 +47,15 @@ def test_a_hidden_rollback_excuses_only_lost_writes() -> None:
         compare(foreign, control)
 
 
+def test_a_hidden_rollback_does_not_excuse_a_witness_that_discards_the_last_copy() -> None:
+    repaired, control = _outcome(Service.CORRECT), _outcome(Service.CORRECT)
+    repaired.loses_by_chance, repaired.destroyed = True, 1
+    assert compare(repaired, control) == ()
+    repaired.has_witness = True
+    with pytest.raises(ViolationError, match="survive only without self-repair"):
+        compare(repaired, control)
+
+
 def test_a_short_outage_is_tolerated_and_an_exempt_one_is_counted() -> None:
     control = _outcome(Service.CORRECT)
     assert compare(_outcome(Service.NONE, TOLERATED_SECONDS), control) == ()

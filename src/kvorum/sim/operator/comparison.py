@@ -10,6 +10,7 @@ happens only with self-repair:
 - ``lost-write``: a response lacks an acknowledged write, or such a write is on no member's disk at the end.
   Writes whose last copy the operator has destroyed do not count. Neither do those that a majority has lost
   in a rollback which members of etcd hide from it, because the next election decides that in both runs.
+  But if a member with self-repair was not rolled back, they must stay on a disk.
 - ``foreign-data``: a response has a key of another cluster.
 - ``serves-removed``: a host responds for more than 3 seconds in all, during which it exits as removed in the
   other run. A host that has joined with an empty directory does not count, nor does one that has all writes
@@ -85,6 +86,8 @@ class ServiceRecord:
     """How many acknowledged writes are on no member's disk at the end, although the operator left a copy."""
     loses_by_chance: bool = False
     """Whether, in both runs alike, writes survive only if the right member wins an election."""
+    has_witness: bool = False
+    """Whether a member with self-repair had the writes that a rollback took from the others."""
     next_choice: float = 0.0
     """The operator's next random number, which shows whether both runs have made the same choices."""
 
@@ -160,7 +163,8 @@ def compare(repaired: ServiceRecord, control: ServiceRecord) -> tuple[str, ...]:
             second, name, _ = wrong[0]
             what = f"{name} {service.value} in second {second} of the task, but only with self-repair"
             raise ViolationError(checker, what)
-    if repaired.destroyed and not control.destroyed and not repaired.loses_by_chance:
+    must_keep_copy = repaired.has_witness or not repaired.loses_by_chance
+    if repaired.destroyed and not control.destroyed and must_keep_copy:
         raise ViolationError("lost-write", f"{repaired.destroyed} writes survive only without self-repair")
     for name in sorted({name for samples in repaired.seconds for name in samples}):
         _check_removal(name, repaired, control)

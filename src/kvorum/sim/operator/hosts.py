@@ -43,6 +43,8 @@ class Round:
     """Whether the operator has made a second history possible, and may have to give up one."""
     is_rollback_hidden: bool = False
     """Whether a majority was rolled back, and cannot learn that because members run etcd."""
+    has_witness: bool = False
+    """Whether a member with self-repair was spared by that rollback."""
     superseded: set[int] = field(default_factory=set)
     """The IDs under which a clone has followed the leader, so that the stopped original is an old copy."""
     has_new_ids: bool = False

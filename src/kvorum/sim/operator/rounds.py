@@ -81,7 +81,7 @@ class Rounds:
         if were_away:
             await asyncio.sleep(OBSERVED_SECONDS)
         outcome.destroyed = len(writes.required.difference(*map(hosts.keys_of, hosts.members)))
-        outcome.loses_by_chance = hosts.round.is_rollback_hidden
+        outcome.loses_by_chance, outcome.has_witness = hosts.round.is_rollback_hidden, hosts.round.has_witness
         outcome.next_choice = hosts.dice.random()
 
     async def _elect(self, host: SimulatedMember) -> None:

@@ -131,6 +131,7 @@ class OperatorTasks:
         if peers_know and self._cluster.profile.etcd_members:
             has_witness = any(host.config.auto_repair for host in hosts.members if host not in members)
             unaware = [host for host in members if not (has_witness and host.config.auto_repair)]
+            hosts.round.has_witness = has_witness
             hosts.round.is_rollback_hidden = 2 * len(unaware) > len(hosts.members)
         for host in members:
             hosts.round.lost.add(host.name)
