@@ -243,6 +243,20 @@ def test_only_uploaded_entries_need_a_record_and_only_once():
     assert host.times.unrecorded is None
 
 
+def test_the_name_of_a_snapshot_between_two_gaps_does_not_date_it_after_a_step():
+    """For ten minutes, the names follow the clock that was behind."""
+    host = Host(-DAY)
+    host.write(3, 100)
+    host.step(0)
+    for _ in range(2):
+        host.write(2, 10)
+        host.snapshot()
+    host.write(1, 10)
+    host.files.delete([each.name for each in host.timeline().changes if 5 <= each.end.mark.entry <= 7])
+    with pytest.raises(ArchiveError, match="one from revision [12] to "):
+        moments.find(host.timeline(), Target(time_ms=1000 * (START + 150)))
+
+
 def test_prune_keeps_what_only_a_wrong_clock_makes_old():
     host = Host(-30 * DAY)
     for _ in range(3):

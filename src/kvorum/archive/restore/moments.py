@@ -183,8 +183,9 @@ class _Search:
     def _states(self) -> Iterator[_State]:
         for span, numbers in zip(self._timeline.spans, self._numbers, strict=True):
             time_ms, revision, (entry, _) = span.start
-            own = [one for at in numbers[:1] for one in self._read.get(at, ()) if one.entry >= entry]
+            own = [one for one in self._read.get(numbers.start, ()) if one.entry >= entry]
             # Soon after a step, the time in a snapshot's name may be too early, but not that of a batch.
+            # If the span has no file, that batch is the first of a later span.
             own = [one for one in own[:1] if one.entry == entry or self.steps]
             yield _State(0, max([time_ms, *(one.latest_ms for one in own)]), entry, revision)
             for at in numbers:
