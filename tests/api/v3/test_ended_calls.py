@@ -23,6 +23,7 @@ import pytest
 from google.protobuf import json_format
 from google.protobuf.message import Message
 
+from kvorum.api.load.outcomes import WorkFailure
 from kvorum.net.grpc.connection import CallPlan
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2 import frames
@@ -71,9 +72,11 @@ V2: Final = (
 )  # fmt: skip
 WORK: Final = (asyncio.Task, BaseException, CoroutineType, GeneratorType, AsyncGeneratorType, partial)
 """What may refer to a call, besides the objects of Kvorum's own classes."""
-KEPT: Final = (Entry, CallPlan, Request, Field, _SimpleToken, Identity, Histogram, TableRecords, SlowSync)
+KEPT: Final = (
+    Entry, CallPlan, Request, Field, _SimpleToken, Identity, Histogram, TableRecords, SlowSync, WorkFailure,
+)  # fmt: skip
 """The log, a connection's cache of headers, the tokens of logins, the metrics of each method, the tables
-of a defragmented database, and the recent slow syncs of a busy machine."""
+of a defragmented database, and a busy machine's bounded records of slow syncs and of calls that timed out."""
 RESET: Final = struct.pack("ii", 1, 0)
 """The value of SO_LINGER that makes ``close`` reset the connection."""
 
