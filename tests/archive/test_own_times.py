@@ -243,18 +243,38 @@ def test_only_uploaded_entries_need_a_record_and_only_once():
     assert host.times.unrecorded is None
 
 
-def test_the_name_of_a_snapshot_between_two_gaps_does_not_date_it_after_a_step():
+def lone_snapshot(host, has_later_span):
+    """Write a snapshot whose neighbouring changes the archive lacks, and return its position."""
+    host.write(2, 10)
+    host.snapshot()
+    lone = host.end
+    if has_later_span:
+        host.write(2, 10)
+        host.snapshot()
+        host.write(1, 10)
+    lost = range(lone.mark.entry - 1, lone.mark.entry + 2)
+    host.files.delete([each.name for each in host.timeline().changes if each.end.mark.entry in lost])
+    return lone
+
+
+@pytest.mark.parametrize("has_later_span", [False, True])
+def test_the_name_of_a_snapshot_without_changes_does_not_date_it_soon_after_a_step(has_later_span):
     """For ten minutes, the names follow the clock that was behind."""
     host = Host(-DAY)
     host.write(3, 100)
     host.step(0)
-    for _ in range(2):
-        host.write(2, 10)
-        host.snapshot()
-    host.write(1, 10)
-    host.files.delete([each.name for each in host.timeline().changes if 5 <= each.end.mark.entry <= 7])
-    with pytest.raises(ArchiveError, match="one from revision [12] to "):
+    lone_snapshot(host, has_later_span)
+    with pytest.raises(ArchiveError, match=r"one from revision [12] to "):
         moments.find(host.timeline(), Target(time_ms=1000 * (START + 150)))
+
+
+def test_the_name_of_a_snapshot_without_changes_dates_it_long_after_a_step():
+    host = Host(-5)
+    host.write(3, 100)
+    host.step(0)
+    host.write(3, DAY)
+    lone = lone_snapshot(host, has_later_span=True)
+    assert moments.find(host.timeline(), Target(time_ms=lone.time_ms))[1].entry == lone.mark.entry
 
 
 def test_prune_keeps_what_only_a_wrong_clock_makes_old():

@@ -16,6 +16,7 @@ from kvorum.archive.catalogue import ArchivedTimeline, Span, Target
 from kvorum.archive.errors import ArchiveError, DamagedError, EncryptedError
 from kvorum.archive.names import ChangesFile, ClockStep, clock_steps_in
 from kvorum.archive.restore.replay import read_ahead
+from kvorum.base.limits import CLOCK_SETTLE_SECONDS
 from kvorum.base.time_search import candidates_at
 from kvorum.base.utc import time_text
 from kvorum.server import requests
@@ -180,14 +181,19 @@ class _Search:
         end = self._files[at].end
         return _State(end.time_ms, end.time_ms, end.mark.entry, end.revision, file=at)
 
+    def _ends_of_doubt(self, entry: int) -> list[int]:
+        """Return the times from which names are reliable again, for each step before an entry."""
+        before = (step for step in self.steps if step.position.mark.entry <= entry)
+        return [step.latest_ms + int(1000 * CLOCK_SETTLE_SECONDS) for step in before]
+
     def _states(self) -> Iterator[_State]:
         for span, numbers in zip(self._timeline.spans, self._numbers, strict=True):
             time_ms, revision, (entry, _) = span.start
-            own = [one for one in self._read.get(numbers.start, ()) if one.entry >= entry]
+            own = [one for at in numbers[:1] for one in self._read.get(at, ()) if one.entry >= entry]
             # Soon after a step, the time in a snapshot's name may be too early, but not that of a batch.
-            # If the span has no file, that batch is the first of a later span.
             own = [one for one in own[:1] if one.entry == entry or self.steps]
-            yield _State(0, max([time_ms, *(one.latest_ms for one in own)]), entry, revision)
+            bounds = [one.latest_ms for one in own] if numbers else self._ends_of_doubt(entry)
+            yield _State(0, max([time_ms, *bounds]), entry, revision)
             for at in numbers:
                 for state in self._read.get(at) or [self._named(at)]:
                     if state.entry > entry:  # two files may have the same entries
