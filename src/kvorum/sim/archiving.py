@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final, final
 
 from kvorum.archive import names
 from kvorum.archive.archiver import ArchiveOptions, Archiver
+from kvorum.archive.batches import batches_in
 from kvorum.archive.catalogue import ArchivedTimeline, Target
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.files import TimelineFiles
@@ -247,8 +248,9 @@ class SimulatedArchive:
         first, answered = self._times[timeline.spans[0].start.mark.entry], 0
         for _ in range(_SEARCHES):
             now = self._dice.uniform(first - 5, self._cluster.loop.now)
+            time_ms = int(1000 * (START_OF_TIME + now))
             try:
-                _, target = moments.find(timeline, Target(time_ms=int(1000 * (START_OF_TIME + now))))
+                _, target = moments.find(timeline, Target(time_ms=time_ms))
                 found = [self._revisions[target.entry]]
                 answered += 1
             except ArchiveError as error:
@@ -263,9 +265,15 @@ class SimulatedArchive:
                 (index for at, index in self._in_flight if at <= now + _TOLERANCE_SECONDS), default=0
             )
             high = max(high, self._revisions[min(logged, len(self._revisions) - 1)])
-            if found[-1] < low or found[0] > high:
+            if (found[-1] < low or found[0] > high) and found != _revisions_listed_at(timeline, time_ms)[-1:]:
                 raise ViolationError(CHECKER, f"{now:.1f} s gives revision {found}, not {low} to {high}")
         self._cluster.trace.note(f"archive: {answered} of {_SEARCHES} times were found")
+
+
+def _revisions_listed_at(timeline: ArchivedTimeline, time_ms: int) -> list[int]:
+    """Return the revisions with exactly this recorded time, which selects them even if it is late."""
+    batches = (batch for each in timeline.changes for batch in batches_in(timeline.files.read(each.name)))
+    return sorted(batch.revision for batch in batches if batch.time_ms == time_ms)
 
 
 class _NoProgress:
