@@ -279,6 +279,10 @@ class RepairFaults:
                 cluster.raft_checker.excuse(member.id, raft.status().progress[member.id].match)
             elif not is_old:
                 cluster.raft_checker.former_leaders.add(member.id)
+                # It cannot have counted its own copy of an entry that no follower has acknowledged.
+                progress = raft.status().progress
+                matches = (each.match for one, each in progress.items() if one != member.id)
+                cluster.raft_checker.excuse(member.id, max(matches, default=raft.last_index))
             self._roll_back(member, copy if is_snapshot else None, peers)
             await asyncio.sleep(election_seconds * (1 if len(peers) == 1 else 4))
 
