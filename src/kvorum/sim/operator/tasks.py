@@ -236,6 +236,7 @@ class OperatorTasks:
         def restore(host: SimulatedMember) -> None:
             host.config = replace(host.config, initial_cluster_token=token)
             with hosts.changing(host, f"is restored with the token {token}"):
+                writes.overwritten.update(hosts.keys_of(host) - writes.restored)
                 backups.restore(host, backup)
 
         await self._each(hosts.some(len(hosts.members)), restore)

@@ -36,6 +36,8 @@ class WriteChecker:
         """The keys of the backup that was restored in this round."""
         self.unwanted: Final[set[bytes]] = set()
         """The keys that a restore has taken back."""
+        self.overwritten: Final[set[bytes]] = set()
+        """The keys that restored hosts had beyond the backup. The old cluster may still hold them."""
         self._foreign: Final[set[bytes]] = set()
         """The keys that were sent to a second cluster."""
         self._unreported: dict[tuple[SimulatedMember, SimulatedMember], float] = {}
@@ -89,7 +91,8 @@ class WriteChecker:
             return Service.CORRECT if keys <= own_keys else Service.FOREIGN
         if keys & self._foreign:
             return Service.FOREIGN
-        return Service.INCOMPLETE if required - keys - self._hosts.excused else Service.CORRECT
+        lacking = required - keys - self._hosts.excused - self.overwritten
+        return Service.INCOMPLETE if lacking else Service.CORRECT
 
     async def keep_comparing(self) -> None:
         """Check until the end of the run that members report it if they serve different histories."""
