@@ -10,7 +10,8 @@ happens only with self-repair:
 - ``lost-write``: a response lacks an acknowledged write, or such a write is on no member's disk at the end.
   Writes whose last copy the operator has destroyed do not count. Neither do those that a majority has lost
   in a rollback which members of etcd hide from it, because the next election decides that in both runs.
-  But if a member with self-repair was not rolled back, they must stay on a disk.
+  But if a member with self-repair was not rolled back, they must stay on a disk. Until the last host is
+  restored, a response may also lack the writes that a restore takes back.
 - ``foreign-data``: a response has a key of another cluster.
 - ``serves-removed``: a host responds for more than 3 seconds in all, during which it exits as removed in the
   other run. A host that has joined with an empty directory does not count, nor does one that has all writes

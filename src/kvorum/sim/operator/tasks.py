@@ -240,6 +240,7 @@ class OperatorTasks:
                 backups.restore(host, backup)
 
         await self._each(hosts.some(len(hosts.members)), restore)
+        writes.overwritten.clear()
 
     async def lose_verdict(self) -> None:
         """Let a scrub outvote a member, and then damage the file with that verdict."""

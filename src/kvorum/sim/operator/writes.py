@@ -37,7 +37,7 @@ class WriteChecker:
         self.unwanted: Final[set[bytes]] = set()
         """The keys that a restore has taken back."""
         self.overwritten: Final[set[bytes]] = set()
-        """The keys that restored hosts had beyond the backup. The old cluster may still hold them."""
+        """During a restore, the keys that restored hosts had beyond the backup."""
         self._foreign: Final[set[bytes]] = set()
         """The keys that were sent to a second cluster."""
         self._unreported: dict[tuple[SimulatedMember, SimulatedMember], float] = {}
