@@ -298,3 +298,16 @@ def test_a_damaged_note_is_empty(tmp_path):
     assert read_note(path) == note
     path.write_bytes(path.read_bytes().replace(b"17", b"18"))
     assert read_note(path) == {}
+
+
+def test_only_a_listed_time_selects_a_change_that_was_applied_after_a_restart():
+    """All three changes are older than their times, but only the last time is in a name."""
+    host = Host()
+    host.write(1, 100)
+    times = {index: 1000 * (START + 200) + index for index in (3, 4, 5)}
+    batches = [AppliedBatch([Entry(0, index, 0, PUT)], 0, time_ms, index) for index, time_ms in times.items()]
+    end = names.Position(times[5], 5, batches[-1].last_mark())
+    host.files.write(names.ChangesFile(end, host.end.mark, 0).name, [each.encode() for each in batches])
+    with pytest.raises(ArchiveError, match="one from revision 3 to 5"):
+        moments.find(host.timeline(), Target(time_ms=times[3]))
+    assert moments.find(host.timeline(), Target(time_ms=times[5]))[1].entry == 5

@@ -28,11 +28,12 @@ class Candidates(NamedTuple):
 
 
 def candidates_at(
-    earliest: Sequence[int], latest: Sequence[int], time_ms: int, slack_ms: int = 0
+    earliest: Sequence[int], latest: Sequence[int], time_ms: int, slack_ms: int = 0, *, is_listed: bool = True
 ) -> Candidates:
     """Return the changes that may be the last one at a time.
 
-    A change that was made at most ``slack_ms`` before the time may count as later.
+    A change that was made at most ``slack_ms`` before the time may count as later. ``is_listed`` says that
+    the user may have copied the time from a list of changes. It then selects even a change of unknown age.
     """
     low, high = list(earliest), list(latest)
     is_overlap = False
@@ -61,7 +62,7 @@ def candidates_at(
     if is_overlap:
         first = next(at for at, each in enumerate(high) if each > time_ms) - 1
     elif first >= 0 and high[first] == time_ms and not unseen:
-        is_blurred = 0 < low[first] < time_ms - CLOCK_TOLERANCE_MS
+        is_blurred = low[first] < time_ms - CLOCK_TOLERANCE_MS and (low[first] > 0 or not is_listed)
         last = last if is_blurred else first  # a listed time means the change that it was listed for
     return Candidates(first, last)
 

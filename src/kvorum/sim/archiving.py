@@ -271,9 +271,9 @@ class SimulatedArchive:
 
 
 def _revisions_listed_at(timeline: ArchivedTimeline, time_ms: int) -> list[int]:
-    """Return the revisions with exactly this recorded time, which selects them even if it is late."""
-    batches = (batch for each in timeline.changes for batch in batches_in(timeline.files.read(each.name)))
-    return sorted(batch.revision for batch in batches if batch.time_ms == time_ms)
+    """Return the revisions of unknown age that end a file at exactly this time, which selects them."""
+    ends = (end for each in timeline.changes for end in [*batches_in(timeline.files.read(each.name))][-1:])
+    return sorted(end.revision for end in ends if end.time_ms == time_ms and not end.earliest_ms)
 
 
 class _NoProgress:

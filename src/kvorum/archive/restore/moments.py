@@ -119,7 +119,7 @@ class _Search:
         while True:
             states = self._widened(list(self._states()))
             earliest, latest = [one.earliest_ms for one in states], [one.latest_ms for one in states]
-            first, last = candidates_at(earliest, latest, time_ms)
+            first, last = candidates_at(earliest, latest, time_ms, is_listed=_is_listed(states, time_ms))
             needed = {state.file for state in states[max(first, 0) : first + 2]}
             needed |= {state.file for state in states[max(last, 0) : last + 2]}
             needed |= {self._numbers[at].start for at in self._spans_at(states[max(first, 0)])}
@@ -199,6 +199,12 @@ class _Search:
                     if state.entry > entry:  # two files may have the same entries
                         entry = state.entry
                         yield state
+
+
+def _is_listed(states: list[_State], time_ms: int) -> bool:
+    """Return whether a snapshot or the end of a file has this time. Lists and errors show only those."""
+    ends = {state.file: state for state in states}
+    return any(one.latest_ms == time_ms and (one.file < 0 or ends[one.file] is one) for one in states)
 
 
 def _steps_of(timeline: ArchivedTimeline, *, hints: bool = False) -> Iterator[ClockStep]:

@@ -167,7 +167,7 @@ def trust_the_times_of_snapshots(original: Function) -> Function:
 def stop_at_the_first_later_time(_original: Function) -> Function:
     """Search for a time as if recorded times never went back."""
 
-    def candidates_at(_earliest: Any, latest: Any, time_ms: int) -> tuple[int, int]:
+    def candidates_at(_earliest: Any, latest: Any, time_ms: int, **_options: Any) -> tuple[int, int]:
         first = next((at for at, each in enumerate(latest) if each > time_ms), len(latest)) - 1
         return first, first
 
