@@ -282,7 +282,8 @@ class RepairFaults:
                 # It cannot have counted its own copy of an entry that no follower has acknowledged.
                 progress = raft.status().progress
                 matches = (each.match for one, each in progress.items() if one != member.id)
-                cluster.raft_checker.excuse(member.id, max(matches, default=raft.last_index))
+                acknowledged = max(matches, default=raft.last_index)  # 0 just after its election
+                cluster.raft_checker.excuse(member.id, max(raft.commit, acknowledged))
             self._roll_back(member, copy if is_snapshot else None, peers)
             await asyncio.sleep(election_seconds * (1 if len(peers) == 1 else 4))
 
