@@ -277,6 +277,22 @@ def test_the_name_of_a_snapshot_without_changes_dates_it_long_after_a_step():
     assert moments.find(host.timeline(), Target(time_ms=lone.time_ms))[1].entry == lone.mark.entry
 
 
+def test_a_doubted_name_of_a_snapshot_still_shows_that_the_times_went_back():
+    """The step leaves the clock an hour ahead, and only the snapshot shows that a reboot corrected it."""
+    host = Host(DAY)
+    host.write(2, 100)
+    host.step(HOUR)
+    host.write(20, 900)
+    host.timeline()
+    host.boot(0)
+    host.write(2, 10)
+    host.end = host.end._replace(time_ms=host.clock.read().steady_ms)  # only names of changes are raised
+    host.snapshot()
+    host.files.delete([each.name for each in host.timeline().changes[-2:]])
+    with pytest.raises(ArchiveError, match="one from revision 11 to 15"):
+        moments.find(host.timeline(), Target(time_ms=1000 * (START + host.true[14] + 400)))
+
+
 def test_prune_keeps_what_only_a_wrong_clock_makes_old():
     host = Host(-30 * DAY)
     for _ in range(3):

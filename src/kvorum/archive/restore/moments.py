@@ -118,8 +118,11 @@ class _Search:
         reach = _FILES_AROUND
         while True:
             states = self._widened(list(self._states()))
-            earliest, latest = [one.earliest_ms for one in states], [one.latest_ms for one in states]
-            first, last = candidates_at(earliest, latest, time_ms, is_listed=_is_listed(states, time_ms))
+            first, last = _candidates(states, time_ms)
+            if self.steps and not all(self._numbers):
+                # The doubted name of a snapshot may be right, and the only sign that the times went back.
+                others = _candidates(self._widened(list(self._states(doubts_names=False))), time_ms)
+                first, last = min(first, others[0]), max(last, others[1])
             needed = {state.file for state in states[max(first, 0) : first + 2]}
             needed |= {state.file for state in states[max(last, 0) : last + 2]}
             needed |= {self._numbers[at].start for at in self._spans_at(states[max(first, 0)])}
@@ -186,19 +189,26 @@ class _Search:
         before = (step for step in self.steps if step.position.mark.entry <= entry)
         return [step.latest_ms + int(1000 * CLOCK_SETTLE_SECONDS) for step in before]
 
-    def _states(self) -> Iterator[_State]:
+    def _states(self, *, doubts_names: bool = True) -> Iterator[_State]:
         for span, numbers in zip(self._timeline.spans, self._numbers, strict=True):
             time_ms, revision, (entry, _) = span.start
             own = [one for at in numbers[:1] for one in self._read.get(at, ()) if one.entry >= entry]
             # Soon after a step, the time in a snapshot's name may be too early, but not that of a batch.
             own = [one for one in own[:1] if one.entry == entry or self.steps]
-            bounds = [one.latest_ms for one in own] if numbers else self._ends_of_doubt(entry)
+            bounds = [one.latest_ms for one in own]
+            if doubts_names and not numbers:
+                bounds = self._ends_of_doubt(entry)
             yield _State(0, max([time_ms, *bounds]), entry, revision)
             for at in numbers:
                 for state in self._read.get(at) or [self._named(at)]:
                     if state.entry > entry:  # two files may have the same entries
                         entry = state.entry
                         yield state
+
+
+def _candidates(states: list[_State], time_ms: int) -> tuple[int, int]:
+    earliest, latest = [one.earliest_ms for one in states], [one.latest_ms for one in states]
+    return candidates_at(earliest, latest, time_ms, is_listed=_is_listed(states, time_ms))
 
 
 def _is_listed(states: list[_State], time_ms: int) -> bool:
