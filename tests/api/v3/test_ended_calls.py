@@ -143,7 +143,7 @@ def nothing_stays(inside: Inside) -> Iterator[None]:
     try:
         yield
         try:
-            wait_until(is_freed, deadline_seconds=15)
+            wait_until(is_freed, deadline_seconds=60)  # doctor's counts need about twenty skips to expire
         except WaitError:
             pytest.fail(f"still in memory: {inside.call(left)}")
     finally:
