@@ -39,6 +39,7 @@ CORRECTIONS = [
     # each cancellation.
     ("misc_ops.c", "(_m, type, value, traceback, NULL)", "(_m, value, NULL)"),
 ]
+DEALLOCATOR = re.compile(r"^\w+_dealloc\(.*\)\n\{\n(?:(?!\}).*\n)*\}", re.MULTILINE)
 RARE_FUNCTIONS = [
     "CPy_AddTraceback",
     "CPy_AttributeError",
@@ -113,6 +114,7 @@ def compile_modules(sources: list[str], directory: Path) -> Path:
         group_name="kvorum",
     )
     correct_runtime(directory / "c")
+    correct_deallocators(directory / "c")
     check_rare_functions(Path(include_dir()))
     extensions[0].extra_compile_args += FLAGS
     build = ParallelBuild(Distribution({"name": "kvorum", "ext_modules": extensions}))
@@ -158,6 +160,26 @@ def correct_runtime(folder: Path) -> None:
         if wrong not in text:
             raise RuntimeError(f"mypyc's {name} no longer contains {wrong!r}: update CORRECTIONS")
         (folder / name).write_text(text.replace(wrong, right))
+
+
+def correct_deallocators(folder: Path) -> None:
+    """Free the objects of ``acyclic`` classes at once, however deeply their release is nested.
+
+    mypyc 2.4 passes them to CPython's trashcan, which queues deeply nested objects through the garbage
+    collector's header. These objects have no such header, so the trashcan would overwrite other memory.
+    """
+
+    def corrected(function: re.Match[str]) -> str:
+        if "PyObject_GC_UnTrack" in function[0]:
+            return function[0]
+        return re.sub(r".*CPy_TRASHCAN_(BEGIN|END).*", "", function[0])
+
+    texts = {path: path.read_text() for path in folder.rglob("__native*.c")}
+    results = {path: DEALLOCATOR.sub(corrected, text) for path, text in texts.items()}
+    if results == texts:
+        raise RuntimeError("no acyclic class uses mypyc's trashcan any more: remove correct_deallocators")
+    for path, text in results.items():
+        path.write_text(text)
 
 
 def check_rare_functions(folder: Path) -> None:
