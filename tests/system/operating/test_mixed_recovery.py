@@ -11,7 +11,13 @@ from tests.diagnosis.conftest import doctor as doctor
 from tests.support import process
 from tests.support.waiting import wait_until
 from tests.system.cluster.conftest import form as form
-from tests.system.operating.old_releases import FIRST_WITH_HASHES, LAST_RELEASE, LAST_THAT_FOLLOWS, release
+from tests.system.operating.old_releases import (
+    FIRST_WITH_HASHES,
+    LAST_OF_0_1,
+    LAST_RELEASE,
+    LAST_THAT_FOLLOWS,
+    release,
+)
 from tests.system.repair.support import (
     FAST,
     JOIN,
@@ -33,7 +39,7 @@ FORCE = "ETCD_FORCE_NEW_CLUSTER"
 CHART = (*JOIN, "--auto-repair=true", "--auto-remove-after=300s", "--initial-cluster-token=kvorum-peers")
 
 
-@pytest.fixture(scope="module", params=[FIRST_WITH_HASHES, LAST_THAT_FOLLOWS, LAST_RELEASE])
+@pytest.fixture(scope="module", params=[FIRST_WITH_HASHES, LAST_THAT_FOLLOWS, LAST_OF_0_1, LAST_RELEASE])
 def old_release(request):
     return release(request.param)
 

@@ -8,6 +8,7 @@ from tests.support.cluster import forming
 from tests.system.operating.old_releases import (
     FIRST_WITH_HASHES,
     FORMAT_5,
+    LAST_OF_0_1,
     LAST_RELEASE,
     LAST_THAT_FOLLOWS,
     release,
@@ -23,7 +24,9 @@ def damage(member):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", [FORMAT_5, FIRST_WITH_HASHES, LAST_THAT_FOLLOWS, LAST_RELEASE])
+@pytest.mark.parametrize(
+    "commit", [FORMAT_5, FIRST_WITH_HASHES, LAST_THAT_FOLLOWS, LAST_OF_0_1, LAST_RELEASE]
+)
 def test_each_release_repairs_the_other_and_a_change_of_release_keeps_all_ids(commit, tmp_path):
     """The first member to change is the only one of its release, so the other release leads its repairs."""
     old = release(commit)

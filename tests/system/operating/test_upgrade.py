@@ -19,6 +19,7 @@ from tests.system.operating.old_releases import (
     FORMAT_3,
     FORMAT_4,
     FORMAT_5,
+    LAST_OF_0_1,
     LAST_OF_FORMAT_4,
     LAST_RELEASE,
     LAST_THAT_FOLLOWS,
@@ -66,6 +67,7 @@ def contents(*folders):
         slow(FORMAT_5),
         slow(FIRST_WITH_HASHES),
         slow(LAST_THAT_FOLLOWS),
+        slow(LAST_OF_0_1),
         LAST_RELEASE,
     ],
 )
