@@ -99,6 +99,13 @@ def test_each_revision_and_each_time_is_restored(archive):
     assert archive.restores(3, "--to-time", str(in_india - timedelta(milliseconds=1)))
 
 
+def test_a_time_within_the_millisecond_of_a_change_does_not_select_it(archive):
+    """The change may have followed that time. The whole millisecond, as lists print it, selects it."""
+    listed = time_text(archive.first_with(3).end.time_ms)
+    assert archive.restores(2, "--to-time", listed.replace("Z", "001Z"))
+    assert archive.restores(3, "--to-time", listed.replace("Z", "000Z"))
+
+
 @pytest.mark.parametrize(
     ("target", "text"),
     [

@@ -149,7 +149,11 @@ def changes_after(chain: Sequence[ChangesFile], snapshot: FullSnapshot) -> list[
 
 
 def parse_time(text: str) -> int:
-    """Return the milliseconds of ``--to-time``. Raises ArchiveError."""
+    """Return the last millisecond whose changes ``--to-time`` selects. Raises ArchiveError.
+
+    Members record only the millisecond in which a change was made. So a more precise time leaves out its own
+    millisecond, whose changes may have followed it. A whole one, as Kvorum prints it, includes them.
+    """
     example = "such as 2026-12-29T10:15:00Z or 2026-12-29T11:15:00+01:00"
     try:
         moment = datetime.fromisoformat(re.sub(r"\s*(?:UTC|GMT)$", "Z", text.strip().upper()))
@@ -157,7 +161,8 @@ def parse_time(text: str) -> int:
         raise ArchiveError(f"--to-time takes a time {example}") from None
     if moment.tzinfo is None:
         raise ArchiveError(f"--to-time may be UTC or local time: give its zone, {example}")
-    return max(1, (moment - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1))
+    time_ms, rest = divmod(moment - datetime.fromtimestamp(0, UTC), timedelta(milliseconds=1))
+    return max(1, time_ms - 1 if rest else time_ms)
 
 
 def split_url(url: str) -> tuple[str, str]:

@@ -237,7 +237,8 @@ def test_the_archive_has_the_keys_past_a_compaction(kvorumctl, tmp_path):
         then = put_all(client, [b"a/1", b"a/2", b"b"])
         old = state(client)
         wait_archived(then)
-        moment = f"--to-time={datetime.now(UTC).isoformat()}"
+        now = datetime.now(UTC)  # a whole millisecond would include the changes until its end
+        moment = f"--to-time={now.replace(microsecond=now.microsecond | 1).isoformat()}"
         wait_archived(put_all(client, [b"a/3"]))
         client.compact(client.delete(b"\0", b"\0").header.revision)
 
