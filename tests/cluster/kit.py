@@ -172,7 +172,10 @@ class Machine:
         told: list[EtcdError | None] = []
         for step in steps:
             number = self.reconfigure.propose(step, told.append)
+            answered = len(told)
             self.apply(step.encoded(number))
+            if len(told) == answered:  # this member has left one voter behind, and waits for its report
+                self.reconfigure.removal_reported(self.conf_state.voters[0])
         return told[-1]
 
     def check(self) -> None:

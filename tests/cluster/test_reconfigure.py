@@ -313,7 +313,8 @@ def test_a_change_is_confirmed_after_those_that_it_waits_for() -> None:
 
 def test_a_removed_member_stops_after_a_while() -> None:
     machine = Machine()
-    assert machine.apply_steps(conf_changes.adding(member(2)), conf_changes.removing(LOCAL)) is None
+    additions = conf_changes.adding(member(2)), conf_changes.adding(member(3))
+    assert machine.apply_steps(*additions, conf_changes.removing(LOCAL)) is None
     assert machine.cluster.is_removed(LOCAL)
     machine.clock.forward(LEAVE_SECONDS - 0.01)
     assert machine.removed == 0

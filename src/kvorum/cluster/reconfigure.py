@@ -14,6 +14,11 @@ entry instead, and the call times out. (In etcd that also happens on the leader.
         \\-- applied --> checked --> raft, cluster, connections --> answered
                              \\-- no longer valid --> raft, without effect --> answered with an error
 
+A removal that leaves one voter needs more care. The commit index reaches that voter's disk late, and after a
+crash it could commit the removal again only with the vote of a member that has exited. So it neither responds
+nor reports the removal to the removed member until it is durable, and the removed member responds only after
+that report.
+
 Source: etcd ``server/etcdserver/server.go`` (AddMember, ..., configure, applyConfChange).
 """
 
@@ -191,6 +196,10 @@ class Reconfigure:
         """The leader to which the last promotion was forwarded, or NONE, and that promotion's turn."""
         self._waiting_for_turn = 0
         self._stopped = False
+        self._own_removal: tuple[int, int] | None = None
+        """The call that has removed this member, and the last voter, whose report it waits for."""
+        self.unsynced_removals: Final[set[int]] = set()
+        """The removed members that this one, the last voter, would need again after a crash."""
         self.to_leader: LeaderClient | None = None
         """Forwards requests to the leader; None for a member without peers."""
         self.promotions_total = 0
@@ -491,16 +500,19 @@ class Reconfigure:
             # joint.
             self._host.set_conf_state(encode_conf_state(conf_state))
             for step in steps:
-                self._apply_step(step)
+                self._apply_step(step, is_last_voter=conf_state.voters == (self._cluster.local_id,))
         if self._depended_on_limit(steps, error):
             self._host.drop_log(entry.index)
+        if self.unsynced_removals:
+            self._host.make_durable(partial(self._disconnect, tuple(self.unsynced_removals)))
         if not isinstance(change, ConfChange):
             return
-        is_last_voter = error is None and conf_state.voters == (self._cluster.local_id,)
-        if is_last_voter and change.type == CONF_CHANGE_REMOVE_NODE:
-            # The log on disk may not call this entry committed yet. After a crash, committing it again would
-            # need the vote of the removed member, which never starts again.
+        local_id = self._cluster.local_id
+        leaves_one = error is None and change.type == CONF_CHANGE_REMOVE_NODE and len(conf_state.voters) == 1
+        if leaves_one and conf_state.voters == (local_id,):
             self._host.make_durable(partial(self._answer, change.id, None))
+        elif leaves_one and change.node_id == local_id and change.id in self._waiting:
+            self._own_removal = change.id, conf_state.voters[0]
         else:
             self._answer(change.id, error)
 
@@ -514,13 +526,15 @@ class Reconfigure:
         adds_learner = any(step.kind == CONF_CHANGE_ADD_LEARNER_NODE for step in steps)
         return adds_learner and sum(member.is_learner for member in self._cluster.applied.values()) > 1
 
-    def _apply_step(self, step: Change) -> None:
+    def _apply_step(self, step: Change, *, is_last_voter: bool) -> None:
         """Update the list of members and the connections."""
         self._cluster.apply(step)
         member_id = step.member_id
         if member_id == self._cluster.local_id:
             if step.kind == CONF_CHANGE_REMOVE_NODE:
                 self._leave()
+        elif step.kind == CONF_CHANGE_REMOVE_NODE and is_last_voter:
+            self.unsynced_removals.add(member_id)
         elif step.kind == CONF_CHANGE_REMOVE_NODE:
             self._transport.remove_peer(member_id)
         elif step.member is not None and not step.is_promotion:
@@ -530,6 +544,12 @@ class Reconfigure:
                 else self._transport.add_peer
             )
             connect(member_id, step.member.peer_urls)
+
+    def _disconnect(self, removed: Sequence[int]) -> None:
+        """Close the connections to members whose removal is durable. They learn of it when they reconnect."""
+        for member_id in removed:
+            self.unsynced_removals.discard(member_id)
+            self._transport.remove_peer(member_id)
 
     def reconnect(self) -> None:
         """Replace all connections, because a snapshot has replaced the list of members."""
@@ -552,7 +572,23 @@ class Reconfigure:
         Then it transfers leadership, so that the cluster need not wait for an election timeout.
         """
         self._timers.call_later(LEAVE_SECONDS / 2, self._transfer_leadership)
-        self._timers.call_later(LEAVE_SECONDS, self._host.stop_after_removal)
+        self._timers.call_later(LEAVE_SECONDS, self._stop_unless_needed)
+
+    def _stop_unless_needed(self) -> None:
+        """Keep voting while the call that has removed this member waits, and until its response is sent."""
+        if self._own_removal is None:
+            self._host.stop_after_removal()
+            return
+        if self._own_removal[0] not in self._waiting:
+            self._own_removal = None
+        self._timers.call_later(LEAVE_SECONDS / 4, self._stop_unless_needed)
+
+    def removal_reported(self, reporter: int) -> None:
+        """Handle another member's report that this one was removed."""
+        if self._own_removal is None:
+            self._host.stop_after_removal()
+        elif reporter == self._own_removal[1]:
+            self._answer(self._own_removal[0], None)
 
     def _transfer_leadership(self) -> None:
         transferee = longest_connected(self._cluster.voters(), self._transport)

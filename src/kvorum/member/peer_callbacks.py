@@ -57,8 +57,9 @@ class PeerCallbacks:
         self.driver.receive(message, is_only_message)
 
     def is_removed(self, member_id: int) -> bool:
-        """Return whether a member was removed. Its ID can't return to the cluster."""
-        return member_id in self.driver.node.cluster.removed
+        """Return whether a member is told that it was removed. Its ID can't return to the cluster."""
+        node = self.driver.node
+        return member_id in node.cluster.removed and member_id not in node.reconfigure.unsynced_removals
 
     def unreachable(self, member_id: int) -> None:
         """Note that messages to a member were lost."""
@@ -76,9 +77,9 @@ class PeerCallbacks:
         """Note whether a snapshot has reached a member."""
         self.driver.snapshot_sent(member_id, ok)
 
-    def removed_from_cluster(self) -> None:
+    def removed_from_cluster(self, reporter: int) -> None:
         """Handle another member's report that this one was removed from the cluster."""
-        self.driver.stop_after_removal()
+        self.driver.node.reconfigure.removal_reported(reporter)
 
     def keeping_log(self) -> AbstractContextManager[None]:
         """Delay the compaction of the Raft log, because a snapshot is about to be opened."""

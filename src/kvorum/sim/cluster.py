@@ -5,6 +5,7 @@ import os
 import random
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.cluster import request_ids
@@ -224,9 +225,11 @@ class SimulatedCluster:
         if member is None or member.running is None:
             return
         running = member.running
-        if running.node.cluster.is_removed(message.from_):
+        if running.peers.peering.is_removed(message.from_):
             # Real members answer "410 Gone" to a member that was removed.
-            self._notify_sender(message, lambda sender: sender.require().driver.stop_after_removal())
+            self._notify_sender(
+                message, lambda sender: sender.require().peers.peering.removed_from_cluster(message.to)
+            )
             return
         running.process.run(lambda: running.peers.peering.receive(message))
 
@@ -259,16 +262,16 @@ class SimulatedCluster:
         The other members reject the connections of a removed member. In this way it learns of its removal.
         """
         for member in self.up:
-            if any(self._rejects(other, member) for other in self.up):
-                running = member.require()
-                running.process.run(running.driver.stop_after_removal)
+            running = member.require()
+            for other in [other for other in self.up if self._rejects(other, member)]:
+                running.process.run(partial(running.peers.peering.removed_from_cluster, other.id))
         if not self.is_over:
             self.loop.call_later(CONNECT_SECONDS, self._connect)
 
     def _rejects(self, other: SimulatedMember, member: SimulatedMember) -> bool:
         is_cut = self.network.is_cut(member.id, other.id) or self.network.is_cut(other.id, member.id)
-        node = other.require().node
-        return not is_cut and not other.require().process.paused and node.cluster.is_removed(member.id)
+        running = other.require()
+        return not is_cut and not running.process.paused and running.peers.peering.is_removed(member.id)
 
     def _lost(self, message: Message) -> None:
         """Report a lost message to its sender in some cases, as a broken connection would."""

@@ -189,7 +189,7 @@ class FakeMember:
         self.snapshots.append((member_id, ok))
         self.changed.set()
 
-    def removed_from_cluster(self) -> None:
+    def removed_from_cluster(self, reporter: int) -> None:
         """Record the call."""
         self.removal_reports += 1
         self.changed.set()

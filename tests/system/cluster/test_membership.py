@@ -326,13 +326,28 @@ def test_a_stopping_leader_transfers_its_leadership(form: Form) -> None:
     load.check()
 
 
-@pytest.mark.parametrize("survivor_leads", [True, False])
-def test_the_last_voter_remembers_an_acknowledged_removal_after_a_crash(form: Form, survivor_leads) -> None:
+@pytest.mark.parametrize(
+    ("survivor_leads", "request_to"),
+    [
+        (True, "survivor"),
+        (False, "survivor"),
+        (False, "removed"),
+        pytest.param(True, "removed", marks=pytest.mark.slow),
+        pytest.param(False, "removed, by v2", marks=pytest.mark.slow),
+        pytest.param(True, "removed, by v2", marks=pytest.mark.slow),
+    ],
+)
+def test_the_last_voter_remembers_an_acknowledged_removal_after_a_crash(form, survivor_leads, request_to):
     """Otherwise it would wait forever for the vote of the removed member."""
-    cluster = form(2, ["--backend-batch-interval=1m"])
+    cluster = form(2, ["--backend-batch-interval=1m", "--enable-v2"])
     leader, (follower,) = cluster.wait_leader(), cluster.followers()
     survivor, removed = (leader, follower) if survivor_leads else (follower, leader)
-    cluster.remove(removed, through=survivor)
+    if request_to == "removed, by v2":
+        with closing(HTTPConnection(removed.endpoint, timeout=WAIT_SECONDS)) as connection:
+            connection.request("DELETE", f"/v2/members/{cluster.id_of(removed):x}")
+            assert connection.getresponse().status == 204
+    else:
+        cluster.remove(removed, through=survivor if request_to == "survivor" else removed)
     survivor.kill()
     removed.kill()
     cluster.client(survivor.start()).put(b"alone", b"yes")

@@ -53,7 +53,7 @@ class LocalMember(Protocol):
     def snapshot_sent(self, member_id: int, ok: bool) -> None:
         """Report whether a MsgSnap has arrived. Called once for each."""
 
-    def removed_from_cluster(self) -> None:
+    def removed_from_cluster(self, reporter: int) -> None:
         """Stop this member, because a peer reports its removal. May be called repeatedly."""
 
     def keeping_log(self) -> AbstractContextManager[None]:

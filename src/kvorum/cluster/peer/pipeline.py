@@ -96,7 +96,7 @@ class Pipeline:
                 link.status.deactivate("write", SOURCE, error)
                 link.metrics.sent_failures[link.name] += 1
                 if isinstance(error, MemberRemovedError):
-                    link.member.removed_from_cluster()
+                    link.member.removed_from_cluster(link.peer_id)
                 self._posted(message, False)
                 if isinstance(error, NotSentError):
                     link.member.not_sent(message)

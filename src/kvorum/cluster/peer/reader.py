@@ -86,7 +86,7 @@ class StreamReader:
             self.state.dial_failed()
             self._status.deactivate("dial", self._type, str(error) or "i/o timeout")
             if isinstance(error, MemberRemovedError):
-                self._link.member.removed_from_cluster()
+                self._link.member.removed_from_cluster(self._link.peer_id)
             elif isinstance(error, PortClosedError):
                 self._port_closed()
             return

@@ -125,7 +125,7 @@ class SnapshotSender:
         link.metrics.sent_failures[link.name] += 1
         link.metrics.snapshot_send_failures[link.name] += 1
         if isinstance(error, MemberRemovedError):
-            link.member.removed_from_cluster()
+            link.member.removed_from_cluster(link.peer_id)
         link.member.unreachable(link.peer_id)
         link.member.snapshot_sent(link.peer_id, False)
 

@@ -82,7 +82,7 @@ def _forget_fork(original: Function) -> Function:
 
 
 def _only_without_repair(original: Function) -> Function:
-    return lambda callbacks: None if callbacks._gate.run else original(callbacks)
+    return lambda callbacks, reporter: None if callbacks._gate.run else original(callbacks, reporter)
 
 
 def _none_property(_original: Function) -> Any:
