@@ -45,6 +45,9 @@ class PeerCallbacks:
         A MsgSnap whose database is missing is ignored. Otherwise the log would start after entries that the
         member doesn't have, and the member couldn't restart.
         """
+        holds = self._gate.holds
+        if holds is not None and holds(message):
+            return
         if self._ignored and message.from_ in self._ignored:
             return
         if message.type == MSG_SNAP and not self.sink.has(message.snapshot.metadata.index):
@@ -57,7 +60,7 @@ class PeerCallbacks:
         self.driver.receive(message, is_only_message)
 
     def is_removed(self, member_id: int) -> bool:
-        """Return whether a member is told that it was removed. Its ID can't return to the cluster."""
+        """Return whether a member is refused as removed. Its ID cannot return to the cluster."""
         node = self.driver.node
         return member_id in node.cluster.removed and member_id not in node.reconfigure.unsynced_removals
 

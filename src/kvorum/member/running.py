@@ -40,9 +40,10 @@ from kvorum.member.services import Step
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.member.start.catch_up_check import CatchUpCheck
 from kvorum.member.start.files import MemberFiles
+from kvorum.member.start.history_check import HistoryCheck
 from kvorum.member.start.listed_peers import ListedPeers
 from kvorum.member.start.lone_member import warn_if_always_alone
-from kvorum.member.start.lost_log import report_lost_log
+from kvorum.member.start.lost_log import LostLog
 from kvorum.member.start.opening import Opening
 from kvorum.member.starting import StartingMember
 from kvorum.member.v2_api import V2Api, discovery_service
@@ -54,7 +55,6 @@ from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.tls.identity import common_name
 from kvorum.runtime.system.background_thread import BackgroundThread
 from kvorum.runtime.system.cpu_wait import waited_for_cpu
-from kvorum.runtime.tasks import Tasks
 from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision, Periodic
 from kvorum.server.near_quota.compactor import QuotaCompactor
 from kvorum.server.observe.raft_trace import RaftTracer
@@ -167,7 +167,13 @@ class RunningMember:
         listed = ListedPeers(self.config, node, opening.repair.exchange, self.log) if follows_peers else None
         if listed is not None:
             add("listed peers", start=listed.begin, stop=listed.stop)
-        add("cluster", start=partial(self._join_cluster, catch_up_check, opening.repair))
+        config, parts, connections = self.config, self._parts, self._transport.connections
+        histories = HistoryCheck(config, parts, self.driver, connections, opening.repair.exchange, self.log)
+        lost_log = LostLog(config, parts.raft, histories, node.problems, opening.begin_waiting, self.log)
+        add("reports of a lost log", stop=lost_log.stop)
+        add("comparison of histories", stop=histories.stop)
+        add("cluster", start=partial(self._join_cluster, catch_up_check, histories, opening.repair))
+        add("end of a lost log", start=lost_log.joined)
         if listed is not None:
             add("peer address", start=partial(listed.settle, self._failed))
         add("times of revisions", start=clock.start, stop=clock.abandon)
@@ -188,19 +194,17 @@ class RunningMember:
         add("automatic maintenance", stop=cluster.maintenance.stop)
         add("health", stop=self._health.shutdown)
 
-    async def _join_cluster(self, catch_up_check: CatchUpCheck, repair: SelfRepair) -> None:
+    async def _join_cluster(
+        self, catch_up_check: CatchUpCheck, histories: HistoryCheck, repair: SelfRepair
+    ) -> None:
         """Serve the other members, and wait until this one is part of the cluster."""
         self._cluster_services.begin(self._ports.peer_http)
         repair.begin(self._ports.peer_http, self.driver, self._cluster_services, self._scrubber.verify_files)
         self._ports.serve_peers()
         self._ports.serve_metrics()
-        config, node, checks = self.config, self.node, Tasks(self.log)
-        if not config.manages_membership:  # self-repair handles a lost log itself
-            checks.spawn(report_lost_log(self._parts.raft, node.problems, self._opening.begin_waiting))
-        try:
-            await Publisher(config, node.proposer.propose, node.cluster, self._failed, self.log).publish()
-        finally:
-            await checks.stop()
+        config, node = self.config, self.node
+        await histories.wait_for_first_entry(self._failed)
+        await Publisher(config, node.proposer.propose, node.cluster, self._failed, self.log).publish()
         catch_up_check.finish()
         if not config.follows_peers:  # ``ListedPeers`` is stricter
             warn_if_always_alone(config, node, lambda: repair.status().is_restored, self.log)

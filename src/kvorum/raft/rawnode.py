@@ -221,6 +221,7 @@ class RawNode:
         "_raft",
         "_role",
         "_self_votes",
+        "on_loss",
         "synced_state",
     )
 
@@ -246,6 +247,8 @@ class RawNode:
         self._role = self._raft.role
         self._is_writing = False
         self._self_votes: list[Message] = []
+        self.on_loss: Callable[[], None] | None = None
+        """Called when a message is ignored while the log lacks entries that this member has acknowledged."""
 
     @classmethod
     def bootstrap(cls, config: RaftConfig, peers: Sequence[tuple[int, bytes]]) -> "RawNode":
@@ -299,11 +302,13 @@ class RawNode:
         Invalid messages (``validity.py``) and responses from unknown members are ignored.
         """
         raft = self._raft
-        if (
-            not is_valid(message, raft.id)
-            or (message.type in _RESPONSES and message.from_ not in raft.progress)
-            or not is_plausible(message, raft.term, raft.log, self._error)
-        ):
+        if not is_valid(message, raft.id):
+            return True
+        if message.type in _RESPONSES and message.from_ not in raft.progress:
+            return True
+        if not is_plausible(message, raft.term, raft.log, self._error):
+            if self.on_loss is not None and raft.log.lacks_lost_entries():
+                self.on_loss()
             return True
         try:
             raft.step(message)
@@ -372,6 +377,10 @@ class RawNode:
         assert term > self._raft.term, "the member may have voted in each earlier term"
         self._raft._become_follower(term, NONE)
         self._raft.log.lost_end = floor
+
+    def remember_loss(self, lost_end: tuple[int, int]) -> None:
+        """Continue with the ``RaftLog.lost_end`` of an earlier run. Call it before the first message."""
+        self._raft.log.lost_end = lost_end
 
     def step_down(self) -> None:
         """Stop leading, without a new term; used when this member's disk stalls."""

@@ -67,6 +67,11 @@ class UrlPicker:
         self._urls = tuple(urls)
         self._picked = 0
 
+    @property
+    def urls(self) -> Sequence[Url]:
+        """All URLs."""
+        return self._urls
+
     def pick(self) -> Url:
         """Return the URL to use."""
         return self._urls[self._picked]

@@ -190,6 +190,11 @@ class PeerTransport:
         sender = self._peers.get(member_id) or self._remotes.get(member_id)
         return None if sender is None else sender.applies_v2
 
+    def urls_of(self, member_id: int) -> list[str]:
+        """Return the URLs of a peer or of a sender that is not in the member list yet, if it is known."""
+        sender = self._peers.get(member_id) or self._remotes.get(member_id)
+        return [] if sender is None else [str(url) for url in sender.link.picker.urls]
+
     def has_old_tokens(self) -> bool:
         """Return whether a connected member numbers simple tokens as etcd did up to 3.5.2."""
         return any(peer.has_old_tokens for peer in self._peers.values())

@@ -51,12 +51,15 @@ class Monitor:
         self._has_failed = False
         self._wal_folder: Final = str(config.wal_path)
         self._tracker: HistoryTracker | None = None
+        self._began_at_restore: Final = parts.raft.core.log.offset_term == FIRST_TERM
 
     @property
     def _history(self) -> HistoryTracker:
         """The tracker. A member without the flags has none until another one asks for its status."""
         if self._tracker is None:
             history = history_of(self.parts, self._saved[0])
+            if not (self._began_at_restore or self._saved[0].history.is_restored):
+                history = history._replace(is_restored=False)  # a compaction may end in the first term, too
             self._tracker = HistoryTracker(self.parts.raft, self.parts.store, history)
             self.node.position.when_applied.append(self._tracker.applied)
         return self._tracker

@@ -42,7 +42,7 @@ from kvorum.member.self_repair.status import (
     Promise,
     fingerprint,
 )
-from kvorum.member.start import advertised_urls
+from kvorum.member.start import advertised_urls, lost_end
 from kvorum.member.start.bootstrap import JoinedCluster, MemberParts
 from kvorum.member.start.joining import JoinError, initial_members
 from kvorum.net.http1.server import HttpServer
@@ -664,6 +664,7 @@ class SelfRepair:
             records.save_identity(
                 records.identity()._replace(member_id=self.status().member_id, condition=condition)
             )
+        lost_end.forget(self._config, records.disk)  # that of a run without the flags, which this replaces
         read.listing = records.listing()
 
     def _request(self, member_id: int) -> JoinRequest:

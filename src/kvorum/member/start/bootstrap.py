@@ -23,6 +23,7 @@ from kvorum.cluster.peer.gate import PeerGate
 from kvorum.config.settings import Config
 from kvorum.member.migrate import force_new_cluster
 from kvorum.member.migrate.member_folders import MemberFolders
+from kvorum.member.start import lost_end
 from kvorum.member.start.catch_up_check import expect_members, is_joining
 from kvorum.member.start.file_system import warn_if_on_nfs
 from kvorum.member.start.files import make_private
@@ -322,6 +323,7 @@ class Bootstrap:
             return self._restart(lock)
         if joined is None and has_snapshots(config, self._machine.disk):
             raise OnlySnapshotsError(config)
+        lost_end.forget(config, self._machine.disk)
         expect_members(config, () if joined is None else joined.remotes)
         members: list[MemberInfo] = []
         if joined is not None:
@@ -453,16 +455,7 @@ class Bootstrap:
             cluster = self._cluster(metadata.ClusterID, metadata.NodeID, store)
             start, recovered = _compacted(snapshot.metadata, recovered, store.consistent_index, conf_state)
             if self._config.force_new_cluster:
-                local = MemberInfo(metadata.NodeID, tuple(map(str, self._config.advertise_peer_urls)))
-                recovered = force_new_cluster.remove_other_members(
-                    recovered,
-                    store.consistent_index,
-                    conf_state,
-                    cluster.members,
-                    local,
-                    self._log,
-                    self._config.manages_membership,
-                )
+                recovered = self._force(recovered, store, conf_state, cluster)
             raft = RawNode(
                 self._raft_config(metadata.NodeID),
                 snapshot=Snapshot(metadata=start),  # a file of etcd also has the v2 tree
@@ -471,6 +464,7 @@ class Bootstrap:
                 applied=store.consistent_index,
                 conf_state=conf_state,
             )
+            lost_end.load(self._config, self._machine.disk, raft)
         except BaseException:
             store.backend.abandon()
             recovered.wal.close()
@@ -489,6 +483,22 @@ class Bootstrap:
             lock,
             snapshot.metadata.index,
             self._disk_metrics,
+        )
+
+    def _force(
+        self, recovered: Recovered, store: Store, conf_state: ConfState, cluster: Cluster
+    ) -> Recovered:
+        """Carry out ``--force-new-cluster``, by which the operator also accepts a loss of entries."""
+        config = self._config
+        lost_end.forget(config, self._machine.disk)
+        return force_new_cluster.remove_other_members(
+            recovered,
+            store.consistent_index,
+            conf_state,
+            cluster.members,
+            MemberInfo(cluster.local_id, tuple(map(str, config.advertise_peer_urls))),
+            self._log,
+            config.manages_membership,
         )
 
     def _finish_installation(self, snapshot: Snapshot) -> None:

@@ -1,0 +1,241 @@
+"""Without self-repair, a member with restored, empty or old files must not serve wrong data."""
+
+import json
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import grpc
+import pytest
+
+from tests.support import process
+from tests.support.cluster import LOOSE
+from tests.support.waiting import wait_until
+from tests.system.repair.support import FAST, copy_of, force, mount, read, started, wipe
+from tests.system.repair.test_mounts import probe
+from tests.tools.ctl.conftest import kvorumctl as kvorumctl
+
+pytestmark = pytest.mark.long
+slow = pytest.mark.slow
+LOST = "has lost a part of its log"
+STEADY = (*LOOSE, "--election-timeout=2000")
+
+
+@pytest.fixture
+def back_up(kvorumctl, tmp_path):
+    """Save a backup with the amount 1000, and then change it."""
+
+    def save(cluster):
+        leader, path = cluster.wait_leader(), tmp_path / "backup.db"
+        assert not kvorumctl(f"--endpoints={leader.endpoint}", "snapshot", "save", str(path)).status
+        cluster.client(leader).put(b"account", b"amount=5")
+        cluster.wait_level()
+        return path
+
+    return save
+
+
+def restore(member, backup):
+    wipe(member)
+    command = [Path(sys.executable).with_name("kvorumutl"), "snapshot", "restore", backup]
+    command += [f"--data-dir={member.data_dir}", f"--name={member.name}"]
+    command += [f"--initial-cluster={member.initial_cluster}"]
+    command += [f"--initial-advertise-peer-urls={member.peer_url}"]
+    subprocess.run(command, check=True, capture_output=True)
+
+
+def refuses(cluster, member, cause):
+    """Check that a member reports the cause and serves nothing. Returns the end of its log."""
+
+    def reported():
+        status = json.loads(probe(member, "/self-repair")[1])
+        return status if any(cause in one["cause"] for one in status.get("problems", ())) else None
+
+    member.wait_log(LOST)
+    status = wait_until(reported, cause)
+    with cluster.fresh_client(member, 5) as client, pytest.raises(grpc.RpcError):
+        client.get(b"account", serializable=True)
+    assert probe(member, "/v2/keys/")[0] == 503
+    return int(status["last_term"]), int(status["last_index"])
+
+
+def leader_among(cluster, members):
+    def found():
+        statuses = {member: cluster.status(member) for member in members}
+        return next(
+            (one for one, its in statuses.items() if its and its.leader == its.header.member_id), None
+        )
+
+    return wait_until(found, "a leader")
+
+
+def elect_another(cluster, members):
+    leader = leader_among(cluster, members)
+    other = next(one for one in members if one is not leader)
+    cluster.client(leader).move_leader(cluster.status(other).header.member_id)
+    cluster.client(other).put(b"after", b"the election")
+
+
+def replace_as_advised(cluster, member):
+    member.stop()
+    member.data_dir.rename(member.data_dir.with_name("kept"))
+    cluster.remove(member)
+    cluster.client(cluster.wait_leader()).member_add(member.peer_url)
+    cluster.members.append(member)
+    member.initial_cluster_state = "existing"
+    member.start()
+
+
+@pytest.mark.parametrize(
+    ("has_led", "peers"),
+    [
+        (True, process.kvorum),
+        pytest.param(False, process.kvorum, marks=slow),
+        pytest.param(True, process.etcd37, marks=slow),
+    ],
+)
+def test_a_member_that_is_restored_alone_stays_out_until_it_is_replaced(form, back_up, has_led, peers):
+    """The successor of a leader does not know what that one had, so no heartbeat reveals the loss."""
+    cluster, _ = started(form, [process.kvorum(), peers(), peers()], FAST)
+    member, *others = cluster.members
+    cluster.lead(member if has_led else others[0])
+    restore(member, back_up(cluster))
+    for _ in range(2):
+        member.start(wait=False).wait_log(LOST)
+        elect_another(cluster, others)
+        assert refuses(cluster, member, "restored from a backup") == (1, 3)
+        member.kill()
+    replace_as_advised(cluster, member)
+    assert read(cluster, member, b"account") == b"amount=5"
+
+
+@slow
+@pytest.mark.parametrize("last", [process.kvorum, process.etcd37])
+def test_members_that_are_restored_one_by_one_form_the_restored_cluster(form, back_up, last):
+    cluster, _ = started(form, [process.kvorum(), process.kvorum(), last()], FAST)
+    backup, (first, second, third) = back_up(cluster), cluster.members
+    restore(first, backup)
+    refuses(cluster, first.start(wait=False), "restored from a backup")
+    restore(second, backup)
+    second.start()
+    assert read(cluster, first, b"account") == b"amount=1000"
+    assert cluster.client(third).get(b"account", serializable=True) == b"amount=5"
+    restore(third, backup)
+    third.program = process.kvorum()
+    assert read(cluster, third.start(), b"account") == b"amount=1000"
+    assert 'kvorum_problem{kind="lost-log"} 1' not in probe(first, "/metrics")[1]
+    elect_another(cluster, [first, second])
+    cluster.check_equal()
+
+
+@slow
+def test_a_member_that_a_restore_has_left_empty_stays_out_until_it_is_restored(form, back_up):
+    cluster, _ = started(form, 3, FAST)
+    backup, (empty, *others) = back_up(cluster), cluster.members
+    cluster.kill_all()
+    for member in others:
+        restore(member, backup)
+    wipe(empty)
+    for member in others:
+        member.start(wait=False)
+    leader_among(cluster, others)
+    refuses(cluster, empty.start(wait=False), "has started without data")
+    restore(empty, backup)
+    assert read(cluster, empty.start(), b"account") == b"amount=1000"
+
+
+@slow
+@pytest.mark.parametrize("keeps_restore", [False, True])
+def test_a_forced_start_decides_between_two_members(form, back_up, keeps_restore):
+    cluster, _ = started(form, 2, FAST)
+    restored, other = cluster.members
+    restore(restored, back_up(cluster))
+    refuses(cluster, restored.start(wait=False), "restored from a backup")
+    cluster.kill_all()
+    kept = force(restored if keeps_restore else other)
+    assert read(cluster, kept, b"account") == (b"amount=1000" if keeps_restore else b"amount=5")
+
+
+def roll_back(cluster, member, lagging=None):
+    """Start a member on files that lack a write which it has acknowledged, and ``lagging`` has not."""
+    member.stop()
+    old = copy_of(member)
+    member.start()
+    if lagging is not None:
+        lagging.kill()
+    cluster.client(member).put(b"account", b"amount=5")
+    cluster.wait_logged()
+    member.stop()
+    mount(member, old)
+    return member.start(wait=False)
+
+
+@slow
+@pytest.mark.parametrize("ending", ["leader returns", "self-repair", "forced", "file is deleted"])
+def test_a_member_remembers_its_loss_after_a_restart(form, ending):
+    """Otherwise it would form a quorum with a member that lacks the write as well."""
+    cluster, _ = started(form, 3, STEADY)
+    leader, (member, lagging) = cluster.wait_leader(), cluster.followers()
+    record = member.data_dir / "member" / "lost-log"
+    roll_back(cluster, member, lagging).wait_log(LOST)
+    cluster.kill_all()
+    member.start(wait=False)
+    lagging.start(wait=False).wait_log("MsgPreVoteResp rejection")
+    refuses(cluster, member, "it has acknowledged entry")
+    if ending != "leader returns":
+        member.kill()
+    if ending == "forced":
+        lagging.kill()
+        force(member)
+    elif ending == "file is deleted":
+        record.unlink()
+        member.start(wait=False)
+    else:
+        for one in (leader, member) if ending == "self-repair" else ():
+            one.flags += ("--auto-repair",)
+        cluster.restart_all()
+    is_lost = ending in ("forced", "file is deleted")
+    assert read(cluster, member, b"account") == (b"amount=1000" if is_lost else b"amount=5")
+    wait_until(lambda: not record.exists(), "the record is removed")
+
+
+@slow
+@pytest.mark.parametrize("accident", ["rollback", "wipe"])
+def test_a_member_with_a_part_of_the_true_log_returns_after_move_leader(form, accident):
+    cluster, _ = started(form, 3, STEADY)
+    leader, (member, other) = cluster.wait_leader(), cluster.followers()
+    if accident == "rollback":
+        roll_back(cluster, member)
+    else:
+        cluster.client(member).put(b"account", b"amount=5")
+        wipe(member)
+        member.initial_cluster_state = "existing"
+        member.start(wait=False)
+    member.wait_log(LOST)
+    member.kill()
+    assert "move-leader" in member.start(wait=False).wait_log(LOST)
+    elect_another(cluster, [leader, other])
+    assert read(cluster, member, b"account") == b"amount=5"
+    cluster.lead(member)
+
+
+@slow
+def test_files_from_before_a_restore_get_no_entries_of_the_restored_cluster(form, back_up):
+    cluster, _ = started(form, 3, STEADY)
+    backup = back_up(cluster)
+    cluster.kill_all()
+    old = {member: copy_of(member) for member in cluster.members}
+    for member in cluster.members:
+        restore(member, backup)
+    cluster.restart_all()
+    leader, (member, other) = cluster.wait_leader(), cluster.followers()
+    for number in range(30):
+        cluster.client(leader).put(b"count", b"%d" % number)
+    cluster.wait_logged()
+    member.kill()
+    shutil.rmtree(member.data_dir)
+    mount(member, old[member])
+    member.start(wait=False).wait_log(LOST)
+    elect_another(cluster, [leader, other])
+    refuses(cluster, member, "another history")
