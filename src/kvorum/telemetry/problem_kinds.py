@@ -173,11 +173,13 @@ KINDS: Final = {
     ),
     "lost-log": _urgent(
         "The member has lost a part of its log, and cannot follow its leader",
-        "Stop it now, because the next leader would append to its files even if they come from a restore. If"
-        " you are restoring the whole cluster, stop and restore the other members too. If its newer files"
-        " still exist, correct --data-dir or the mount. Otherwise check that the others serve without it,"
-        " and back them up with kvorumctl snapshot save. Then move its data directory away and keep it, run"
-        " kvorumctl member remove and member add for it, and start it with --initial-cluster-state existing.",
+        "If you are restoring the whole cluster, stop and restore the other members too. If its newer files"
+        " still exist, stop it and correct --data-dir or the mount. If its files are only an older copy, run"
+        " kvorumctl move-leader, because the next leader sends the missing entries. Otherwise check that the"
+        " others serve without it, and back them up with kvorumctl snapshot save. Then stop it, move its data"
+        " directory away and keep it, run kvorumctl member remove and member add for it, and start it with"
+        " --initial-cluster-state existing. If the others cannot regain a quorum, stop all members, and start"
+        " the one whose data you want with --force-new-cluster.",
     ),
     "members-differ": _urgent(
         "The members have different data",
