@@ -68,7 +68,9 @@ Check: TypeAlias = Callable[[], Awaitable[None]]
 class HealthHandlers:
     """Handles the endpoints, and counts their results for ``/metrics``."""
 
-    def __init__(self, view: HealthView, logger: Logger) -> None:
+    def __init__(self, view: HealthView, logger: Logger, refusal: Callable[[], str] = str) -> None:
+        """``refusal`` returns why the member takes no part in writes, which may explain a lost leader."""
+        self._refusal: Final = refusal
         self._view: Final = view
         self._logger: Final = logger
         self._terminating_waits = 0
@@ -114,6 +116,8 @@ class HealthHandlers:
 
     async def find_fault(self, excluded: set[str], *, serializable: bool) -> str:
         """Return what is wrong, in etcd's words, or an empty text."""
+        if not serializable and (refusal := self._refusal()):
+            return refusal
         for alarm in self._view.alarms():
             if alarm not in excluded:
                 self._logger.warn("serving /health false due to an alarm", alarm=alarm)
