@@ -18,6 +18,7 @@ DETAILS = {
     "compaction-hash-check": ", twice in succession",
     "corruption-check": ", twice in succession",
     "damage": ". Only a warning while `--auto-repair` repairs them",
+    "deleted-files": " ([details](files.md#files-that-are-deleted-while-the-member-runs))",
     "directory": ", by [a mount or a move](files.md#a-directory-that-is-replaced-while-the-member-runs)",
     "disk-space": ": less than 128 MB and less than 10% are free",
     "history": " under [the same cluster ID](../operating/repair.md#two-histories)",

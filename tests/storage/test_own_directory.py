@@ -58,6 +58,28 @@ def test_a_deleted_folder_is_replaced_only_by_other_data(folder, own, name):
     assert not is_replaced(folder)
 
 
+def test_an_open_file_is_lost_only_if_its_name_is_proven_to_be_gone(folder, own):
+    path, moved = folder / "db", folder.with_name("moved")
+    with path.open("w") as file:
+
+        def is_lost():
+            return own.has_lost(str(path), file.fileno())
+
+        folder.rename(moved)
+        assert not is_lost()
+        (moved / "db").rename(moved / "other")
+        assert is_lost()
+        folder.mkdir()
+        path.symlink_to(path)  # stat fails with ELOOP, which stands for any error of the disk
+        assert not is_lost()
+        path.unlink()
+        path.symlink_to(moved / "other")
+        assert not is_lost()
+        path.unlink()
+        path.touch()
+        assert is_lost()
+
+
 def test_overwritten_files_stay_replaced(folder, own):
     for change in ((folder / "overwritten").touch, (folder / "overwritten").unlink):
         change()

@@ -84,12 +84,12 @@ class Member:
         try:
             try:
                 directory = self._guard_directory(parts)
-                self.running = RunningMember(opening, parts, self._passwords, self.failed)
+                self.running = RunningMember(opening, parts, directory, self._passwords, self.failed)
             except BaseException:
                 parts.store.backend.forbid_commits()  # the parts may have loaded half of their state
                 raise
             turns.waiting = self.running.node.background_jobs.precedence.waiting
-            watch = DirectoryWatch(directory, self.config, parts.store, self.running.node.problems)
+            watch = DirectoryWatch(directory, self.config, self.running.deleted_files)
             self._services.add("checks of the directory", stop=watch.stop)
             await self.running.start(lambda: self._ports.shutdown_clients(self._grace_seconds))
         except (DamageError, DirectoryReplacedError) as error:

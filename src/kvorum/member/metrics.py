@@ -12,14 +12,14 @@ from kvorum.api.http.health import HealthHandlers
 from kvorum.base.fault_tolerance import fault_tolerance
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.feature_gates import GATES, FeatureGates
-from kvorum.errors import DATA_LOSS, EtcdError
+from kvorum.errors import DATA_LOSS, UNAVAILABLE, EtcdError
 from kvorum.member.start.bootstrap import DiskMetrics, MemberParts
 from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.proto.inspect_pb2 import DurationCounts, Sample
 from kvorum.runtime.system.build import COMMIT
 from kvorum.server.driver import Driver
 from kvorum.server.node import Node
-from kvorum.server.position import WRONG_DATA
+from kvorum.server.position import FILES_ARE_DELETED, WRONG_DATA
 from kvorum.state.apply.alarms import NOSPACE
 from kvorum.storage.v2.stats import EXPIRE_COUNT
 from kvorum.telemetry.logging import hex_id
@@ -88,6 +88,10 @@ class NodeHealth:
         """Return the names of raised alarms, one for each type."""
         return self._node.alarms.names()
 
+    def refusal(self) -> str:
+        """Return why this member takes no part in writes although it runs, or ""."""
+        return FILES_ARE_DELETED if self._node.position.has_deleted_files else ""
+
     def serializable_read(self) -> None:
         """Read one key of this member's store."""
         self._node.store.read().range(b"health", b"", count_only=True)
@@ -100,6 +104,8 @@ class NodeHealth:
         """
         if self._node.position.has_wrong_data:
             raise EtcdError(DATA_LOSS, WRONG_DATA)
+        if refusal := self.refusal():
+            raise EtcdError(UNAVAILABLE, refusal)
         began = time.monotonic()
         await self._node.reader.linearizable_read(is_health_check=True)
         while time.monotonic() - began < self._node.stalls.waited_for_disk():  # noqa: ASYNC110 - costs writes nothing

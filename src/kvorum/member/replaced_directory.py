@@ -16,6 +16,7 @@ from typing import Final, NamedTuple, final
 
 from kvorum.base.golang import human_bytes
 from kvorum.config.settings import Config
+from kvorum.member.deleted_files import DeletedFiles
 from kvorum.member.migrate.describe_files import describe_store
 from kvorum.member.ports import Ports
 from kvorum.member.self_repair.waiting import Waiting
@@ -26,7 +27,7 @@ from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.runtime.timers import next_period
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.own_directory import Location, OwnDirectory, Replacement
-from kvorum.telemetry.problem_kinds import BACK_UP_BOTH, IF_OTHER_FILES_ARE_WANTED, KINDS
+from kvorum.telemetry.problem_kinds import BACK_UP_BOTH, DELETED_FILES, IF_OTHER_FILES_ARE_WANTED, KINDS
 from kvorum.telemetry.problems import Problems
 
 _CHECK_SECONDS: Final = 1.0
@@ -41,10 +42,13 @@ _WAYS_BACK: Final = {
     Location.MOVED: "move away whatever is on the path, and move them back or restore the link to them",
     Location.UNMOUNTED: "mount their volume again",
     Location.UNKNOWN: "undo the mount or the move",
-    Location.DELETED: "which are gone once it stops, replace the member if the others have a quorum and"
-    " their own files, or else load the export into a new cluster with kvorumctl import, which loses the"
-    " history, leases, users and v2 keys",
 }
+_AFTER_DELETION: Final = (
+    "Either set of files may have writes that the other lacks, and the open ones are gone once the member"
+    " stops. First back up both: save the open files with kvorumctl snapshot save, and copy the files that"
+    " are now on the path to another disk. To continue with the member's open files, follow the advice of the"
+    f" problem {DELETED_FILES}. {IF_OTHER_FILES_ARE_WANTED}"
+)
 
 
 class _OtherFiles(NamedTuple):
@@ -91,6 +95,15 @@ async def _describe(files: _OtherFiles, config: Config) -> str:
     return f"have {done.first_line.decode()}"
 
 
+def _advice(location: Location, *, has_other_files: bool) -> str:
+    if location is Location.DELETED:
+        return _AFTER_DELETION
+    way_back = f"To continue with the member's open files, {_WAYS_BACK[location]}."
+    if has_other_files:
+        return f"{BACK_UP_BOTH} {way_back} {IF_OTHER_FILES_ARE_WANTED}"
+    return f"{way_back} Do not restart it before that, because it would start without them."
+
+
 @final
 class _Reporter:
     """Reports a replacement with both sets of files. ``store`` is the member's, and may be closed."""
@@ -122,11 +135,7 @@ class _Reporter:
         if self._store is not None:
             cause += f". The open files have {describe_store(self._store)}"
         cause += f". The files on the path {other}" if other else ". The path leads to no database or log"
-        advice = f"To continue with the member's open files, {_WAYS_BACK[replacement.location]}."
-        if other or replacement.location is Location.DELETED:
-            advice = f"{BACK_UP_BOTH} {advice} {IF_OTHER_FILES_ARE_WANTED}"
-        else:
-            advice += " Do not restart it before that, because it would start without them."
+        advice = _advice(replacement.location, has_other_files=bool(other))
         self._problems.report("directory", cause, KINDS["directory"]._replace(advice=advice))
 
     async def _describe_other_files(self, wait_seconds: float) -> str:
@@ -146,16 +155,23 @@ class _Reporter:
 
 @final
 class DirectoryWatch:
-    """Keeps the problem of a running member current, from its creation until ``stop``."""
+    """Looks for a replacement and for deleted files of a running member, from its creation until ``stop``."""
 
-    def __init__(self, directory: OwnDirectory, config: Config, store: Store, problems: Problems) -> None:
-        self._task: Final = asyncio.create_task(
-            self._run(directory, _Reporter(directory, config, store, problems))
-        )
+    def __init__(self, directory: OwnDirectory, config: Config, deleted: DeletedFiles) -> None:
+        reporter = _Reporter(directory, config, deleted.node.store, deleted.node.problems)
+        jobs = self._run(directory, reporter), self._watch_files(deleted)  # a report may take seconds
+        self._tasks: Final = [asyncio.create_task(job) for job in jobs]
 
     def stop(self) -> None:
         """End the checks."""
-        self._task.cancel()
+        for task in self._tasks:
+            task.cancel()
+
+    async def _watch_files(self, deleted: DeletedFiles) -> None:
+        while True:
+            await next_period(_CHECK_SECONDS)
+            with suppress(RuntimeError):  # the last result stays if no thread can start
+                await deleted.check()
 
     async def _run(self, directory: OwnDirectory, reporter: _Reporter) -> None:
         with closing(reporter):

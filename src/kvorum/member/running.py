@@ -30,6 +30,7 @@ from kvorum.member.assembly import Host, assemble
 from kvorum.member.checkup import CheckupService
 from kvorum.member.cluster_services import ClusterServices, MemberTransport
 from kvorum.member.console import MemberConsole
+from kvorum.member.deleted_files import DeletedFiles
 from kvorum.member.interceptors import MemberInterceptors
 from kvorum.member.job_checks import JobChecks
 from kvorum.member.metrics import NodeHealth, bind_links, bind_metrics, take_sample
@@ -66,6 +67,7 @@ from kvorum.server.passwords import PasswordHasher
 from kvorum.server.publish import Publisher
 from kvorum.server.versions import cluster_version as versions
 from kvorum.storage.layout import REVISION_TIMES_FILE
+from kvorum.storage.own_directory import OwnDirectory
 from kvorum.storage.wal.writer import WalWriter
 from kvorum.telemetry.logging import hex_id
 from kvorum.telemetry.metrics import Metrics
@@ -86,6 +88,7 @@ class RunningMember:
         self,
         opening: Opening,
         parts: MemberParts,
+        directory: OwnDirectory,
         passwords: PasswordHasher,
         failed: asyncio.Future[BaseException],
     ) -> None:
@@ -101,23 +104,24 @@ class RunningMember:
         self.console_command = ""
         """The command for a console with a client certificate, or "" if no port requires one."""
         self._scrubber: Scrubber
-        self.find_fault: Callable[[], Awaitable[str]]
-        """Returns why ``/health`` fails, or ""."""
+        self._probes: HealthHandlers
         versions.check_not_older(parts.cluster.version)
-        background = BackgroundThread("kvorum-background", self._opening.fail)
+        background = BackgroundThread("kvorum-background", lambda error: self.deleted_files.job_failed(error))
         add("background thread", stop=background.stop)
         self._syncs = SlowSyncs(parts.disk_metrics.fsync_seconds.observe, loop.time, waited_for_cpu)
         self._writer = WalWriter(parts.wal, loop, observe_write=parts.disk_metrics.write_seconds.observe)
-        add("log writer", stop=self._writer.close)
+        self.deleted_files: DeletedFiles = DeletedFiles(directory, config, parts, self._writer, opening.fail)
+        add("log writer", stop=self.deleted_files.close)
         tls, open_store = starting.security.to_peers, opening.bootstrap.open_store
         transport = MemberTransport(config, tls, parts, open_store, log, local_host=starting.local_host)
         self._transport: Final = transport
         callbacks = transport.callbacks
+        callbacks.source.deleted_files = self.deleted_files.find
         host = Host(
             timers=loop,
             call_soon=loop.call_soon,
             wal=parts.wal,
-            writer=self._writer,
+            writer=self.deleted_files,
             files=MemberFiles(config, parts, callbacks.sink),
             save_in_background=background.submit,
             sync_in_background=background.submit,
@@ -130,7 +134,7 @@ class RunningMember:
             observe_fsync=self._syncs.observe,
         )
         self.driver = assemble(config, parts, _node_options(config, starting), host, log)
-        self.node = self.driver.node
+        self.node = self.deleted_files.node = self.driver.node
         self._cluster_services = ClusterServices(config, transport, parts.raft, self.driver, log)
         self._revision_clock = RevisionClock(self.node, config.member_path / REVISION_TIMES_FILE, log)
         add("peer port", stop=partial(self._ports.shutdown_peers, 0))
@@ -151,12 +155,24 @@ class RunningMember:
         )
         opening.report.node = self.node
         catch_up_check = CatchUpCheck(config, parts.cluster, parts.raft)
-        parts.raft.campaign_only_if(catch_up_check.has_all_members)
+        position = self.node.position
+        parts.raft.campaign_only_if(
+            lambda: not position.has_deleted_files and catch_up_check.has_all_members()
+        )
         if opening.had_data and config.features.is_enabled("InitialCorruptCheck"):
             await self._cluster_services.corruption.check_before_start()
         await self._defragment_if_asked()  # first, because a lone member expires leases once it has started
         self._add_services(catch_up_check, opening, stop_clients)
         await self._services.start()
+
+    async def find_fault(self) -> str:
+        """Return why ``/health`` fails, or "", for the health check of a container.
+
+        A supervisor may restart an unhealthy container, which would destroy files that are only open.
+        """
+        if self.node.position.has_deleted_files:
+            return ""
+        return await self._probes.find_fault(set(), serializable=False)
 
     def _add_services(self, catch_up_check: CatchUpCheck, opening: Opening, stop_clients: Step) -> None:
         """Add the services that use the node. They stop from the last to the first, before the node."""
@@ -394,8 +410,7 @@ class RunningMember:
         TimingService(interceptors.slow_calls, self._revision_clock).register(grpc)
         ReflectionService(grpc).install()
         view = NodeHealth(node, float(config.request_timeout.seconds), self._transport.connections)
-        health = HealthHandlers(view, self.log)
-        self.find_fault = partial(health.find_fault, set(), serializable=False)
+        health = self._probes = HealthHandlers(view, self.log, view.refusal)
         install_version(http, node.cluster)
         install_vars(http, lambda: self._parts.raft.status().fields())
         if config.enable_pprof:

@@ -12,6 +12,7 @@ class Damage:
     def __init__(self, problems: Problems) -> None:
         self._problems: Final = problems
         self._by_source: Final[dict[str, str]] = {}
+        self._deletion = ""
         self.cause = ""
         """The first finding that still holds, or an empty text."""
         self.found_total = 0
@@ -20,7 +21,7 @@ class Damage:
     @property
     def causes(self) -> list[str]:
         """One finding of each source."""
-        return list(dict.fromkeys(self._by_source.values()))
+        return list(dict.fromkeys(filter(None, (self._deletion, *self._by_source.values()))))
 
     def found(self, cause: object, *, source: str = "") -> None:
         """Record a finding, whose text names the file. Only the thread of the event loop may call it.
@@ -38,6 +39,15 @@ class Damage:
         if self._by_source.pop(source, None) is not None:
             self._report()
 
+    def set_deletion(self, cause: str) -> None:
+        """Record that open files were deleted, or with an empty text that they are in place.
+
+        A deletion has its own problem. It hides ``damage``, whose advice would stop the member.
+        """
+        if cause != self._deletion:
+            self._deletion = cause
+            self._report()
+
     def _report(self) -> None:
-        self.cause = next(iter(self._by_source.values()), "")
-        self._problems.update("damage", self.cause)
+        self.cause = next(iter(self.causes), "")
+        self._problems.update("damage", "" if self._deletion else self.cause)

@@ -11,6 +11,11 @@ _FORMER_LEADERS: Final = 32
 """How many changes of the leader a member remembers."""
 WRONG_DATA: Final = "kvorum: this member's data differs from that of the other members; use another member"
 """The reason for each refusal while ``has_wrong_data`` holds."""
+FILES_ARE_DELETED: Final = (
+    "kvorum: this member's files were deleted; use another member, and do not stop this one before you have"
+    " run kvorumctl doctor"
+)
+"""The reason for each refusal while ``has_deleted_files`` holds."""
 
 
 @final
@@ -32,6 +37,8 @@ class MemberPosition:
         """Whether a majority has other data, or the verdict on that is unreadable. The scrubber sets it."""
         self.has_wrong_users = False
         """Whether that difference may include the users and roles."""
+        self.has_deleted_files = False
+        """Whether a start would not find the log or the database. ``member/deleted_files.py`` sets it."""
         self.begun_term = 0
         """The last term whose first entry this member has applied as its leader."""
         self.when_term_begins: Final[list[Callable[[], None]]] = []

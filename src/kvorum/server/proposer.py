@@ -9,7 +9,7 @@ from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
 from kvorum.raft.core import ProposalDropped
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime.memory import Pool
-from kvorum.server.position import MemberPosition
+from kvorum.server.position import FILES_ARE_DELETED, MemberPosition
 from kvorum.server.propose import Done, Proposals, ProposeWrite
 from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import NOSPACE, Alarms
@@ -45,10 +45,12 @@ class Proposer:
         ``parsed`` and ``identity`` are as in ``Applier.apply``. ``parsed`` must not be modified afterwards.
 
         Raises:
-            EtcdError: ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED.
+            EtcdError: ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED, FILES_ARE_DELETED.
         """
         if self.is_stopped:
             raise errors.ERR_STOPPED
+        if self.position.has_deleted_files:
+            raise errors.EtcdError(errors.UNAVAILABLE, FILES_ARE_DELETED)
         if self.is_full():
             raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
         gap = self.raft.commit - self.position.applied_index

@@ -1,5 +1,6 @@
 """Notices that the event loop, the disk or a connection stalls, and names the cause of a timeout."""
 
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import final
@@ -37,7 +38,12 @@ class Stalls:
     _has_tried_transfer: bool = False
 
     def stalled_seconds(self) -> float:
-        """Return how long writes have been waiting for the disk; 0 if the cluster has no other member."""
+        """Return how long writes have been waiting for the disk; 0 if the cluster has no other member.
+
+        A member whose files are deleted writes nothing more, so another voter should take over at once.
+        """
+        if self.position.has_deleted_files and not self.raft.is_sole_voter:
+            return math.inf
         seconds = self.waited_for_disk()
         return 0.0 if not seconds or self.is_alone() else seconds
 
@@ -97,14 +103,15 @@ class Stalls:
         voters = [member for member in status.conf_state.voters if member != self.position.member_id]
         if status.lead_transferee:
             return  # Raft ends a transfer after an election timeout
+        reason = "its files were deleted" if self.position.has_deleted_files else "the disk stalls"
         if not voters or self._has_tried_transfer:
             self.raft.step_down()
-            self.log.warn("stepped down as leader, because the disk stalls")
+            self.log.warn(f"stepped down as leader, because {reason}")
         else:
             self._has_tried_transfer = True
             transferee = max(voters, key=lambda member: status.progress[member].match)
             self.raft.transfer_leadership(transferee)
-            self.log.warn("transferring leadership, because the disk stalls", to=hex_id(transferee))
+            self.log.warn(f"transferring leadership, because {reason}", to=hex_id(transferee))
 
     def timeout_error(self, started: float) -> errors.EtcdError:
         """Return the error for a proposal that timed out; ``started`` is its time.

@@ -11,7 +11,7 @@ import errno
 import os
 import weakref
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from enum import Enum
 from pathlib import Path
 from typing import Final, NamedTuple, final
@@ -67,11 +67,20 @@ class _OpenFolder:
                 return None
             if self._has_files():
                 return self._locate()
-            # A deletion alone is damage, which self-repair may repair in place.
+            # After a deletion alone, self-repair may use the path again.
             has_other_data = any(self.path.glob("*.wal")) or (self.path / DATABASE_FILE).exists()
         except OSError:  # a failing disk or a missing permission, which the access itself reports
             return None
         return Replacement(self.path, Location.DELETED) if has_other_data else None
+
+    def has_lost(self, name: str, handle: int) -> bool:
+        """Return whether an open file has its name neither in this folder nor on the path. Raises OSError."""
+        opened = os.fstat(handle)
+        for path, folder in ((os.path.join(self._text, name), None), (name, self._handle)):
+            with suppress(FileNotFoundError, NotADirectoryError):
+                if os.path.samestat(opened, os.stat(path, dir_fd=folder)):
+                    return False
+        return True
 
     def _is_at(self, path: str) -> bool:
         try:
@@ -131,6 +140,17 @@ class OwnDirectory:
         """Return whether the path of one of the folders still leads to the member's own files."""
         is_replaced = any(own.path == folder and own.replacement() for own in self._folders)
         return not is_replaced and self._overwritten is None
+
+    def has_lost(self, path: str, handle: int) -> bool:
+        """Return whether an open file was deleted from one of the folders, moved out of it, or overwritten.
+
+        A folder that was moved or covered as a whole has lost nothing. An error of the disk proves nothing.
+        """
+        file = Path(path)
+        try:
+            return any(own.path == file.parent and own.has_lost(file.name, handle) for own in self._folders)
+        except OSError:
+            return False
 
     def release(self) -> None:
         """Stop guarding the paths. ``replacement`` still works."""

@@ -41,6 +41,23 @@ _COMPARE_FIRST: Final = (
     "save a snapshot of each side with kvorumctl snapshot save, and compare their revisions and numbers of"
     " keys with kvorumutl snapshot status"
 )
+DELETED_FILES: Final = "deleted-files"
+RESTORE_RESCUED: Final = (
+    "Stop the members only when kvorumutl snapshot status accepts the file, and then give it to kvorumutl"
+    " snapshot restore for each member. A snapshot has no v2 keys, so first copy those with a recursive GET"
+    " of /v2/keys."
+)
+
+
+def advice_for_deleted_files(command: str) -> str:
+    """Return the advice of ``DELETED_FILES``, with the command that saves the member's data."""
+    return (
+        "Do not stop or restart it yet, because its open files may be the last copy of the data. Save them"
+        f" to another disk with `{command}`, adding your options for TLS and --user. If the other members"
+        " accept writes, replace this one, which --auto-repair does by itself. Otherwise save every member,"
+        f" and choose the one with the highest applied index in kvorumctl endpoint status. {RESTORE_RESCUED}"
+    )
+
 
 KINDS: Final = {
     "archive-changes": Kind(
@@ -133,6 +150,10 @@ KINDS: Final = {
     "defragment": Kind(
         "Automatic defragmentation fails",
         f"It needs free disk space for a copy of the data. {_RETRIES}",
+    ),
+    DELETED_FILES: _urgent(
+        "The member's files were deleted, so it acknowledges no writes and does not vote",
+        advice_for_deleted_files("kvorumctl snapshot save rescued.db"),
     ),
     "directory": _urgent(
         "The member's directory was replaced while it ran",

@@ -10,10 +10,12 @@ from collections.abc import Callable
 from typing import Final, NamedTuple, final
 
 from kvorum.telemetry.logging import Logger
-from kvorum.telemetry.problem_kinds import KINDS, Kind
+from kvorum.telemetry.problem_kinds import DELETED_FILES, KINDS, Kind
 
 _LOG_SECONDS: Final = 10.0
 """The least time between two lines about one problem, because a cause may differ at each attempt."""
+_AFTER_DELETION: Final = f"Solve the problem {DELETED_FILES} first, because it is the likely cause."
+"""Most background jobs need the data directory, and their own advice would blame a disk or the archive."""
 
 
 class Problem(NamedTuple):
@@ -49,6 +51,8 @@ class Problems:
         ``variant`` replaces the kind's entry in ``KINDS``, if that depends on the member's state.
         """
         summary, advice, is_urgent = variant or KINDS[kind]
+        if not is_urgent and self._by_kind.get(DELETED_FILES):
+            advice = _AFTER_DELETION
         now, known, text = self.now(), self._by_kind.get(kind), str(cause)
         self._by_kind[kind] = Problem(kind, summary, text, advice, is_urgent, known.since if known else now)
         logged, causes = self._logged.get(kind), self._causes.setdefault(kind, set())

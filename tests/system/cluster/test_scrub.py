@@ -429,7 +429,8 @@ def test_a_deleted_database_is_damage(kvorum, connect, scrub, doctor):
     connect(kvorum).put(b"key", b"value")
     database = kvorum.data_dir / "member" / "snap" / "db"
     database.unlink()
-    (damage,) = scrub(kvorum)[0]["damage"]
-    assert f"{database} was deleted" in damage
-    assert "Do not stop it" in wait_finding(lambda: doctor(at(kvorum)), "damage", str(database))["advice"]
+    damage = scrub(kvorum)[0]["damage"]
+    assert {f"{database} was deleted" in finding for finding in damage} == {True}
+    finding = wait_finding(lambda: doctor(at(kvorum)), "deleted-files", str(database))
+    assert "Do not stop" in finding["advice"]
     assert connect(kvorum).get(b"key") == b"value"

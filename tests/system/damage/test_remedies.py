@@ -74,7 +74,7 @@ def test_a_member_does_not_start_empty_beside_its_snap_files(member, tmp_path):
     assert colour(member.start()) == b"green"
 
 
-def test_a_backup_names_a_deleted_file_and_what_saves_the_keys(member, kvorum, tmp_path):
+def test_a_backup_names_a_deleted_file_and_what_saves_the_keys(member, tmp_path):
     database = database_of(member.data_dir)
     database.with_name("db-lock").unlink()
     with pytest.raises(RefusedError, match="db-lock was deleted: restart the member"):
@@ -82,21 +82,9 @@ def test_a_backup_names_a_deleted_file_and_what_saves_the_keys(member, kvorum, t
     backup(member.restart())
 
     database.unlink()
-    with pytest.raises(RefusedError, match=r"db was deleted, .* `kvorumctl make-mirror` BEFORE"):
-        backup(member)
-    assert "make-mirror" in utl("backup", "--data-dir", member.data_dir, "--backup-dir", tmp_path / "copy")[2]
-    command = [
-        Path(sys.executable).with_name("kvorumctl"),
-        "--endpoints",
-        member.url,
-        "make-mirror",
-        kvorum.url,
-    ]
-    with subprocess.Popen(command, env=process.clean_environment()) as mirror:
-        try:
-            wait_until(lambda: colour(kvorum) == b"green", "the key is copied")
-        finally:
-            mirror.kill()
+    said = utl("backup", "--data-dir", member.data_dir, "--backup-dir", tmp_path / "copy")[2]
+    assert "`kvorumctl snapshot save` BEFORE" in said
+    backup(member)
 
 
 def test_a_member_starts_without_a_snap_file_that_verify_says_to_move_away(member):

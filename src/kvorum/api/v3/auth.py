@@ -29,11 +29,13 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from kvorum.server.auth import Auth
 from kvorum.server.passwords import MAX_PASSWORD_BYTES, PasswordHasher
+from kvorum.server.position import FILES_ARE_DELETED
 from kvorum.server.reads.reader import Reader
 from kvorum.server.versions.cluster_version import MIN_CLUSTER_VERSION, Version, parse_version
 from kvorum.state import request_numbers
 from kvorum.state.apply.auth import WANTS_TOKEN
 from kvorum.state.auth.coverage import is_valid_permission_range
+from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.store import ERR_NO_PASSWORD_USER, check_name
 from kvorum.telemetry.logging import Logger
 
@@ -201,6 +203,11 @@ class AuthService:
         self._start(call, self._authenticate(call, request.name, password), len(request.name))
 
     async def _authenticate(self, call: UnaryCall, name: str, password: bytes) -> bytes:
+        position = self.writes.proposer.position
+        if position.has_deleted_files:
+            return await self._authenticate_without_log(
+                call, name, password, has_leader=bool(position.leader)
+            )
         # An election must not fail a login, because etcd's client then gives up the watch that it reopens.
         await self.reader.catch_up()
         while True:
@@ -216,6 +223,25 @@ class AuthService:
             if revision == self.gate.users.revision:
                 return answer
             self.log.info("revision when password checked became stale; retrying")
+
+    async def _authenticate_without_log(
+        self, call: UnaryCall, name: str, password: bytes, *, has_leader: bool
+    ) -> bytes:
+        """Let root log in at a member whose files were deleted, because ``snapshot save`` needs a token.
+
+        The cluster may be unable to commit the login. Without a leader, the member's own users must do.
+        """
+        users = self.gate.users
+        if has_leader:
+            await self.reader.catch_up()
+        revision = users.revision
+        if not await self.passwords.match(password, self._password_of(name), call.connection):
+            self.log.info("invalid password", user_name=name)
+            raise errors.ERR_AUTH_FAILED
+        if revision != users.revision or users.refuses_admin(Identity(name, revision)) is not None:
+            raise EtcdError(errors.UNAVAILABLE, FILES_ARE_DELETED)
+        response = pb.AuthenticateResponse(token=self.auth.local_token(name))
+        return self.responder.header(self.reader.revision) + response.SerializeToString()
 
     def _password_of(self, name: str) -> bytes:
         """Return the hash of a user's password.

@@ -39,7 +39,7 @@ from kvorum.proto.rpc_pb2 import (
     StatusResponse,
 )
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
-from kvorum.server.position import MemberPosition
+from kvorum.server.position import FILES_ARE_DELETED, MemberPosition
 from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
 from kvorum.server.versions.downgrade import Downgrade
 from kvorum.state import request_numbers
@@ -124,6 +124,8 @@ class StatusService:
                 enabled=cluster.downgrade_target is not None, targetVersion=cluster.downgrade_target or ""
             ),
         )
+        if position.has_deleted_files:
+            response.errors.append(FILES_ARE_DELETED)
         if not leader:
             response.errors.append("etcdserver: no leader")
         response.errors.extend(

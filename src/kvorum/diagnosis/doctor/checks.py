@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple, final
 from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.client_work import why_unchecked, work_findings
+from kvorum.diagnosis.doctor.deleted_files import with_deleted_files
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
 from kvorum.diagnosis.doctor.findings import (
     Trouble,
@@ -128,8 +129,9 @@ def judge(facts: Facts, shell: Shell) -> Diagnosis:
     findings += list(read_findings(facts, findings, shell))
     findings += [found for one in facts.members if one.status for found in work_findings(one, shell)]
     findings = [safe_despite_conflict(facts, found) for found in sorted(findings, key=_seriousness)]
+    findings = [*conflict_findings(facts, shell), *findings]
     return Diagnosis(
-        [_printable_finding(finding) for finding in (*conflict_findings(facts, shell), *findings)],
+        [_printable_finding(found) for found in with_deleted_files(facts, membership, shell, findings)],
         _unchecked(facts, membership),
         [_summary(one, membership) for one in facts.members],
         name_of(membership.leader) if membership.leader else "",

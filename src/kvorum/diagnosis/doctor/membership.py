@@ -369,7 +369,7 @@ class Membership:
         others = [other for other in self.voters if other is not one]
         intact = [other for other in self.following if other is not one and not _damage_of(other)]
         is_spare = self.has_quorum and not self._is_corrupt and len(intact) > len(others) // 2
-        if self.voters == [one] and DELETED in problem.cause:
+        if self.voters == [one] and DELETED in problem.cause:  # a member of release 0.2 or older
             advice = (
                 "Do not stop it yet: it is the only voter, and its data exists only in the open file. Copy"
                 " the keys out first, for example with `kvorumctl make-mirror`. Then stop it, and run"
@@ -479,6 +479,16 @@ class Membership:
         return [one for one in members if data[one.member.id] != common] if count >= self._quorum else None
 
     # --- commands -----------------------------------------------------------------------------------------
+
+    def replacement_after_deletion(self, one: MemberFacts) -> tuple[str, list[str]]:
+        """Return advice and commands for a member without files, beside a quorum that has them."""
+        if not self._admits:
+            steps, commands = self._replacement(one)
+            return f"Replace it. {steps}", commands
+        is_stuck = any(problem.kind in ("repair", "repair-limit") for problem in one.problems)
+        if one.repair is not None and one.repair.auto_repair and not is_stuck:
+            return f"It gets the data from them by itself. {_BY_ITSELF}", []
+        return f"Stop it, and move away what is left of its files. Then {_EMPTY_START}", []
 
     def _removal(self, one: MemberFacts) -> str:
         return self._ctl("member", "remove", f"{one.member.id:x}", endpoint=self._endpoints_without(one))

@@ -21,10 +21,11 @@ import sys
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from io import FileIO
+from pathlib import Path
 from typing import IO, Final, TypeVar, final
 
 from kvorum.base import limits
@@ -74,6 +75,8 @@ _POLLS: Final = 6000
 """How often to check whether the store can be committed; together one minute."""
 _MORE_BYTES_PER_RECORD: Final = 12
 """How much larger a record is in bbolt than in LMDB. For the smallest records, that is a third."""
+_FOLDERS_ABOVE: Final = 3
+"""The folders above ``snap`` that may be on its disk: ``member``, the data directory, and its parent."""
 _READER_ATTEMPTS: Final = 4
 """Two defragmentations and a leader's snapshot may replace the database while a program starts to read it."""
 
@@ -134,6 +137,24 @@ async def _run_reader(
             if done.code != DATABASE_REPLACED:
                 break
     return _unless_damaged(store, done)
+
+
+async def _run_reader_of_deleted(
+    store: Store, module: str, arguments: Sequence[str], files: Sequence[int]
+) -> process.ProcessResult:
+    """Do the same for a database that may have no name, and so no lock file that the program could share.
+
+    The program inherits the open file. A read transaction of this process keeps the pages of the current
+    commit, and of all later ones, from reuse.
+    """
+    await commit_applied(store)
+    backend = store.backend
+    with backend.snapshot() as kept, open(os.dup(backend.handle), "rb") as file:  # noqa: ASYNC230 - it is open
+        database = [f"/dev/fd/{file.fileno()}", str(backend.map_bytes), "0", "0"]
+        done = await process.run(module, [*arguments, *database, *map(str, files)], [*files, file.fileno()])
+        if kept not in backend.snapshots:
+            raise OSError("cannot export the database, because it has grown or was replaced: try again")
+    return done
 
 
 def _unless_damaged(store: Store, done: process.ProcessResult) -> process.ProcessResult:
@@ -212,6 +233,15 @@ def _check_contents(exported: ExportResult, v2: bytes, revision: int, index: int
         )
 
 
+def _unnamed_file(directory: str, size: int, room: ExitStack) -> IO[bytes]:
+    """Create a file without a name. Where that is not supported, it is deleted right after its creation."""
+    with ExitStack() as reserved:
+        reserved.enter_context(room_for_copy(directory, size))
+        file = tempfile.TemporaryFile(dir=directory, prefix=TEMPORARY_PREFIX)  # noqa: SIM115
+        room.push(reserved.pop_all())
+    return file
+
+
 def _close_in_thread(file: IO[bytes]) -> None:
     """Close an unnamed file. The system takes up to a second to free a gigabyte."""
     asyncio.get_running_loop().run_in_executor(None, file.close)
@@ -244,6 +274,8 @@ class SnapshotSource:
         self._seconds: Final = histogram("etcd_disk_backend_snapshot_duration_seconds")
         self.refusal = ""
         """Why each export fails with an OSError, or "". The scrubber sets it if the data is wrong."""
+        self.deleted_files: Callable[[], Sequence[str]] = tuple
+        """Returns the member's open files that were deleted. An export must then work without their paths."""
         self._preparing = 0
         self._held_until = 0.0
         self._ending: Final[dict[asyncio.Task[None], None]] = {}
@@ -327,10 +359,21 @@ class SnapshotSource:
         backend = self._store.backend
         return backend.size_in_use + _MORE_BYTES_PER_RECORD * backend.count_records()
 
+    def _new_file(self, room: ExitStack) -> IO[bytes]:
+        """Create the file for an export, and reserve its space in ``room``. Raises OSError.
+
+        After a deletion, the nearest directory that is left will do, or else the temporary directory.
+        """
+        if not self.deleted_files():
+            return _unnamed_file(self._directory, self._export_bytes(), room)
+        for directory in (self._directory, *Path(self._directory).absolute().parents[:_FOLDERS_ABOVE]):
+            with suppress(OSError):
+                return _unnamed_file(str(directory), self._export_bytes(), room)
+        return _unnamed_file(tempfile.gettempdir(), self._export_bytes(), room)
+
     async def _export_to_file(self, v2_form: str) -> ExportedSnapshot:
-        with room_for_copy(self._directory, self._export_bytes()):
-            # The file has no name. Where that is not supported, it is deleted right after its creation.
-            file = tempfile.TemporaryFile(dir=self._directory, prefix=TEMPORARY_PREFIX)  # noqa: SIM115
+        with ExitStack() as room:
+            file = self._new_file(room)
             try:
                 exported, v2 = await self._export(v2_form, file)
             except (Exception, asyncio.CancelledError):
@@ -382,7 +425,8 @@ class SnapshotSource:
         """Write the database to a file, if there is one. Returns the v2 tree (``export_bbolt.v2_tree``)."""
         files = [] if file is None else [file.fileno()]
         applied = self._store.revision, self._store.consistent_index
-        done = await _run_reader(self._store, "kvorum.storage.snapshot.export_bbolt", [v2_form], files)
+        run = _run_reader_of_deleted if self.deleted_files() else _run_reader
+        done = await run(self._store, "kvorum.storage.snapshot.export_bbolt", [v2_form], files)
         _check_export(done)
         exported, v2 = ExportResult.from_line(done.first_line), done.rest
         _check_contents(exported, v2, *applied)

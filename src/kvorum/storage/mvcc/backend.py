@@ -625,6 +625,11 @@ class Backend:
         return snapshot
 
     @property
+    def handle(self) -> int:
+        """A member's open file, which outlasts a deletion of its name. It is -1 in a tool."""
+        return -1 if self._record is None else self._record.handle
+
+    @property
     def map_bytes(self) -> int:
         """Address space of the map."""
         return self._map_bytes

@@ -15,6 +15,7 @@ A crash leaves a complete database: the old one before the rename, the new one a
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, TypeAlias, final
 
@@ -145,6 +146,7 @@ class Defragmentation:
         Raises:
             BackendError: the disk of the copy failed or is full.
             ReplacedError: a snapshot has been installed.
+            OSError: the member's directory was deleted, and the copy with it.
         """
         copy.resume()
         copy.write(taken)
@@ -153,6 +155,7 @@ class Defragmentation:
         copy.commit()
         copy.suspend()
         self._store.backend.check_copy(copy.backend)
+        os.stat(copy.backend.path)  # a failure of ``replace`` would end the member, and close its last copy
 
     def replace(self, copy: DatabaseCopy) -> None:
         """Put the complete copy in the place of the database. ``copy.backend`` then has the old file.

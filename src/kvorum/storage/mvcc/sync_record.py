@@ -68,6 +68,11 @@ class SyncRecord:
             self.close()
             raise
 
+    @property
+    def handle(self) -> int:
+        """The open file, or -1 after ``close``."""
+        return self._handle
+
     def of_newest_commit(self) -> bytes:
         """Return the record of the newest commit, for ``write``. Call it on the thread that commits."""
         return _encode(self._handle, self._page_bytes)

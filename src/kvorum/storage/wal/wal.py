@@ -655,6 +655,11 @@ class Wal:
         with self._lock:
             return [segment.path for segment in self._segments]
 
+    def open_segments(self) -> list[tuple[str, int]]:
+        """Return the path and the handle of each segment that a start would read. Any thread may ask."""
+        with self._lock:
+            return [(segment.path, segment.handle) for segment in self._segments]
+
     def check_invariants(self) -> None:
         """Assert the invariants of the module docstring; for tests and simulation, after every step."""
         assert self._offset % 8 == 0

@@ -28,12 +28,12 @@ from kvorum.api.v3.blocking_calls import without_code
 from kvorum.api.v3.kv_requests import RANGE, KvRequests
 from kvorum.api.v3.long_lived_streams import requires_leader
 from kvorum.cluster.membership import Cluster
-from kvorum.errors import DATA_LOSS, ERR_NO_LEADER, ERR_NOT_SUPPORTED_FOR_LEARNER, EtcdError
+from kvorum.errors import DATA_LOSS, ERR_NO_LEADER, ERR_NOT_SUPPORTED_FOR_LEARNER, UNAVAILABLE, EtcdError
 from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.connection import CallPlan
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto.parsed_request import ParsedRequest
-from kvorum.server.position import WRONG_DATA, MemberPosition
+from kvorum.server.position import FILES_ARE_DELETED, WRONG_DATA, MemberPosition
 
 STATUS: Final = "/etcdserverpb.Maintenance/Status"
 SNAPSHOT: Final = "/etcdserverpb.Maintenance/Snapshot"
@@ -70,6 +70,8 @@ class RequestChecks(Interceptor):
         assert isinstance(call, UnaryCall), "routes have no such checks"
         if self._member.has_wrong_data and needs_right_data(call.method, self._member.has_wrong_users):
             raise EtcdError(DATA_LOSS, WRONG_DATA)
+        if self._member.has_deleted_files and not self._member.is_leader and _is_linearizable(call, message):
+            raise EtcdError(UNAVAILABLE, FILES_ARE_DELETED)  # a follower that writes nothing falls behind
         if self._cluster.is_learner and not _is_for_learners(call, message):
             raise ERR_NOT_SUPPORTED_FOR_LEARNER
         if not self._member.leader and requires_leader(call):
@@ -124,6 +126,11 @@ def _call_handler(call: StreamCall) -> Coroutine[Any, Any, None] | None:
     plan: CallPlan = call.request.plan
     assert plan.stream_handler is not None
     return plan.stream_handler(call)
+
+
+def _is_linearizable(call: UnaryCall, message: bytes) -> bool:
+    """Return whether a call is a linearizable range. Raises EtcdError for a malformed one."""
+    return call.method == RANGE and not KvRequests.range(call, message).serializable
 
 
 def _is_for_learners(call: UnaryCall, message: bytes) -> bool:

@@ -77,9 +77,8 @@ class FileIdentity(NamedTuple):
             if error.filename == lock_path(path):
                 raise FileNotFoundError(f"{error.filename} was deleted: restart the member") from None
             raise FileNotFoundError(
-                f"the database {path} was deleted, and only the running member still has it: in a cluster,"
-                " replace the member; without other members, copy the keys out with `kvorumctl make-mirror`"
-                " BEFORE you stop it"
+                f"the database {path} was deleted, and only the running member still has it: save it with"
+                " `kvorumctl snapshot save` BEFORE you stop the member"
             ) from None
 
 

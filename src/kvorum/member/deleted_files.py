@@ -1,0 +1,140 @@
+"""What a member does while its database or a segment of its log is deleted.
+
+The open files still accept writes, but the next start would not find them. So the member treats its disk as
+one that hangs: the next batch of the log is held back, and with it every acknowledgement and every vote (rule
+A of ``server/ready.py``). It hands over the leadership, does not campaign, and refuses writes. It continues
+if the files return to their places.
+
+The open files may be the last copy of the data, so the member must not exit. It passes liveness probes,
+exports snapshots from the open database, and survives the errors that the deletion causes.
+"""
+
+import asyncio
+import shlex
+from collections.abc import Callable
+from functools import partial
+from typing import Final, final
+
+from kvorum.config.settings import Config
+from kvorum.member.start.bootstrap import MemberParts
+from kvorum.runtime.system.own_thread import in_own_thread
+from kvorum.server.node import Node
+from kvorum.server.ready import Written
+from kvorum.storage.own_directory import OwnDirectory
+from kvorum.storage.wal.errors import WalFailedError
+from kvorum.storage.wal.wal import Batch
+from kvorum.storage.wal.writer import WalWriter
+from kvorum.telemetry.problem_kinds import KINDS, advice_for_deleted_files
+
+_CONFIRM_SECONDS: Final = 0.2
+"""A file counts as deleted if it is still missing after this time. A purge, a defragmentation and a snapshot
+from the leader also take a file from its place, a moment before the member closes it."""
+
+
+@final
+class DeletedFiles:
+    """Stands between the Ready loop and the writer of the log. ``fail`` ends the member.
+
+    Set ``node`` before the member starts.
+    """
+
+    def __init__(
+        self,
+        directory: OwnDirectory,
+        config: Config,
+        parts: MemberParts,
+        writer: WalWriter,
+        fail: Callable[[BaseException], None],
+    ) -> None:
+        self._directory: Final = directory
+        self._config: Final = config
+        self._parts: Final = parts
+        self._writer: Final = writer
+        self._fail: Final = fail
+        self._held: Final[list[Callable[[], None]]] = []
+        """What happens when the files return: the write of a batch, and the reports of errors."""
+        self.node: Node
+
+    def find(self) -> list[str]:
+        """Return the open files that a start would need, but would not find. Any thread may ask."""
+        backend = self._parts.store.backend
+        files = [(backend.path, backend.handle), *self._parts.wal.open_segments()]
+        return [path for path, handle in files if self._directory.has_lost(path, handle)]
+
+    async def check(self) -> None:
+        """Stop or resume the member's work. Raises RuntimeError if no thread can start."""
+        find = partial(in_own_thread, self.find, "kvorum-directory", daemon=True)
+        paths = await find()
+        if paths and not self.node.position.has_deleted_files:
+            await asyncio.sleep(_CONFIRM_SECONDS)
+            paths = [path for path in await find() if path in paths]
+        if paths:
+            self._stop_work(paths)
+        else:
+            self._resume()
+
+    def _stop_work(self, paths: list[str]) -> None:
+        node = self.node
+        cause = f"{' and '.join(paths)} {'was' if len(paths) == 1 else 'were'} deleted while the member ran"
+        endpoint = f"--endpoints={self._config.advertise_client_urls[0]}"
+        command = shlex.join(
+            ["kvorumctl", endpoint, "snapshot", "save", f"rescued-{node.position.member_id:x}.db"]
+        )
+        kind = KINDS["deleted-files"]._replace(advice=advice_for_deleted_files(command))
+        node.position.has_deleted_files = True
+        node.problems.report("deleted-files", cause, kind, command=command)
+        node.damage.set_deletion(cause)
+
+    def _resume(self) -> None:
+        node = self.node
+        node.position.has_deleted_files = False
+        node.problems.clear("deleted-files")
+        node.damage.set_deletion("")
+        while self._held:
+            node.ready.run_or_stop_member(self._held.pop(0))
+
+    def _is_due_to_deletion(self, error: BaseException) -> bool:
+        """Return whether a deletion explains an error, and if so, stop the work without further checks."""
+        paths = self.find() if isinstance(error, OSError) else []
+        if paths:
+            self._stop_work(paths)
+        return bool(paths)
+
+    def job_failed(self, error: BaseException) -> None:
+        """End the member after a failed job, such as saving a ``.snap`` file, unless files are deleted."""
+        if self._is_due_to_deletion(error):
+            self._held.append(partial(self._fail, error))
+        else:
+            self._fail(error)
+
+    # --- the Ready loop's ``BatchWriter`` -------------------------------------------------------------------
+
+    @property
+    def busy(self) -> bool:
+        """Whether a batch is being written. A stop does not wait for one that is held back."""
+        return self._writer.busy
+
+    def stalled_seconds(self) -> float:
+        """Return how long the disk has been working on a batch."""
+        return self._writer.stalled_seconds()
+
+    def submit(self, batch: Batch, done: Written) -> None:
+        """Write a batch, or hold it back while files are deleted."""
+        if self.node.position.has_deleted_files:
+            self._held.append(partial(self.submit, batch, done))
+        else:
+            self._writer.submit(batch, partial(self._written, done))
+
+    def _written(self, done: Written, error: BaseException | None, seconds: float) -> None:
+        is_stopping = self.node.proposer.is_stopped  # the stop waits for this batch
+        if error is not None and not is_stopping and self._is_due_to_deletion(error):
+            self._held.append(partial(done, error, seconds))  # a new segment could not get its name
+        else:
+            done(error, seconds)
+
+    def close(self) -> None:
+        """End the writer. After a batch that was held back, the log must get nothing more."""
+        if self._held:
+            self._parts.wal.fail(WalFailedError("the member's files were deleted"))
+            self._held.clear()
+        self._writer.close()

@@ -1,0 +1,204 @@
+"""Files that are deleted under a running member."""
+
+import json
+import shutil
+
+import grpc
+import pytest
+
+from tests.diagnosis.advice import at, paste, wait_finding
+from tests.diagnosis.conftest import doctor as doctor
+from tests.support.waiting import wait_until
+from tests.system.repair.support import FAST, REPAIR, read, started, wait_replaced
+from tests.system.repair.test_mounts import SNAPSHOTS, Replaced, probe
+from tests.tools.ctl.conftest import kvorumctl as kvorumctl
+
+pytestmark = pytest.mark.long
+
+PROBLEM = '"problem":"deleted-files"'
+REFUSAL = "this member's files were deleted"
+
+
+def delete(member, pattern="."):
+    """Delete a folder or the last matching file, while the member cannot create another."""
+    member.pause()
+    path = member.data_dir if pattern == "." else max(member.data_dir.glob(pattern))
+    shutil.rmtree(path) if path.is_dir() else path.unlink()
+    member.resume()
+
+
+def write_until_refused(cluster, member, value=b"newer"):
+    """Return the keys that the member has acknowledged."""
+    keys = []
+
+    def is_refused():
+        try:
+            client.put(key := b"key%d" % len(keys), value)
+        except grpc.RpcError:
+            return True
+        keys.append(key)
+        return False
+
+    with cluster.fresh_client(member, 3) as client:
+        wait_until(is_refused, "a write is refused")
+    return keys
+
+
+def printed_command(member):
+    return json.loads(member.wait_log(PROBLEM))["command"]
+
+
+def restore(cluster, commands, directory, typed=b""):
+    """Run the commands that save a snapshot, and start all members from it."""
+    (directory := directory / "rescue").mkdir()
+    paste(commands, directory=directory, typed=typed)
+    (snapshot,) = directory.iterdir()
+    cluster.kill_all()
+    for member in cluster.members:
+        shutil.rmtree(member.data_dir, ignore_errors=True)
+        names = ("--name", "--data-dir", "--initial-cluster", "--initial-advertise-peer-urls")
+        flags = [f"'{flag}'" for flag in member.command() if flag.partition("=")[0] in names]
+        paste([f"kvorumutl snapshot restore {snapshot} {' '.join(flags)}"])
+    cluster.restart_all()
+
+
+@pytest.mark.parametrize(
+    ("pattern", "flags"),
+    [
+        (".", FAST),
+        pytest.param(".", REPAIR, marks=pytest.mark.slow),
+        pytest.param("member/wal", FAST, marks=pytest.mark.slow),
+        pytest.param("member/wal/*.wal", REPAIR, marks=pytest.mark.slow),
+        pytest.param("member/snap/db", FAST, marks=pytest.mark.slow),
+    ],
+)
+def test_the_printed_command_rescues_every_write_of_a_single_member(form, tmp_path, pattern, flags):
+    cluster, _ = started(form, 1, flags)
+    (member,) = cluster.members
+    delete(member, pattern)
+    keys = write_until_refused(cluster, member)
+    with pytest.raises(grpc.RpcError, match=REFUSAL):
+        cluster.client(member).put(b"refused", b"write")
+    assert cluster.client(member).get(b"account") == b"amount=1000"
+    assert [probe(member, path)[0] for path in ("/livez", "/health?serializable=true")] == [200, 200]
+    for status, text in (probe(member, "/health"), probe(member, "/readyz")):
+        assert (status, REFUSAL in text) == (503, True)
+    restore(cluster, [printed_command(member)], tmp_path)
+    assert all(read(cluster, member, key) for key in (b"account", *keys))
+
+
+@pytest.mark.parametrize(
+    ("flags", "value"),
+    [(("--snapshot-count=1",), b"small"), pytest.param((), bytes(1 << 20), marks=pytest.mark.slow)],
+    ids=["snap file", "segment"],
+)
+def test_a_member_survives_the_failure_to_create_a_file(form, tmp_path, flags, value):
+    cluster, _ = started(form, 1, (*FAST, *flags))
+    (member,) = cluster.members
+    for _ in range(0 if flags else 60):  # a segment has 61 MiB
+        cluster.client(member).put(b"filler", value)
+    delete(member)
+    keys = write_until_refused(cluster, member, value)
+    restore(cluster, [printed_command(member)], tmp_path)
+    assert all(read(cluster, member, key) for key in (b"account", *keys))
+
+
+@pytest.mark.slow
+def test_the_open_files_are_rescued_if_a_copy_has_taken_their_place(form, tmp_path):
+    cluster, _ = started(form, 1, (*REPAIR, *SNAPSHOTS))
+    (member,) = cluster.members
+    replaced = Replaced(member)
+    cluster.client(member).put(b"later", b"write")
+    shutil.rmtree(replaced.own)
+    keys = write_until_refused(cluster, member)
+    restore(cluster, [printed_command(member)], tmp_path)
+    assert all(read(cluster, member, key) for key in (b"later", *keys))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("count", "flags"), [(2, FAST), (3, FAST), (3, REPAIR)])
+def test_doctor_rescues_a_cluster_whose_majority_was_deleted(form, doctor, tmp_path, count, flags):
+    (tmp_path / "archive").mkdir()
+    cluster, _ = started(
+        form, 3, (*flags, f"--archive-url=file://{tmp_path}/archive", "--archive-max-lag=1s")
+    )
+    members = [*cluster.followers(), cluster.leader()]
+    for member in members[:count]:
+        delete(member)
+    keys = write_until_refused(cluster, members[-1])
+    for member in members[:count]:
+        member.wait_log(PROBLEM)
+    report = doctor(at(members[0]))
+    first, *others = report["findings"]
+    assert (first["level"], first["check"]) == ("action", "deleted-files")
+    assert not [one for one in others if one["level"] == "action"]
+    restore(cluster, first["commands"], tmp_path)
+    assert all(read(cluster, member, key) for member in members for key in (b"account", *keys))
+
+
+@pytest.mark.slow
+def test_root_can_log_in_for_the_rescue_without_a_quorum(form, doctor, kvorumctl, tmp_path):
+    cluster, _ = started(form, 3, FAST)
+    member = cluster.members[0]
+    steps = ("user add root:secret", "user grant-role root root", "user add other:secret", "auth enable")
+    paste([f"kvorumctl {at(member)} {step}" for step in steps])
+    for one in cluster.members:
+        one.wait_log("enabled authentication")
+    for one in cluster.members:
+        delete(one)
+    for one in cluster.members:
+        one.wait_log(PROBLEM)
+    for user in ("root:wrong", "other:secret"):
+        assert kvorumctl(at(member), f"--user={user}", "get", "account", "--consistency=s").status
+    wait_finding(lambda: doctor(at(member), "--user=root:secret"), "deleted-files", "snapshot save")
+    paste([f"{printed_command(member)} --user=root:secret"], directory=tmp_path)
+    assert b"amount=1000" in next(tmp_path.glob("rescued-*.db")).read_bytes()
+
+
+def test_a_leader_hands_over_and_neither_acknowledges_nor_votes_until_its_log_returns(form, doctor, tmp_path):
+    cluster, _ = started(form, 3, FAST)
+    member = cluster.leader()
+    (segment,) = member.data_dir.glob("member/wal/*.wal")
+    segment.rename(tmp_path / "segment")
+    member.wait_log(PROBLEM)
+    leader = wait_until(lambda: (found := cluster.leader()) is not member and found, "another member leads")
+    cluster.client(leader).put(b"later", b"write")
+    with pytest.raises(grpc.RpcError, match=REFUSAL):
+        cluster.client(member).get(b"later")
+    finding = doctor(at(leader))["findings"][0]
+    assert (finding["check"], finding["member"]) == ("deleted-files", member.name)
+    assert "member remove" in finding["commands"][0]
+
+    (other,) = set(cluster.members) - {member, leader}
+    other.kill()
+    with cluster.fresh_client(leader, 1) as client, pytest.raises(grpc.RpcError):
+        client.put(b"without", b"quorum")
+    (tmp_path / "segment").rename(segment)
+    assert read(cluster, member, b"later") == b"write"
+    cluster.client(member).put(b"with", b"quorum")
+    assert read(cluster, member.restart(), b"with") == b"quorum"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("pattern", [".", "member/snap/db", "member/wal/*.wal"])
+def test_self_repair_replaces_a_leader_whose_files_were_deleted(form, pattern):
+    cluster, before = started(form)
+    delete(member := cluster.leader(), pattern)
+    wait_replaced(cluster, member, before)
+
+
+@pytest.mark.slow
+def test_a_wal_dir_is_watched_through_its_link_and_the_member_still_stops(form, tmp_path):
+    (tmp_path / "log").mkdir()
+    (tmp_path / "link").symlink_to("log")
+    cluster, _ = started(form, 1, (*FAST, *SNAPSHOTS, f"--wal-dir={tmp_path / 'link'}"))
+    (member,) = cluster.members
+    for _ in range(5):
+        cluster.client(member).grant(2)  # its revocation is held back
+        paste([f"kvorumctl {at(member)} defrag"])
+    assert PROBLEM not in member.log_tail(1000)
+    shutil.rmtree(tmp_path / "log")
+    member.wait_log(PROBLEM)
+    wait_until(lambda: (status := cluster.status(member)).raftIndex and status.errors, "the status says why")
+    assert member.stop() < 0
+    assert "Traceback" not in member.log_tail(1000)
