@@ -52,7 +52,7 @@ def test_chosen_ids_are_positive_and_unused() -> None:
 
 def test_granted_ttls_and_rejected_grants() -> None:
     leases = lessor()
-    assert leases.grant(1, 1, 0.0) == 2
+    assert leases.grant(1, 0, 0.0) == 1
     assert leases.grant(-5, 10, 0.0) == 10
     assert leases.grant(3, MAX_LEASE_TTL_SECONDS, 0.0) == MAX_LEASE_TTL_SECONDS
     for lease_id, ttl, error in [
@@ -217,7 +217,8 @@ def test_a_restart_restores_leases_and_their_keys() -> None:
     after.reattach(attached, group_keys(attached))
     assert (after.keys(1), after.keys(7), after.keys(99), len(after)) == ([b"a"], [b"b"], [], 2)
     after.promote(0.0, 0.0)
-    assert after.time_to_live(7, 0.0) == TimeToLive(2, 2), "shorter than this member's minimum"
+    assert after.time_to_live(7, 0.0) == TimeToLive(1, 1), "the TTL that all members have"
+    assert (after.expired(1.9), after.expired(2.0)) == ([], [7]), "this member's minimum"
     after.check_invariants()
 
 

@@ -20,7 +20,6 @@ pytestmark = pytest.mark.long
 
 IDS = st.integers(1, 8)
 KEYS = st.sampled_from([b"a", b"b", b"c", b"d", b"e"])
-MINIMUM = 3
 RETRY = 4.0
 
 
@@ -43,13 +42,16 @@ class LessorMachine(RuleBasedStateMachine):
     def begin(self, interval: float | None) -> None:
         self.table = MemoryTable()
         self.interval = interval
+        self.minimum = 3
         self.lessor = self.make()
         self.now = 0.0
         self.model: dict[int, ModelLease] = {}
         self.in_log: list[tuple[int, int]] = []
 
     def make(self) -> Lessor:
-        return Lessor(self.table, minimum_ttl=MINIMUM, checkpoint_interval=self.interval, retry_seconds=RETRY)
+        return Lessor(
+            self.table, minimum_ttl=self.minimum, checkpoint_interval=self.interval, retry_seconds=RETRY
+        )
 
     @rule(lease_id=IDS, ttl=st.integers(-1, 30))
     def grant(self, lease_id: int, ttl: int) -> None:
@@ -58,10 +60,13 @@ class LessorMachine(RuleBasedStateMachine):
                 self.lessor.grant(lease_id, ttl, self.now)
             return
         granted = self.lessor.grant(lease_id, ttl, self.now)
-        assert granted == max(ttl, MINIMUM)
+        assert granted == max(ttl, 1)
         lease = self.model[lease_id] = ModelLease(granted)
         if self.lessor.primary:
-            lease.expiry = lease.promised = self.now + granted
+            self.restart_countdown(lease)
+
+    def restart_countdown(self, lease: ModelLease) -> None:
+        lease.promised, lease.expiry = self.now + lease.ttl, self.now + max(lease.ttl, self.minimum)
 
     @rule(lease_id=IDS)
     def revoke(self, lease_id: int) -> None:
@@ -95,7 +100,7 @@ class LessorMachine(RuleBasedStateMachine):
                 self.in_log.append((lease_id, 0))
                 self.apply_checkpoints()
             assert self.lessor.renew(lease_id, self.now) == lease.ttl
-            lease.expiry = lease.promised = self.now + lease.ttl
+            self.restart_countdown(lease)
 
     @rule(seconds=st.sampled_from([0.25, 1.0, 3.0, 10.0]))
     def wait(self, seconds: float) -> None:
@@ -155,7 +160,7 @@ class LessorMachine(RuleBasedStateMachine):
         self.apply_checkpoints()
         self.lessor.promote(extend, self.now)
         for lease in self.model.values():
-            lease.expiry = self.now + extend + (lease.remaining or lease.ttl)
+            lease.expiry = self.now + extend + (lease.remaining or max(lease.ttl, self.minimum))
             lease.asked = None
             assert lease.expiry >= lease.promised, "a new leader shortened a lease"
 
@@ -165,8 +170,9 @@ class LessorMachine(RuleBasedStateMachine):
         for lease in self.model.values():
             lease.expiry = lease.asked = None
 
-    @rule()
-    def restart(self) -> None:
+    @rule(minimum=st.sampled_from([1, 3, 8]))
+    def restart(self, minimum: int) -> None:
+        self.minimum = minimum
         self.lessor = self.make()
         leases = LargeDict(
             {key: lease_id for lease_id, lease in self.model.items() for key in lease.keys}.items()
@@ -187,7 +193,8 @@ class LessorMachine(RuleBasedStateMachine):
         lease = self.model.get(lease_id)
         if lease is not None and lease.expiry is not None:
             told = self.lessor.time_to_live(lease_id, self.now)
-            assert told == (int(lease.expiry - self.now), lease.ttl)
+            left = int(lease.expiry - self.now)
+            assert told == (min(left, lease.ttl) if lease.ttl < self.minimum else left, lease.ttl)
 
     @rule()
     def look_at_all(self) -> None:

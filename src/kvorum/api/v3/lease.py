@@ -61,13 +61,14 @@ class LeaseService:
         server.unary("/etcdserverpb.Lease/LeaseLeases", self.list_leases)
 
     def grant(self, call: UnaryCall, body: bytes) -> None:
-        """Grant a lease. Choose its ID if the request names none."""
+        """Grant a lease. Choose its ID if the request names none, and put a raised TTL into the log."""
         request = parse(LeaseGrantRequest, body)
         if not self.writes.quota.has_room_for(LEASE_COST_BYTES):
             call.fail(errors.ERR_NO_SPACE.code, errors.ERR_NO_SPACE.message)
             return
         if not request.ID:
             request.ID = self.leases.choose_id()
+        request.TTL = max(request.TTL, self.leases.lessor.minimum_ttl)
         self.writes.propose(call, request_numbers.LEASE_GRANT, request)
 
     def revoke(self, call: UnaryCall, body: bytes) -> None:

@@ -13,6 +13,10 @@ checkpoint is renewed only after a reset of that checkpoint is in the log (``nee
 With very many leases, a change of the primary takes up to a second, so ``continue_election`` does it in
 steps. A lease cannot expire before it has a deadline. It gets one in its step, or earlier if a call asks.
 
+Members may have different minimum TTLs, so only the TTL in the log is certain to be honoured by every later
+primary. That one is stored and reported, and a member raises a client's TTL before it proposes the grant. The
+deadlines still respect the minimum, because etcd proposes the requested TTL, but reports a raised one.
+
 State is kept in one dict per field. Its keys are the leases' keys in the table (``name_of``), because clients
 choose IDs that could collide in a dict. The garbage collector ignores dicts of bytes and numbers even for a
 hundred thousand leases, and a renewal is one store into a dict (``deadlines.py``). Source of behaviour: etcd
@@ -68,7 +72,7 @@ class Lessor:
 
     Args:
         table: the table ``lease``, in the same transaction as the keys.
-        minimum_ttl: shorter TTLs are raised to this, in seconds.
+        minimum_ttl: a lease with a shorter TTL lives this long, in seconds.
         checkpoint_interval: seconds between checkpoints of a lease; None for no checkpoints by this member.
         retry_seconds: an expired lease that still exists after this time is returned again.
     """
@@ -81,7 +85,6 @@ class Lessor:
         "_keys",
         "_lease_of",
         "_listings",
-        "_minimum_ttl",
         "_old_deadlines",
         "_promoted_at",
         "_proposed",
@@ -96,6 +99,7 @@ class Lessor:
         "_without_deadline",
         "generation",
         "granted",
+        "minimum_ttl",
         "observe_ttl",
         "primary",
         "renewed",
@@ -111,7 +115,7 @@ class Lessor:
         retry_seconds: float = LEASE_REVOKE_RETRY_SECONDS,
     ) -> None:
         self._table: Final = table
-        self._minimum_ttl: Final = minimum_ttl
+        self.minimum_ttl: Final = minimum_ttl
         self._checkpoint_interval: Final = checkpoint_interval
         self._retry: Final = retry_seconds
         self._ttl: dict[bytes, int] = {}
@@ -151,7 +155,7 @@ class Lessor:
     def _load(self) -> None:
         for lease_id, ttl, remaining in codec.load(self._table):
             name = name_of(lease_id)
-            self._ttl[name] = max(ttl, self._minimum_ttl)
+            self._ttl[name] = max(ttl, 1)
             if remaining > 0:
                 self._remaining[name] = min(remaining, MAX_LEASE_TTL_SECONDS)
 
@@ -183,7 +187,7 @@ class Lessor:
     # --- by log entries -----------------------------------------------------------------------------------
 
     def grant(self, lease_id: int, ttl: int, now: float) -> int:
-        """Create a lease; return its TTL, which may be longer than requested.
+        """Create a lease; return its TTL, which is at least one second.
 
         Raises:
             EtcdError: ERR_LEASE_NOT_FOUND for the ID 0, ERR_LEASE_TTL_TOO_LARGE, ERR_LEASE_EXIST.
@@ -195,12 +199,12 @@ class Lessor:
         name = name_of(lease_id)
         if name in self._ttl:
             raise errors.ERR_LEASE_EXIST
-        ttl = self._ttl[name] = max(ttl, self._minimum_ttl)
+        ttl = self._ttl[name] = max(ttl, 1)
         self._table.put(name, codec.encode(lease_id, ttl, 0))
         self.granted += 1
         self.observe_ttl(ttl)
         if self.primary:
-            self._deadlines.set(name, now + ttl)
+            self._deadlines.set(name, now + max(ttl, self.minimum_ttl))
             self._schedule_checkpoint(name, now)
         return ttl
 
@@ -351,7 +355,7 @@ class Lessor:
             return expired
         at = self._deadlines.get(name)
         if at is None:
-            at = self._spread.choose(self._remaining.get(name, self._ttl[name]))
+            at = self._spread.choose(self._remaining.get(name, max(self._ttl[name], self.minimum_ttl)))
             self._deadlines.set(name, at)
             self._schedule_checkpoint(name, self._promoted_at)
         return at
@@ -369,7 +373,8 @@ class Lessor:
         ttl = self._ttl.get(name)
         if ttl is None:
             raise errors.ERR_LEASE_NOT_FOUND
-        return TimeToLive(int(self._expiry(name) - now), ttl)
+        remaining = int(self._expiry(name) - now)
+        return TimeToLive(min(remaining, ttl) if ttl < self.minimum_ttl else remaining, ttl)
 
     # --- by the leader ------------------------------------------------------------------------------------
 
@@ -395,7 +400,7 @@ class Lessor:
             return 0
         if name in self._remaining or name in self._proposed or self._expiry(name) <= now:
             return None
-        self._deadlines.set(name, now + ttl)
+        self._deadlines.set(name, now + max(ttl, self.minimum_ttl))
         self.renewed += 1
         return ttl
 
@@ -409,8 +414,10 @@ class Lessor:
         """Restart a lease's TTL while its renewal waits. Does nothing for an expired lease."""
         name = name_of(lease_id)
         ttl = self._ttl.get(name)
-        if self.primary and ttl is not None and now < self._expiry(name) < now + ttl:
-            self._deadlines.set(name, now + ttl)
+        if self.primary and ttl is not None:
+            deadline = now + max(ttl, self.minimum_ttl)
+            if now < self._expiry(name) < deadline:
+                self._deadlines.set(name, deadline)
 
     def when_ended(self, lease_id: int, callback: Callable[[bool], None]) -> None:
         """Call ``callback`` with True once an expired lease is revoked, or with False after ``demote``."""
