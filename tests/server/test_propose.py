@@ -152,6 +152,29 @@ def test_a_leaders_own_proposals_are_not_queued_and_rejected_if_it_does_not_lead
     assert c.proposals.pending == 0
 
 
+def test_an_overdue_call_waits_for_the_entries_that_were_committed_by_its_deadline() -> None:
+    c = Conversation()
+    c.propose("committed")
+    c.propose("lost")
+    entry = c.proposals.take()[0]
+    for second in range(20):
+        c.proposals.expire(float(second), applied=second, committed=second + 13)
+    assert c.answers == []
+    c.proposals.applied(requests.decode(entry)[0], entry, Result(1, b""))
+    c.proposals.expire(20.0, applied=20, committed=33)
+    assert c.errors == [("committed", None), ("lost", errors.ERR_TIMEOUT())]
+
+
+def test_an_overdue_call_times_out_once_the_member_stops_applying() -> None:
+    c = Conversation()
+    c.propose("stuck")
+    for second in range(9):
+        c.proposals.expire(float(second), applied=second, committed=100)
+    assert c.answers == []
+    c.proposals.expire(9.0, applied=8, committed=100)
+    assert c.errors == [("stuck", errors.ERR_TIMEOUT())]
+
+
 def test_each_call_times_out_within_a_tick_of_its_deadline() -> None:
     c = Conversation()
     c.propose("old")

@@ -56,7 +56,7 @@ class Driver:
         self._loop: Final = node.ready
         self._apply_queue: Final = apply_queue
         self._forwarded: Final = ForwardedRequests(
-            raft, node.memory.forwarded, 2 * node.options.election_seconds, node.proposer.is_full
+            raft, node.memory.forwarded, node.options.request_timeout_seconds, node.proposer.is_full
         )
         self._removed: Final = removed
         self._log: Final = log
@@ -240,7 +240,7 @@ class Driver:
             node.leases.propose_due(node.leases.clock.time())
         self.watch_driver.tick(now)
         self._forwarded.retry(now)
-        node.proposer.proposals.expire(now)
+        node.proposer.proposals.expire(now, self.position.applied_index, self._raft.commit)
         node.reader.linearizable.expire(now)
         node.reconfigure.tick(now)
         node.v2.tick(now)

@@ -31,6 +31,8 @@ from kvorum.telemetry.logging import Logger
 
 MAX_PROPOSALS_PER_ROUND: Final = 10_000
 """Proposals passed to Raft at once. A follower forwards them in one message (etcd: one)."""
+STALLED_APPLY_SECONDS: Final = 1.0
+"""A member that has applied no entry for this long no longer lets overdue calls wait for its backlog."""
 
 Done = Callable[[Result], None]
 ProposeWrite = Callable[[int, bytes, Done, object, bytes], None]
@@ -73,15 +75,19 @@ class Proposals:
     """The waiting calls by request ID, and the entries not yet passed to Raft.
 
     Invariant: ``_pending`` is ordered by sequence number. For each tick, ``_marks`` holds a deadline and the
-    last sequence number before it, so calls need no timers of their own.
+    last sequence number before it, so calls need no timers of their own. A mark that is due moves to
+    ``_overdue``, after the commit index of that moment.
     """
 
     __slots__ = (
+        "_applied",
+        "_applied_at",
         "_counted_from",
         "_ids",
         "_log",
         "_marks",
         "_max_request_bytes",
+        "_overdue",
         "_pending",
         "_pool",
         "_proposed",
@@ -121,6 +127,10 @@ class Proposals:
         self._counted_from = 0
         """The sequence number of the first call that this includes."""
         self._marks: Final[deque[tuple[float, int]]] = deque()
+        self._overdue: Final[deque[tuple[int, float, int]]] = deque()
+        self._applied = 0
+        self._applied_at = 0.0
+        """The applied index at the last tick, and since when it has been that."""
         self._proposed = 0
         self._queue: list[bytes] = []
         self._queued_bytes = 0
@@ -307,15 +317,24 @@ class Proposals:
         if not call_back(self._log, waiting.done, result):
             call_back(self._log, waiting.done, Result(0, b"", ERR_CALLBACK_FAILED()))
 
-    def expire(self, now: float) -> None:
-        """Answer calls past their deadline with a timeout; called on every tick with the loop's time."""
+    def expire(self, now: float, applied: int = 0, committed: int = 0) -> None:
+        """Answer calls past their deadline with a timeout; called on every tick with the loop's time.
+
+        A member that keeps applying first works off the entries that were committed by the deadline. If that
+        backlog is longer than the timeout, all writes would otherwise fail although they take effect.
+        """
         if calls := self._pending.values():
             first, newest = next(iter(calls)).sequence, next(reversed(calls)).sequence
             assert first + len(calls) - 1 <= newest, "waiting calls are ordered by sequence number"
-        marks = self._marks
+        if applied != self._applied:
+            self._applied, self._applied_at = applied, now
+        marks, overdue = self._marks, self._overdue
         marks.append((now + self._timeout_seconds, self._proposed))
         while marks[0][0] <= now:
             deadline, last = marks.popleft()
+            overdue.append((committed, deadline, last))
+        while overdue and (overdue[0][0] <= applied or now - self._applied_at >= STALLED_APPLY_SECONDS):
+            _, deadline, last = overdue.popleft()
             late = []
             for request_id, waiting in self._pending.items():
                 if waiting.sequence > last:
