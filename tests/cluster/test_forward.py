@@ -122,7 +122,6 @@ class Follower:
             self,
             self.lease_clock,
             self.election_seconds,
-            self.propose,
             self.propose_as_leader,
             self.linearizable_read,
             self.may_change_lease,
@@ -135,9 +134,6 @@ class Follower:
         self.leases.connect(self.to_leader)
         assert self.leases.renewals.remote is not None
         self.remote = self.leases.renewals.remote
-
-    def propose(self, number: int, body: bytes, done: Done) -> None:
-        raise AssertionError("nothing is proposed here")
 
     def propose_as_leader(self, batch: Sequence[tuple[int, bytes, Done]]) -> None:
         raise AssertionError("it does not lead")

@@ -28,7 +28,6 @@ _NEXT_URL_SECONDS: Final = 0.25
 shortest lease expires if its renewal waits much longer than a second (etcd: the dial timeout, each time)."""
 
 LEASE_NOT_FOUND: Final = "lease not found"
-NOT_CAUGHT_UP: Final = "waiting for node to catch up its applied index has timed out"
 NOT_PRIMARY: Final = "not a primary lessor"
 NOT_FOUND_TEXT: Final = "membership: ID not found"
 NOT_LEARNER_TEXT: Final = "membership: can only promote a learner member"

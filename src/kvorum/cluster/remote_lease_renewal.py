@@ -23,8 +23,8 @@ from kvorum.proto.rpc_pb2 import (
 from kvorum.proto.wire import delimited, fields, varint
 
 LEASE_ATTEMPT_SECONDS: Final = 2.0
-"""How long a follower waits for one response of the leader about leases before it retries, perhaps with a new
-leader (etcd: the whole request timeout; its leader answers after one second, ``leasehttp.applyTimeout``)."""
+"""How long a follower waits for a response about leases before it retries on another connection, if the
+leader has been quick so far (etcd: the whole request timeout)."""
 
 LEASES_PATH: Final = "/leases"
 INTERNAL_PATH: Final = "/leases/internal"
@@ -77,6 +77,7 @@ class RemoteLessor(Generic[T]):
         self._batch_path, self._read_batch = batch
         self._path, self._request, self._read = single
         self._leader_without_batches = self._batches_to_skip = 0
+        self._attempt_seconds = LEASE_ATTEMPT_SECONDS
 
     async def ask(self, lease_ids: list[int]) -> Results[T]:
         """Send a batch. The leader may count this member as a part of its majority, in the current term."""
@@ -88,9 +89,11 @@ class RemoteLessor(Generic[T]):
         member, term = self._sender()
         body = b"".join([delimited(_LEASE_TAG, _ID_TAG + varint(one)) for one in lease_ids])
         headers = [(SENDER_HEADER, f"{member} {term}")]
+        began = asyncio.get_running_loop().time()
         answer = await self._to_leader.post(
-            self._batch_path, body, LEASE_ATTEMPT_SECONDS, headers=headers, optional=True
+            self._batch_path, body, self._attempt_seconds, headers=headers, optional=True
         )
+        self._note_attempt(began)
         if answer is None or self._sender() != (member, term):
             return None
         if answer.status == 404:
@@ -101,12 +104,19 @@ class RemoteLessor(Generic[T]):
     async def ask_singly(self, lease_id: int) -> T | None:
         """Send etcd's request about one lease. Returns None if another attempt may succeed."""
         body = self._request(lease_id).SerializeToString()
+        began = asyncio.get_running_loop().time()
         try:
-            async with asyncio.timeout(LEASE_ATTEMPT_SECONDS):
-                answer = await self._to_leader.post(self._path, body, LEASE_ATTEMPT_SECONDS)
+            async with asyncio.timeout(self._attempt_seconds):
+                answer = await self._to_leader.post(self._path, body, self._attempt_seconds)
         except TimeoutError:
-            return None
+            answer = None
+        self._note_attempt(began)
         return None if answer is None else self._read(answer.status, answer.body, lease_id)
+
+    def _note_attempt(self, began: float) -> None:
+        """Allow the next attempt twice as long as this one took, so that a slow leader fails only one."""
+        seconds = 2 * (asyncio.get_running_loop().time() - began)
+        self._attempt_seconds = max(LEASE_ATTEMPT_SECONDS, min(seconds, self._to_leader.timeout_seconds))
 
 
 def read_sender(header: str | None) -> Sender:

@@ -284,7 +284,7 @@ class _Parts:
 
     def _when_up_to_date(self, read: Read) -> None:
         """Pass on a read of ``auth``, which is created before the reader."""
-        self.reader.linearizable.wait(read)
+        self.reader.linearizable.wait_vital(read)
 
     def _reader(self) -> Reader:
         reads = LinearizableReads(
@@ -321,7 +321,6 @@ class _Parts:
             position=self.position,
             lease_clock=LeaseClock(self._host.timers),
             election_seconds=self._options.election_seconds,
-            propose=self.proposer.propose,
             propose_as_leader=self.proposer.propose_as_leader,
             linearizable_read=self.reader.linearizable_read,
             may_change_lease=backlog.may_change,

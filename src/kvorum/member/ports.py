@@ -19,6 +19,7 @@ from kvorum.net.http1.server import HttpServer, timed_server
 from kvorum.net.listener import Listener
 from kvorum.net.overflow import overflow_listener, probe_server
 from kvorum.net.tls.handshake_queue import ServerTls
+from kvorum.net.vital import ALL_HTTP
 from kvorum.runtime.memory import MemoryBudget, Pool
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problems import Problems
@@ -54,7 +55,7 @@ class Ports:
             log, gate=gate, buffered=Pool(METRICS_BUFFERED_BYTES), unsent=memory.responses
         )
         """No client services on the metrics port: scrapers must not be able to read keys."""
-        self.peer_http: Final = timed_server(log, gate=refuse_browsers)
+        self.peer_http: Final = timed_server(log, gate=refuse_browsers, vital=ALL_HTTP)
         """For other members. Its buffers are outside the budget, so that clients cannot take their room."""
         options = GrpcOptions(
             max_message_bytes=config.max_request_bytes + limits.GRPC_OVERHEAD_BYTES,

@@ -28,6 +28,7 @@ from kvorum.member.peer_callbacks import PeerCallbacks
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.net.http1.server import HttpServer, timed_server
 from kvorum.net.tls.dial import ClientTls
+from kvorum.net.vital import ALL_HTTP
 from kvorum.raft.codec import decode_message, encode_message
 from kvorum.raft.types import MSG_SNAP, Message
 from kvorum.server.auto_maintenance.runner import AutomaticMaintenance
@@ -106,7 +107,7 @@ class StreamPeers:
         self.client: Final = self._transport.connections.client
         self.peering = self._transport.callbacks
         self.notices = self._transport.notices
-        self.http: Final = http or timed_server(log)
+        self.http: Final = http or timed_server(log, vital=ALL_HTTP)
         """Serves the connections of the other members."""
         self.leader_transfer: LeaderTransfer
 

@@ -36,7 +36,6 @@ class Member:
         """Whether another member leads, which this one only learns when it asks for confirmation."""
         self.is_leader = True
         self.election_seconds = 1.0
-        self.answer_seconds = 0.0
         self.backlog_seconds = 0
         """How long the committed entries take to apply."""
         self.granted_again: dict[int, int] = {}
@@ -46,7 +45,6 @@ class Member:
             self,
             self.lease_clock,
             self.election_seconds,
-            self.propose,
             self.propose_as_leader,
             self.linearizable_read,
             self.may_change_lease,
@@ -65,9 +63,6 @@ class Member:
         self.due.append((self.now + delay, callback))
         return None
 
-    def propose(self, number: int, body: bytes, done: Done) -> None:
-        self.log.append((number, body, done))
-
     def propose_as_leader(self, batch: Sequence[tuple[int, bytes, Done]]) -> None:
         self.log += batch
 
@@ -79,7 +74,6 @@ class Member:
 
     async def linearizable_read(self, *, is_health_check: bool = False) -> None:
         await asyncio.sleep(0)
-        self.now += self.answer_seconds
         for _ in range(0 if is_health_check else self.backlog_seconds):
             self.now += 1
             self.leases.propose_due(self.now)
@@ -139,12 +133,6 @@ def test_a_deposed_leader_renews_nothing() -> None:
         member.deposed = True
         assert await member.leases.renewals.answer_as_leader([7, 8]) is None
         assert await member.leases.renewals.answer_one(7) is None
-        member.deposed = False
-        member.answer_seconds = 1.1
-        assert await member.leases.renewals.answer_as_leader([7]) is None, (
-            "it was stopped after a majority had answered"
-        )
-        member.now -= 1.1
         assert member.lessor.time_to_live(7, member.now).remaining == 5
 
     run(scenario)

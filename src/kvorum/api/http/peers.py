@@ -21,7 +21,6 @@ from kvorum.base.pieces import Piece, joined
 from kvorum.base.steps import Steps
 from kvorum.cluster.forward import (
     LEASE_NOT_FOUND,
-    NOT_CAUGHT_UP,
     NOT_PRIMARY,
     PROMOTE_PATH,
     PROTOBUF_CONTENT,
@@ -53,7 +52,6 @@ from kvorum.proto.rpc_pb2 import (
 )
 from kvorum.proto.wire import delimited, varint
 from kvorum.runtime import failpoint
-from kvorum.runtime.timers import pause
 from kvorum.server.leases.keeper import Leases
 from kvorum.server.leases.requests import LeaseRequests
 from kvorum.server.maintenance.background_jobs import Hashes
@@ -63,17 +61,13 @@ from kvorum.server.reads.reader import Reader
 from kvorum.state.lease.types import NotPrimaryError
 from kvorum.telemetry.logging import Logger, hex_id
 
-LEASE_APPLY_SECONDS: Final = 1.0
-"""How long the leader may take to apply committed entries before it answers (``leasehttp``:
-``applyTimeout``)."""
 LEASE_BODY_BYTES: Final = 256 * 1024
-"""Body of such a request: at most 22 bytes for each lease."""
+"""Body of a request about leases: at most 22 bytes for each lease."""
 
 CANNOT_READ: Final = "error unmarshalling request"
 TOO_MANY_LEASES: Final = "too many leases in one request"
 NOT_COMPARABLE: Final = "the hashes of members may differ at this revision without a fault"
 _INTERNAL_ERROR: Final = json_text({"message": "Internal Server Error"}).encode()
-_CHECK_SECONDS: Final = 0.005
 _RESPONSE_TAG: Final = b"\x0a"
 """The field LeaseTimeToLiveResponse = 1 of a LeaseInternalResponse."""
 _NO_HEADER: Final = b"\x0a\x00"
@@ -252,8 +246,6 @@ class PeerApi:
             asked = LeaseInternalRequest.FromString(request.body).LeaseTimeToLiveRequest
         except DecodeError:
             return error_response(400, CANNOT_READ)
-        if not await self._caught_up():
-            return error_response(408, NOT_CAUGHT_UP)
         if not await self.leases.confirm_leadership():
             return error_response(400, NOT_PRIMARY)  # etcd would answer with a TTL of 292 years
         if failpoint.enabled:
@@ -291,13 +283,3 @@ class PeerApi:
             raise NotPrimaryError
         described = self.leases.describe(lease_id).SerializeToString()
         return [described, *(yield from self.leases.keys_in_steps(lease_id, self.reader.spool.for_read()))]
-
-    async def _caught_up(self) -> bool:
-        """Wait a moment until this member has applied what is committed now. Returns whether it has."""
-        target = self.position.committed_index
-        deadline = self.reader.timers.time() + LEASE_APPLY_SECONDS
-        while self.position.applied_index < target:
-            if self.reader.timers.time() >= deadline:
-                return False
-            await pause(self.reader.timers, _CHECK_SECONDS)
-        return True

@@ -6,7 +6,7 @@ An answer is ``{"result": ...}``, and an error at the end ``{"error": ...}``.
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any, Final, Protocol, final
 
 from google.protobuf.descriptor import Descriptor, MethodDescriptor
@@ -19,6 +19,7 @@ from kvorum.api.json.loopback import STOPPED, TOO_LARGE, LoopbackPool, Metadata
 from kvorum.net.http1.types import HttpResponse
 from kvorum.net.http2 import frames
 from kvorum.net.http2.client import ClientCall, End
+from kvorum.net.vital import VITAL_METHODS
 from kvorum.proto.descriptors import message_class
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.tasks import checkpoint, lanes
@@ -106,10 +107,11 @@ class JsonStream(ClientCall):
         Each line must be one HTTP chunk, because clients such as etcd3gw parse chunk by chunk.
         """
         kind, scheduler, connection = self._method.output_type, lanes(), self._connection
+        lane = scheduler.vital if _is_vital(self._method) else scheduler.events
         try:
             while True:
                 while self._messages:
-                    await checkpoint(scheduler.events)
+                    await checkpoint(lane)
                     message = self._messages.popleft()
                     if len(message) <= to_json.STEP_BYTES:
                         yield _short_line(kind, bytes(message))
@@ -218,7 +220,7 @@ async def _send_objects(body: Body, method: MethodDescriptor, max_bytes: int, se
     while piece := await body.read():
         for at in range(0, len(piece), GATEWAY_SPLIT_BYTES):
             kept = len(splitter)
-            await _turn_for(kept)
+            await _turn_for(method, kept)
             texts = deque(splitter.feed(piece[at : at + GATEWAY_SPLIT_BYTES]))
             body.hold(len(splitter) - kept)
             while texts:  # no text may stay in memory after it was sent
@@ -237,10 +239,17 @@ async def _send_objects(body: Body, method: MethodDescriptor, max_bytes: int, se
 
 
 async def _message_of(method: MethodDescriptor, text: bytes) -> bytes:
-    await _turn_for(len(text))
+    await _turn_for(method, len(text))
     return parse(message_class(method.input_type), first_value(text)).SerializeToString()
 
 
-def _turn_for(size: int) -> Awaitable[None]:
+def _turn_for(method: MethodDescriptor, size: int) -> Awaitable[None]:
     """Wait until the next step of an object of this size may run."""
-    return checkpoint(lanes().long if size > GATEWAY_SPLIT_BYTES else lanes().input)
+    if size > GATEWAY_SPLIT_BYTES:
+        return checkpoint(lanes().long)
+    return checkpoint(lanes().vital if _is_vital(method) else lanes().input)
+
+
+@cache
+def _is_vital(method: MethodDescriptor) -> bool:
+    return f"/{method.containing_service.full_name}/{method.name}" in VITAL_METHODS

@@ -185,7 +185,7 @@ async def _in_steps(items: Iterable[_T]) -> AsyncIterator[_T]:
     for number, item in enumerate(items, 1):
         yield item
         if not number % _STEP_ITEMS:
-            await checkpoint(lanes().requests, _in_steps)
+            await checkpoint(lanes().vital, _in_steps)
 
 
 def _commonest(failures: Counter[WorkFailure], text_of: Callable[[WorkFailure], str]) -> str:

@@ -21,28 +21,14 @@ from kvorum.net.grpc.connection import GrpcCall
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.net.metering import LARGE_BYTES
+from kvorum.net.vital import HEALTH_READ, VITAL_METHODS
 from kvorum.state.apply.operations import KvOp
 from kvorum.storage.v2.errors import V2Error
 
 WATCH: Final = "/etcdserverpb.Watch/Watch"
 V2: Final = "/v2/"
 
-_EXEMPT: Final = frozenset(
-    {
-        "/etcdserverpb.Auth/Authenticate",
-        "/etcdserverpb.Lease/LeaseKeepAlive",
-        "/etcdserverpb.Maintenance/Status",
-        "/etcdserverpb.Cluster/MemberList",
-        "/grpc.health.v1.Health/Check",
-        "/grpc.health.v1.Health/List",
-        "/grpc.health.v1.Health/Watch",
-        "/kvorumpb.Checkup/Vitals",
-        "/kvorumpb.Load/Top",
-    }
-)
-"""Lease renewals, probes, and the calls with which an operator sees the effect of a limit. All of them
-may need a login first: etcd's client logs in before it opens a stream."""
-_PROBES: Final = {"/etcdserverpb.KV/Range": b"\n\x06health", "/etcdserverpb.Maintenance/Alarm": b""}
+_PROBES: Final = {"/etcdserverpb.KV/Range": HEALTH_READ, "/etcdserverpb.Maintenance/Alarm": b""}
 """The requests of ``endpoint health``."""
 _EVENT_STREAMS: Final = frozenset({WATCH, "/v3electionpb.Election/Observe"})
 """Other clients cause their answers, so these take nothing from a budget."""
@@ -101,7 +87,9 @@ class LoadCounter(Interceptor):
             return self._begin_v2(call)
         assert isinstance(call, (UnaryCall, StreamCall))
         path, is_stream = call.request.path, isinstance(call, StreamCall)
-        is_free = not self.budgets.rules or path in _EXEMPT or path == WATCH or _PROBES.get(path) == message
+        is_free = (
+            not self.budgets.rules or path in VITAL_METHODS or path == WATCH or _PROBES.get(path) == message
+        )
         budgets = () if is_free else self._budgets_of(call)
         is_admitted = not budgets or self._admit(call, budgets, len(message))
         call.is_charged = is_admitted and bool(budgets) and path not in _EVENT_STREAMS

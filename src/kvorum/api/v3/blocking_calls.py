@@ -17,6 +17,7 @@ from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import CallConnection
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.net.http2.streams import CLOSED
+from kvorum.net.vital import VITAL_METHODS
 from kvorum.runtime.memory import MemoryBudget, long_bytes
 from kvorum.runtime.tasks import lanes, paced
 
@@ -123,7 +124,8 @@ class BlockingCalls:
         except EtcdError:
             answer.close()
             raise
-        task = asyncio.get_running_loop().create_task(paced(lanes().requests, call.connection, answer))
+        lane = lanes().logins if call.method in VITAL_METHODS else lanes().requests
+        task = asyncio.get_running_loop().create_task(paced(lane, call.connection, answer))
         result = result_of or result_without_code
 
         def reply() -> None:

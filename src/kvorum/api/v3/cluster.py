@@ -74,7 +74,8 @@ class ClusterService:
     def member_list(self, call: UnaryCall, body: bytes) -> None:
         """List the members. With ``linearizable``, confirm first that this member's list is current."""
         if parse(MemberListRequest, body).linearizable:
-            self.reader.linearizable.wait(lambda error: call.run_deferred(partial(self._list, call, error)))
+            reads = self.reader.linearizable
+            reads.wait_vital(lambda error: call.run_deferred(partial(self._list, call, error)))
         else:
             self._list(call, None)
 

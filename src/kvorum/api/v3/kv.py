@@ -23,6 +23,7 @@ from kvorum.base.steps import Steps
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.vital import HEALTH_READ
 from kvorum.proto.parsed_request import ParsedRequest
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.runtime.memory import Pool
@@ -37,6 +38,8 @@ from kvorum.state.apply.applier import Result
 from kvorum.state.apply.older_members import for_lenient_members
 from kvorum.state.apply.operations import MANY_KEYS, DeleteOp, PutOp, RangeOp, TxnOp
 from kvorum.state.auth.store import LENIENT_VERSIONS
+
+_HEALTH_READ_BYTES: Final = len(HEALTH_READ)
 
 
 @final
@@ -174,6 +177,8 @@ class KvService:
         read = _Read(self, call, request, size)
         if request.serializable:
             self._times.run(partial(read, None))
+        elif size == _HEALTH_READ_BYTES and call.message == HEALTH_READ:
+            self._reader.linearizable.wait_vital(read)
         else:
             self._reader.linearizable.wait(read, size)
 

@@ -78,6 +78,7 @@ class CallPlan:
         "client",
         "counters",
         "encoding",
+        "is_vital",
         "origin",
         "refusal",
         "refusal_code",
@@ -95,6 +96,7 @@ class CallPlan:
         self.timeout = NO_DEADLINE
         self.encoding = ""
         self.origin = ""
+        self.is_vital = False
         self.refusal = b""
         self.refusal_code = OK
 
@@ -154,6 +156,9 @@ class CallConnection(asyncio.Protocol):
     their normal windows. When a congested client has read again, ``waiting`` is what to run for each call,
     with the size of its request, and ``writers`` are the streams to resume. Calls have last waited so from
     ``blocked_since`` to ``blocked_until``. ``handlers`` counts the tasks and listeners of streaming calls.
+
+    Calls also wait there if they are parsed while the connection ``is_reading_ahead`` (``read_ahead.py``).
+    That is not the client's fault, so the connection does not count as blocked (``is_blocked``) for it.
     """
 
     __slots__ = (
@@ -167,6 +172,8 @@ class CallConnection(asyncio.Protocol):
         "grants",
         "handlers",
         "held",
+        "is_blocked",
+        "is_reading_ahead",
         "max_held",
         "max_message_bytes",
         "peer",
@@ -188,6 +195,7 @@ class CallConnection(asyncio.Protocol):
         self.caller: Caller | None = None  # of the last call that ``api/caller.py`` has identified
         self.tally = Tally()
         self.flush_pending = False
+        self.is_blocked = self.is_reading_ahead = False
         self.blocked_since = self.blocked_until = 0.0
         self.held = 0
         self.handlers = 0
@@ -239,8 +247,12 @@ class CallConnection(asyncio.Protocol):
         """
         if not self.hold(size):
             return False
-        if not self.waiting and (now := self.call_counters.clock()) > self.blocked_until + _SAME_WAIT_SECONDS:
-            self.blocked_since = now
+        if not self.waiting:
+            self.is_blocked = False
+        if not self.is_blocked and not self.is_reading_ahead:
+            self.is_blocked = True
+            if (now := self.call_counters.clock()) > self.blocked_until + _SAME_WAIT_SECONDS:
+                self.blocked_since = now
         self.waiting[call] = size, work
         self.flush_soon()  # which reports the size
         return True
@@ -254,7 +266,8 @@ class CallConnection(asyncio.Protocol):
     def resume_first(self) -> None:
         """Run what has waited longest."""
         _, (size, work) = self.waiting.popitem(last=False)
-        self.blocked_until = self.call_counters.clock()
+        if self.is_blocked:
+            self.blocked_until = self.call_counters.clock()
         self.release(size)
         work()
 

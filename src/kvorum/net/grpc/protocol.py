@@ -71,6 +71,8 @@ _LATE_CALLS_AT_ONCE = 200  # not final: tests change it
 """Calls that one search of a connection's streams ends, 30 µs each."""
 _JOINED_BYTES: Final = 32 * 1024
 """Longer output is passed to TLS in parts, so that it is copied within the processor's cache."""
+_QUEUED_BYTES: Final = 2 * 1024 * 1024
+"""A connection stops reading ahead when it holds so much, well before its calls would be refused."""
 _CALL_BYTES: Final = limits.CALL_BYTES
 _HANDLER_BYTES: Final = limits.STREAM_HANDLER_BYTES
 _CLOSE_SECONDS: Final = 1.0
@@ -199,6 +201,8 @@ class GrpcProtocol(CallConnection):
         if at < len(data):
             self._unhandled, self._unhandled_at = data, at
             self._submit()
+            if self._unhandled:
+                self._server.read_ahead.add(self._loop, self, self._read_ahead)
         is_postponed = self._engine.can_postpone_output
         if is_postponed:
             self._arm(now + BUSY_PING_SECONDS)
@@ -219,7 +223,7 @@ class GrpcProtocol(CallConnection):
         if self._can_resume():
             self.resume_first()
         elif self._can_handle():
-            self._handle_piece()
+            self._handle_piece(self._lanes.input.end(), self._has_time)
         self._scheduled = self._can_resume() or self._can_handle()
         return self._scheduled
 
@@ -231,18 +235,39 @@ class GrpcProtocol(CallConnection):
         """Return whether requests have waited for the client to read, and it has."""
         return bool(self.waiting) and not self._engine.congested
 
-    def _handle_piece(self) -> None:
+    def _read_ahead(self) -> bool:
+        """Parse a piece of overdue input, and run only its vital calls. Returns whether to continue."""
+        if self._can_handle() and self._may_queue():
+            self.is_reading_ahead = True
+            try:
+                self._handle_piece(self._lanes.read_ahead.end(), self._has_time_and_room)
+            finally:
+                self.is_reading_ahead = False
+            self._note_calls()
+            return bool(self._unhandled)
+        if self._unhandled:
+            self._server.read_ahead.add(self._loop, self, self._read_ahead)
+        return False
+
+    def _may_queue(self) -> bool:
+        return self.held < _QUEUED_BYTES and self._server.read_ahead.has_room(len(self.waiting))
+
+    def _has_time_and_room(self) -> bool:
+        return self._has_time() and self._may_queue()
+
+    def _handle_piece(self, until: float, may_continue: Callable[[], bool]) -> None:
         self.flush_soon()
         now = self._clock()
-        self._until = self._lanes.input.end()
+        self._until = until
         data, at = self._unhandled, self._unhandled_at
         try:
-            self._unhandled_at = self._engine.receive(data, now, self._has_time, at, RECEIVE_PIECE_BYTES)
+            self._unhandled_at = self._engine.receive(data, now, may_continue, at, RECEIVE_PIECE_BYTES)
         except Exception:
             self.abort()
             raise
         if self._unhandled_at == len(data):
             self._unhandled = b""
+            self._server.read_ahead.remove(self)
         self._note_unfinished()
 
     def _note_unfinished(self) -> None:
@@ -283,6 +308,7 @@ class GrpcProtocol(CallConnection):
             self._timer = None
         self._transport = None
         self._unhandled = b""
+        self._server.read_ahead.remove(self)
         self._memory.grpc_requests.forget(self)
         self._memory.responses.forget(self)
         self._memory.calls.forget(self)
@@ -322,7 +348,8 @@ class GrpcProtocol(CallConnection):
             assert self._transport is not None, "it has received the request"
             return HttpStream(stream_id, request, send_window, self, self._transport, self.open_http())
         else:
-            call = StreamCall(stream_id, request, send_window, self, self._lanes.requests)
+            lane = self._lanes.vital if plan.is_vital else self._lanes.requests
+            call = StreamCall(stream_id, request, send_window, self, lane)
         if timeout_seconds:
             self._set_deadline(call, self._engine.now + timeout_seconds)
         return call
@@ -378,6 +405,10 @@ class GrpcProtocol(CallConnection):
 
     def serve_soon(self, call: StreamCall) -> None:
         """Call ``call.serve`` after the frames that are being handled, or in a later turn."""
+        plan: CallPlan = call.request.plan
+        if plan.is_vital and self._lanes.requests.waiting.queues:
+            self._lanes.vital.later(self, call.serve_alone)
+            return
         if not self._will_serve and not self._to_serve:
             self._lanes.requests.later(self, self._serve_next)
         self._to_serve[call] = None

@@ -15,6 +15,7 @@ from kvorum.net.grpc.connection import CallConnection, StreamHandler, UnaryHandl
 from kvorum.net.grpc.messages import StatusError, unreadable_message
 from kvorum.net.grpc.methods import GrpcOptions, MethodTable
 from kvorum.net.grpc.protocol import GrpcProtocol
+from kvorum.net.grpc.read_ahead import ReadAhead
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.grpc.windows import RequestWindows
@@ -70,6 +71,7 @@ class GrpcServer:
         self.windows: Final[RequestWindows] = (
             alike.windows if alike else RequestWindows(self.memory.grpc_requests)
         )
+        self.read_ahead: Final = ReadAhead(self.memory)
         self.loopbacks = 0
         """The connections of the JSON gateway, which are inside this process."""
         self.lost_calls = 0

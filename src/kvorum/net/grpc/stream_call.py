@@ -381,6 +381,11 @@ class StreamCall(GrpcCall):
             self._fail_with(error)
         return bool(self._messages) and not self._is_paused
 
+    def serve_alone(self) -> bool:
+        """Call ``serve`` as a step of its own, and not among the other streams of the connection."""
+        self.connection.flush_soon()  # which counts the memory of a new handler, even if it has sent nothing
+        return self.serve()
+
     def data(self, buffer: bytes, start: int, stop: int, ended: bool) -> None:
         """Handle content: queue the messages that are complete. An invalid message ends the call."""
         if self.phase != RUNNING:

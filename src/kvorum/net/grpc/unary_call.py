@@ -45,6 +45,7 @@ from kvorum.net.http2.frames import DEFAULT_MAX_FRAME_SIZE, DEFAULT_WINDOW
 from kvorum.net.http2.requests import Request
 from kvorum.net.http2.streams import OPEN
 from kvorum.net.metering import LARGE_BYTES
+from kvorum.net.vital import HEALTH_READ
 from kvorum.proto.parsed_request import NOT_PARSED
 
 REPORTED_REQUEST_BYTES: Final = 16 * 1024
@@ -223,6 +224,9 @@ class UnaryCall(GrpcCall):
             self.wait(message)
             return
         plan: CallPlan = self.request.plan
+        if connection.is_reading_ahead and not plan.is_vital and message != HEALTH_READ:
+            self.wait(message)
+            return
         self.phase = RUNNING
         plan.counters.started += 1
         plan.client.unary += 1
@@ -253,7 +257,7 @@ class UnaryCall(GrpcCall):
             self.fail(INTERNAL, "internal error")
 
     def wait(self, message: bytes) -> None:
-        """Defer the request, because the client does not read its answers."""
+        """Defer the request, because the client does not read its answers, or it is not its turn yet."""
         again = functools.partial(self.resume, message)
         if not self.connection.defer(self, len(message) + MESSAGE_OVERHEAD, again):
             self.refuse(RESOURCE_EXHAUSTED, TOO_MANY_WAITING)

@@ -26,6 +26,7 @@ from kvorum.net.http1.router import Route
 from kvorum.net.http1.types import ExtraInfo, HttpRequest, HttpResponse, error_response
 from kvorum.net.metering import Tally
 from kvorum.net.sockets import end_sending
+from kvorum.net.vital import ALL_HTTP
 from kvorum.runtime import scheduler
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.tasks import paced
@@ -55,6 +56,7 @@ class HttpConnection(asyncio.Protocol):
         "_eof",
         "_feeding",
         "_is_used",
+        "_lane",
         "_lanes",
         "_loop",
         "_out",
@@ -82,6 +84,8 @@ class HttpConnection(asyncio.Protocol):
         self._server: Final = server
         self._loop: Final = loop
         self._lanes: Final = scheduler_of(loop)
+        self._lane = self._lanes.requests
+        """The lane of the current request."""
         self._transport: asyncio.Transport | None = None
         self._attached: object = None
         self._tally: Final = Tally()
@@ -143,16 +147,19 @@ class HttpConnection(asyncio.Protocol):
             return  # bytes are dropped until the client closes
         if self._server.sweeper is None:
             self._server.start_sweeping(self._loop)
+        if self._current is None and self._parser.request is None and not self._scheduled:
+            self._lane = self._lanes.vital if data.startswith(self._server.vital) else self._lanes.requests
         self._parser.ahead += data
         if not self._scheduled:
             self._scheduled = True
-            self._lanes.requests.submit(self, self._receive_first)
+            self._lane.submit(self, self._receive_first)
         if self._scheduled:
             self._pause_or_resume_reading()
 
     def _receive_first(self) -> None:
         if self.receive_piece():
-            self._lanes.input.submit(self, self.receive_piece)
+            lane = self._lanes.vital if self._server.vital is ALL_HTTP else self._lanes.input
+            lane.submit(self, self.receive_piece)
 
     def receive_piece(self) -> bool:
         """Parse some bytes, and answer some requests. Returns whether there are more."""
@@ -464,7 +471,7 @@ class HttpConnection(asyncio.Protocol):
         self._flush()
         if (self._queue or self._parser.ahead) and self._is_free() and not self._scheduled:
             self._scheduled = True
-            self._lanes.requests.submit(self, self._receive_first)
+            self._lane.submit(self, self._receive_first)
 
     def _answer_some(self) -> None:
         """Answer some queued requests, until one has to wait, or the client does not read."""
@@ -539,7 +546,7 @@ class HttpConnection(asyncio.Protocol):
 
     async def _run(self, request: HttpRequest, handling: Coroutine[Any, Any, HttpResponse | None]) -> None:
         try:
-            response = await paced(self._lanes.requests, self, handling)
+            response = await paced(self._lane, self, handling)
         except ConnectionError:
             self.abort()
             return

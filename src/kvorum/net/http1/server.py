@@ -31,6 +31,7 @@ from kvorum.net.http1.router import Handler, Router
 from kvorum.net.http1.served import ServedConnection
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.sockets import wait_or_abort
+from kvorum.net.vital import VITAL_HTTP
 from kvorum.runtime.memory import ConnectionPool, MemoryBudget, Pool
 from kvorum.telemetry.logging import Logger
 
@@ -48,7 +49,8 @@ class HttpServer:
 
     If ``gate`` is given, it is called first for every routed request. It may return a response, or set
     ``request.extra_head`` (complete header lines), which the response then includes. ``unsent`` counts the
-    answers that clients have not read; other servers may share it.
+    answers that clients have not read; other servers may share it. Requests that begin with one of ``vital``
+    do not wait behind the others.
     """
 
     def __init__(
@@ -64,7 +66,9 @@ class HttpServer:
         stall_seconds: float = inf,
         half_closed_seconds: float = HTTP1_HALF_CLOSED_SECONDS,
         linger_seconds: float = limits.HTTP1_LINGER_SECONDS,
+        vital: tuple[bytes, ...] = VITAL_HTTP,
     ) -> None:
+        self.vital: Final = vital
         self.logger: Final = logger
         self.gate: Final = gate
         self.unsent: Final = unsent or MemoryBudget().responses
@@ -192,11 +196,14 @@ class HttpServer:
             self.sweeper = None
 
 
-def timed_server(logger: Logger, gate: Gate | None = None) -> HttpServer:
+def timed_server(
+    logger: Logger, gate: Gate | None = None, vital: tuple[bytes, ...] = VITAL_HTTP
+) -> HttpServer:
     """Return a server with timeouts, for other members or the console, which never pause for long."""
     return HttpServer(
         logger,
         gate=gate,
         request_seconds=limits.HTTP1_REQUEST_SECONDS,
         stall_seconds=limits.HTTP1_STALL_SECONDS,
+        vital=vital,
     )

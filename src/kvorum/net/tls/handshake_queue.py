@@ -550,4 +550,5 @@ class PendingHandshake(asyncio.Protocol):
         if isinstance(ssl_context, ServerContext) and ssl_context.names_users and self._certificates:
             known[EXTRA_INFO] = self._certificates[0].common_name
         on_lost = self._queue.tls.connected.add(self._certificates, self._address.rsplit(":", 1)[0])
-        TlsTransport(transport, channel, known, lanes().input, on_lost).begin(self._queue.make_protocol())
+        lane = lanes().vital if self._queue.endpoint == "peer" else lanes().input
+        TlsTransport(transport, channel, known, lane, on_lost).begin(self._queue.make_protocol())

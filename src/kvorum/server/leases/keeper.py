@@ -24,7 +24,7 @@ from kvorum.cluster.remote_lease_renewal import (
     RemoteLessor,
     Sender,
 )
-from kvorum.errors import EtcdError
+from kvorum.errors import ERR_NOT_LEADER, EtcdError
 from kvorum.proto.rpc_pb2 import (
     LeaseCheckpoint,
     LeaseCheckpointRequest,
@@ -38,7 +38,7 @@ from kvorum.runtime.tasks import checkpoint, lanes
 from kvorum.runtime.timers import Timers
 from kvorum.server.leases.requests import LeaseRequests
 from kvorum.server.position import MemberPosition
-from kvorum.server.propose import Done, Propose, ProposeAsLeader
+from kvorum.server.propose import Done, ProposeAsLeader
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.state.lease.lessor import Lessor
@@ -111,8 +111,8 @@ class LeaseClock:
 class Leases:
     """Renews and revokes leases on behalf of the lessor.
 
-    The arguments from ``propose`` to ``lease_logged_at`` are methods of ``Proposer``, ``Reader`` and
-    ``LeaseBacklog``.
+    The arguments from ``propose_as_leader`` to ``lease_logged_at`` are methods of ``Proposer``, ``Reader``
+    and ``LeaseBacklog``.
 
     Args:
         is_alone: returns whether the cluster has no other member.
@@ -126,7 +126,6 @@ class Leases:
         position: MemberPosition,
         lease_clock: LeaseClock,
         election_seconds: float,
-        propose: Propose,
         propose_as_leader: ProposeAsLeader,
         linearizable_read: Callable[..., Awaitable[None]],
         may_change_lease: Callable[[int], bool],
@@ -140,7 +139,6 @@ class Leases:
         self._position: Final = position
         self.clock: Final = lease_clock
         self._election_seconds: Final = election_seconds
-        self._propose: Final = propose
         self._propose_as_leader: Final = propose_as_leader
         self._linearizable_read: Final = linearizable_read
         self.may_change: Final = may_change_lease
@@ -279,22 +277,15 @@ class Leases:
 
         With ``applies``, it also waits until the entries that are committed now are applied.
 
-        A confirmation that takes longer than an election timeout does not count: this process may have been
-        suspended meanwhile, and another member elected. If the entries may have taken that time, the majority
-        is asked once more. The only member of a cluster needs no confirmation, so a slow disk does not delay
-        its answer.
+        The age of the confirmation does not matter, even if this process was suspended meanwhile, because the
+        guarantees count from the client's request. The only member of a cluster needs no confirmation, so a
+        slow disk does not delay its answer.
         """
         if not self.lessor.primary:
             return False
-        if self.is_alone():
-            return (not applies or await self._catch_up()) and self._is_primary()
-        for is_health_check in [False, True] if applies else [True]:
-            started = self._timers.time()
-            if not await self._catch_up(is_health_check=is_health_check):
-                break
-            if self._timers.time() - started <= self._election_seconds:
-                return self._is_primary()
-        await checkpoint(lanes().requests, self)  # not after a success, which the wait would make too old
+        if (self.is_alone() and not applies) or await self._catch_up(is_health_check=not applies):
+            return self._is_primary()
+        await checkpoint(lanes().vital, self)  # a refusal does not wait, and the caller may retry at once
         return False
 
     async def _confirm_renewal(self) -> bool:
@@ -337,12 +328,12 @@ class Leases:
             del self._waiting_for_log[wait]
 
     async def _reset_checkpoint(self, lease_id: int) -> None:
+        """Propose the reset even while writes are refused. A former leader finds out in its next attempt."""
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        self._propose(
-            request_numbers.LEASE_CHECKPOINT, _checkpoints([(lease_id, 0)]), partial(settle, applied)
-        )
+        reset = request_numbers.LEASE_CHECKPOINT, _checkpoints([(lease_id, 0)]), partial(settle, applied)
+        self._propose_as_leader([reset])
         error = (await applied).error
-        if error is not None:
+        if error is not None and error != ERR_NOT_LEADER():
             raise error
 
     async def _wait_until_revoked(self, lease_id: int) -> None:
@@ -366,6 +357,7 @@ class Leases:
         """Return a lease's remaining TTL, without the header and the keys, which every member has.
 
         The TTL is LEASE_NOT_FOUND_TTL if the lease does not exist. Only the primary lessor can answer.
+        It is never negative otherwise: a leader that was suspended may not know of the last renewals.
         """
         if failpoint.enabled:
             failpoint.hit("beforeLookupWhenLeaseTimeToLive")
@@ -374,7 +366,7 @@ class Leases:
         if lease_id not in lessor:
             return LeaseTimeToLiveResponse(ID=lease_id, TTL=LEASE_NOT_FOUND_TTL)
         left = lessor.time_to_live(lease_id, self.clock.time() + _CLOCK_STEP_SECONDS)
-        return LeaseTimeToLiveResponse(ID=lease_id, TTL=left.remaining, grantedTTL=left.granted)
+        return LeaseTimeToLiveResponse(ID=lease_id, TTL=max(left.remaining, 0), grantedTTL=left.granted)
 
     def has_long_response(self, lease_id: int) -> bool:
         """Return whether the keys of a lease should be described in steps."""

@@ -55,7 +55,8 @@ class Reader:
         """Return once the store is known to be up to date with the moment of the call.
 
         A health check does not wait for log entries that take long to apply. It fails while writes time out
-        because of the disk. ``request_bytes`` is the size of a request that the caller keeps meanwhile.
+        because of the disk. ``request_bytes`` is the size of a client's request that the caller keeps
+        meanwhile. Without one, the read is vital, so it does not wait behind those of clients.
 
         Raises:
             EtcdError: ERR_TIMEOUT, ERR_LEADER_CHANGED, ERR_STOPPED, ERR_REQUEST_TOO_MANY_REQUESTS.
@@ -64,7 +65,10 @@ class Reader:
             raise ERR_TIMEOUT
         confirmed: asyncio.Future[EtcdError | None] = asyncio.get_running_loop().create_future()
         read: Read = partial(settle, confirmed)
-        self.linearizable.wait(HealthCheck(read) if is_health_check else read, request_bytes)
+        if request_bytes:
+            self.linearizable.wait(read, request_bytes)
+        else:
+            self.linearizable.wait_vital(HealthCheck(read) if is_health_check else read)
         error = await confirmed
         if error is not None:
             raise copy(error)  # the reads of a batch share the error, and this frame refers to it

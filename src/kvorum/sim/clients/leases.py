@@ -1,6 +1,6 @@
 """Lease holders, and the check of their guarantee: a lease lives while it is renewed, and expires otherwise.
 
-A renewal guarantees the lease's TTL from the moment when a member acknowledges it, minus the clock drift. A
+A renewal guarantees the lease's TTL from the moment when a member receives it, minus the clock drift. A
 member must not report an existing lease as missing, or renew a lease after its revocation was answered.
 """
 
@@ -70,12 +70,12 @@ class Holder:
         until = cluster.loop.now + dice.choice((0.0, 2.0, 3.0 * ttl))
         while cluster.loop.now < until and not cluster.is_closing:
             self._asked[lease] = math.inf
-            outcome, acknowledged = await self._renew(lease)
+            outcome, received = await self._renew(lease)
             self._asked[lease] = cluster.loop.now
             if outcome.decided and not outcome.refused:
                 if not outcome.body:
                     return
-                self._promise(lease, acknowledged)
+                self._promise(lease, received)
             await asyncio.sleep(ttl / 6)
         if dice.random() < 0.3:
             self._revoked_itself.add(lease)
@@ -88,22 +88,21 @@ class Holder:
     async def _renew(self, lease: int) -> tuple[Outcome, float]:
         """Ask members until one is the leader.
 
-        Returns the outcome, with the TTL as its body, and the time of the acknowledgement.
+        Returns the outcome, with the TTL as its body, and the time when that member was asked.
         """
         cluster = self._cluster
         working: list[asyncio.Task[None]] = []
-        acknowledged = 0.0
+        received = 0.0
 
         async def renew(node: Node, answered: Answered) -> None:
-            nonlocal acknowledged
+            nonlocal received
             ttl: int | None = None
-            if cluster.profile.streams:  # a follower forwards this to the leader, which renews later
-                acknowledged = cluster.loop.now
+            received = cluster.loop.now
+            if cluster.profile.streams:
                 with suppress(EtcdError):
                     (ttl,) = await node.leases.renewals.ask([lease])
             else:
                 (ttl,) = await node.leases.renewals.answer_as_leader([lease]) or [None]
-                acknowledged = cluster.loop.now
             if ttl == 0 and lease in cluster.oracle.model.leases:
                 answered(Outcome(True, error=f"a member reports the existing lease {lease} as missing"))
             else:
@@ -124,7 +123,7 @@ class Holder:
                 cluster.trace.note(
                     f"lease {lease} renewed at {member.name}: {outcome.body.decode() or 'gone'}"
                 )
-                return outcome, acknowledged
+                return outcome, received
         return UNKNOWN, 0.0
 
     def _promise(self, lease: int, since: float) -> None:

@@ -246,7 +246,7 @@ class SlowCalls(Interceptor):
             call.started, now, is_read=is_read, is_local=is_local, is_done=call.code == OK
         )
         blockable = (QUEUE, CONSENSUS, APPLY) if is_read else () if entry is None else (QUEUE,)
-        until = now if call in connection.waiting else connection.blocked_until
+        until = now if connection.is_blocked and call in connection.waiting else connection.blocked_until
         periods = steps.overlaid(periods, connection.blocked_since, until, blockable, SENDING)
         described = self._describe(call, now, method, CODE_NAMES[call.code], periods)
         described.key, described.range_end = (key[:LOGGED_KEY_BYTES] for key in first_keys(request))
