@@ -278,7 +278,8 @@ KINDS: Final = {
     ),
     "scrub-file": Kind(
         "The scrubber cannot save its schedule and findings",
-        "Free or repair the disk. Until then, a restart makes the member forget them.",
+        "Free or repair the disk. Until then, a restart makes the member forget them. A member whose data is"
+        " wrong empties the file if it can, so that it still refuses clients after a restart.",
     ),
     "scrub-overdue": Kind(
         "The scrub is overdue",

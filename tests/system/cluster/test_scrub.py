@@ -237,6 +237,20 @@ def test_a_damaged_verdict_does_not_let_wrong_data_be_served(form):
 
 
 @pytest.mark.slow
+def test_a_verdict_that_cannot_be_saved_is_not_forgotten(form):
+    cluster = form(3, [*FAST, "--scrub-interval=0"])
+    member = cluster.followers()[0]
+    client = cluster.client(member)
+    with lost(cluster, member, lambda client: client.put(b"account", b"amount=1000")):
+        (member.data_dir / "member" / "scrub.tmp").mkdir()  # no new file can be written, as on a full disk
+        assert scrubbed(client).damage
+        member.wait_log('"problem":"scrub-file"')
+        member.restart()
+        with refused_with(REFUSAL):
+            client.get(b"account", serializable=True)
+
+
+@pytest.mark.slow
 def test_members_with_damaged_verdicts_clear_each_other_and_are_not_repaired(form):
     cluster, ids = started(form, 3, [*REPAIR, "--scrub-interval=0"])
     cluster.kill_all()

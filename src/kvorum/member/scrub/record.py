@@ -6,6 +6,7 @@ ignores a file that is not plain JSON, so an outvoted member would otherwise ser
 
 import json
 import math
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -49,10 +50,27 @@ def load(disk: Disk, path: Path, member: str) -> Record | None:
 
 
 def save(disk: Disk, path: Path, record: Record) -> None:
-    """Replace the file durably. Raises OSError."""
+    """Replace the file durably. Raises OSError, but a verdict of wrong data may still outlast a restart."""
     fields = record._asdict()
     line = json.dumps(fields | {"checksum": _checksum(fields)}).encode() + b"\n"
-    small_files.replace(disk, path, lambda _unfinished: line)
+    try:
+        small_files.replace(disk, path, lambda _unfinished: line)
+    except OSError:
+        with suppress(OSError, ValueError):  # a file that cannot be read leaves the member in doubt, too
+            if record.parts and not ((old := load(disk, path, record.member)) and old.parts == record.parts):
+                _leave_in_doubt(disk, path)
+        raise
+
+
+def _leave_in_doubt(disk: Disk, path: Path) -> None:
+    """Empty the file, which needs no free space. After a start, the member then has to compare its data."""
+    handle = disk.open(str(path), write=True, create=True)
+    try:
+        disk.truncate(handle, 0)
+        disk.fdatasync(handle)
+    finally:
+        disk.close(handle)
+    disk.sync_dir(str(path.parent))
 
 
 def _parse(fields: dict[str, Any], member: str) -> Record:
