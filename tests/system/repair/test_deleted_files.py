@@ -9,7 +9,7 @@ import pytest
 from tests.diagnosis.advice import at, paste, wait_finding
 from tests.diagnosis.conftest import doctor as doctor
 from tests.support.waiting import wait_until
-from tests.system.repair.support import FAST, REPAIR, read, started, wait_replaced
+from tests.system.repair.support import FAST, JOIN, REPAIR, flip, meet_damage, read, started, wait_replaced
 from tests.system.repair.test_mounts import SNAPSHOTS, Replaced, probe
 from tests.tools.ctl.conftest import kvorumctl as kvorumctl
 
@@ -116,7 +116,7 @@ def test_the_open_files_are_rescued_if_a_copy_has_taken_their_place(form, tmp_pa
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("count", "flags"), [(2, FAST), (3, FAST), (3, REPAIR)])
+@pytest.mark.parametrize(("count", "flags"), [(2, REPAIR), (3, FAST), (3, REPAIR)])
 def test_doctor_rescues_a_cluster_whose_majority_was_deleted(form, doctor, tmp_path, count, flags):
     (tmp_path / "archive").mkdir()
     cluster, _ = started(
@@ -185,6 +185,21 @@ def test_self_repair_replaces_a_leader_whose_files_were_deleted(form, pattern):
     cluster, before = started(form)
     delete(member := cluster.leader(), pattern)
     wait_replaced(cluster, member, before)
+
+
+@pytest.mark.slow
+def test_a_damaged_member_is_not_replaced_while_the_quorum_needs_it(form):
+    cluster, _ = started(form)
+    leader, (damaged, deleted) = cluster.leader(), cluster.followers()
+    deleted.stop()
+    deleted.flags = JOIN  # so that it is not replaced first
+    assert read(cluster, deleted.start(), b"account")
+    delete(deleted)
+    deleted.wait_log(PROBLEM)
+    flip(damaged)
+    meet_damage(cluster, damaged)
+    damaged.wait_log("would lose its quorum without")
+    cluster.client(leader).put(b"later", b"write")
 
 
 @pytest.mark.slow

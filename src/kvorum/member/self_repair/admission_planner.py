@@ -160,6 +160,7 @@ def _check_spare(view: LeaderView, member: MemberInfo) -> None:
         raise JoinRefusedError("the leader's files are damaged, too")
     staying = set(own.voters) - {member.id}
     running = {one.member_id for one in (own, *view.peers) if one.is_running and one.member_id in view.heard}
+    running -= {one.member_id for one in view.peers if one.has_deleted_files}
     if len(staying & running) < majority(len(staying)):
         raise JoinRefusedError(f"the cluster would lose its quorum without {member.name}")
     if not (view.is_verified or member.is_learner):

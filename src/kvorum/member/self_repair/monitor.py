@@ -89,6 +89,7 @@ class Monitor:
             is_pristine=raft.term == FIRST_TERM and raft.first_index == 1 and node.store.revision == 1,
             founds=request_ids.cluster_id(cluster.members),
             is_damaged=bool(node.damage.cause),
+            has_deleted_files=node.position.has_deleted_files,
             is_removed=cluster.is_removed(cluster.local_id),
             stays_learner=not self.wants_vote,
             leader=node.position.leader,
