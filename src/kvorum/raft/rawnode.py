@@ -296,6 +296,12 @@ class RawNode:
         raft.lead = NONE
         return True
 
+    def forget_silent_leader(self) -> None:
+        """Forget a leader after an election timeout. A member that may not campaign would keep it forever."""
+        raft = self._raft
+        if not self.is_leader and raft.election_elapsed >= raft.randomized_election_timeout:
+            raft.lead = NONE
+
     def step(self, message: Message) -> bool:
         """Handle a message from another member. Returns False for a proposal that can't be accepted now.
 
