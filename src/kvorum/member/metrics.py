@@ -10,6 +10,7 @@ from typing import Any, Final, final
 from kvorum import ETCD_VERSION, __version__
 from kvorum.api.http.health import HealthHandlers
 from kvorum.base.fault_tolerance import fault_tolerance
+from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.feature_gates import GATES, FeatureGates
 from kvorum.errors import DATA_LOSS, UNAVAILABLE, EtcdError
@@ -19,7 +20,7 @@ from kvorum.proto.inspect_pb2 import DurationCounts, Sample
 from kvorum.runtime.system.build import COMMIT
 from kvorum.server.driver import Driver
 from kvorum.server.node import Node
-from kvorum.server.position import FILES_ARE_DELETED, WRONG_DATA
+from kvorum.server.position import WRONG_DATA
 from kvorum.state.apply.alarms import NOSPACE
 from kvorum.storage.v2.stats import EXPIRE_COUNT
 from kvorum.telemetry.logging import hex_id

@@ -111,9 +111,9 @@ class Auth:
             return ""
         return "".join(PREFIX_LETTERS[self._random(len(PREFIX_LETTERS))] for _ in range(PREFIX_LENGTH))
 
-    def local_token(self, name: str) -> str:
-        """Return a token without a log entry, so other members do not know a simple one. Raises EtcdError."""
-        prefix, index = self.new_token_prefix(), self._position.applied_index
+    def local_token(self, name: str, prefix: str) -> str:
+        """Return a token that this member accepts without a log entry. Raises EtcdError."""
+        index = self._position.applied_index
         return self.tokens.assign(name, self.store.revision, prefix, index, requested_here=True)
 
     def when_applied(self, index: int, work: Callable[[], None], request_bytes: int = 0) -> None:

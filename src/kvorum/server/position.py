@@ -11,11 +11,6 @@ _FORMER_LEADERS: Final = 32
 """How many changes of the leader a member remembers."""
 WRONG_DATA: Final = "kvorum: this member's data differs from that of the other members; use another member"
 """The reason for each refusal while ``has_wrong_data`` holds."""
-FILES_ARE_DELETED: Final = (
-    "kvorum: this member's files were deleted; use another member, and do not stop this one before you have"
-    " run kvorumctl doctor"
-)
-"""The reason for each refusal while ``has_deleted_files`` holds."""
 
 
 @final

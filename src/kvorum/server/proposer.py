@@ -5,11 +5,12 @@ from dataclasses import dataclass
 from typing import final
 
 from kvorum import errors
+from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
 from kvorum.raft.core import ProposalDropped
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime.memory import Pool
-from kvorum.server.position import FILES_ARE_DELETED, MemberPosition
+from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Done, Proposals, ProposeWrite
 from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import NOSPACE, Alarms

@@ -80,6 +80,8 @@ class Stalls:
 
         A leader whose disk stalls for a whole election timeout gives up leadership (etcd issue 13527).
         """
+        if self.position.has_deleted_files:
+            self.raft.forget_silent_leader()
         if self.raft.is_leader and self.stalled_seconds() >= self.options.election_seconds:
             self._give_up_leadership()
         else:

@@ -6,6 +6,7 @@ import shutil
 import grpc
 import pytest
 
+from kvorum.proto import rpc_pb2 as pb
 from tests.diagnosis.advice import at, paste, wait_finding
 from tests.diagnosis.conftest import doctor as doctor
 from tests.support.waiting import wait_until
@@ -48,10 +49,10 @@ def printed_command(member):
     return json.loads(member.wait_log(PROBLEM))["command"]
 
 
-def restore(cluster, commands, directory, typed=b""):
+def restore(cluster, commands, directory):
     """Run the commands that save a snapshot, and start all members from it."""
     (directory := directory / "rescue").mkdir()
-    paste(commands, directory=directory, typed=typed)
+    paste(commands, directory=directory)
     (snapshot,) = directory.iterdir()
     cluster.kill_all()
     for member in cluster.members:
@@ -137,20 +138,29 @@ def test_doctor_rescues_a_cluster_whose_majority_was_deleted(form, doctor, tmp_p
 
 
 @pytest.mark.slow
-def test_root_can_log_in_for_the_rescue_without_a_quorum(form, doctor, kvorumctl, tmp_path):
-    cluster, _ = started(form, 3, FAST)
-    member = cluster.members[0]
+@pytest.mark.parametrize("count", [1, 2, 3])
+def test_root_can_log_in_for_the_rescue(form, doctor, tmp_path, count):
+    cluster, _ = started(form, 3, (*FAST, "--bcrypt-cost=4"))
+    members = [*cluster.followers(), cluster.leader()]
+    member = members[0]
     steps = ("user add root:secret", "user grant-role root root", "user add other:secret", "auth enable")
     paste([f"kvorumctl {at(member)} {step}" for step in steps])
-    for one in cluster.members:
+    for one in members:
         one.wait_log("enabled authentication")
-    for one in cluster.members:
+    for one in members[:count]:
         delete(one)
-    for one in cluster.members:
+    for one in members[:count]:
         one.wait_log(PROBLEM)
-    for user in ("root:wrong", "other:secret"):
-        assert kvorumctl(at(member), f"--user={user}", "get", "account", "--consistency=s").status
-    wait_finding(lambda: doctor(at(member), "--user=root:secret"), "deleted-files", "snapshot save")
+    for user, refusal in (("root:wrong", "authentication failed"), ("other:secret", REFUSAL)):
+        login = dict(zip(("name", "password"), user.split(":"), strict=True))
+        with pytest.raises(grpc.RpcError, match=refusal):
+            cluster.client(member).call(
+                "etcdserverpb.Auth/Authenticate", pb.AuthenticateRequest(**login), pb.AuthenticateResponse
+            )
+    finding = wait_finding(lambda: doctor(at(member), "--user=root:secret"), "deleted-files")
+    assert ("member remove" if count == 1 else "snapshot save") in finding["commands"][0]
+    everywhere = "--endpoints=" + ",".join(one.endpoint for one in reversed(members))
+    assert doctor(everywhere, "--user=root:secret")["findings"][0]["check"] == "deleted-files"
     paste([f"{printed_command(member)} --user=root:secret"], directory=tmp_path)
     assert b"amount=1000" in next(tmp_path.glob("rescued-*.db")).read_bytes()
 

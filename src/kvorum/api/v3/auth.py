@@ -10,6 +10,7 @@ import asyncio
 import secrets
 from base64 import b64encode
 from collections.abc import Coroutine
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeVar, final
@@ -21,6 +22,7 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.service import Methods, Responder, Writes, apply_request, known_fields, parse
 from kvorum.base import limits
+from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import UnaryHandler
@@ -29,7 +31,6 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from kvorum.server.auth import Auth
 from kvorum.server.passwords import MAX_PASSWORD_BYTES, PasswordHasher
-from kvorum.server.position import FILES_ARE_DELETED
 from kvorum.server.reads.reader import Reader
 from kvorum.server.versions.cluster_version import MIN_CLUSTER_VERSION, Version, parse_version
 from kvorum.state import request_numbers
@@ -60,6 +61,9 @@ _FORWARDED: Final[dict[str, tuple[int, type[Message]]]] = {
     "RoleRevokePermission": (request_numbers.AUTH_ROLE_REVOKE_PERMISSION, pb.AuthRoleRevokePermissionRequest),
 }
 """Methods whose requests enter the log unchanged: their field in the log entry, and the message type."""
+
+_RESCUE_LOGIN_SECONDS: Final = 0.5
+"""How long a member whose files were deleted waits for the entry of a login, which may never be committed."""
 
 
 @final
@@ -203,11 +207,8 @@ class AuthService:
         self._start(call, self._authenticate(call, request.name, password), len(request.name))
 
     async def _authenticate(self, call: UnaryCall, name: str, password: bytes) -> bytes:
-        position = self.writes.proposer.position
-        if position.has_deleted_files:
-            return await self._authenticate_without_log(
-                call, name, password, has_leader=bool(position.leader)
-            )
+        if self.writes.proposer.position.has_deleted_files:
+            return await self._authenticate_for_rescue(call, name, password)
         # An election must not fail a login, because etcd's client then gives up the watch that it reopens.
         await self.reader.catch_up()
         while True:
@@ -224,23 +225,37 @@ class AuthService:
                 return answer
             self.log.info("revision when password checked became stale; retrying")
 
-    async def _authenticate_without_log(
-        self, call: UnaryCall, name: str, password: bytes, *, has_leader: bool
-    ) -> bytes:
+    async def _authenticate_for_rescue(self, call: UnaryCall, name: str, password: bytes) -> bytes:
         """Let root log in at a member whose files were deleted, because ``snapshot save`` needs a token.
 
-        The cluster may be unable to commit the login. Without a leader, the member's own users must do.
+        Without a leader, the member's own users must do. The other members learn a simple token only if the
+        cluster can still commit its entry.
         """
-        users = self.gate.users
-        if has_leader:
-            await self.reader.catch_up()
+        users, proposer = self.gate.users, self.writes.proposer
+        while proposer.position.leader:
+            with suppress(errors.ERR_LEADER_CHANGED):
+                await self.reader.linearizable_read()
+                break
         revision = users.revision
         if not await self.passwords.match(password, self._password_of(name), call.connection):
             self.log.info("invalid password", user_name=name)
             raise errors.ERR_AUTH_FAILED
-        if revision != users.revision or users.refuses_admin(Identity(name, revision)) is not None:
+        is_root = users.refuses_admin(Identity(name, revision)) is None
+        entry = InternalAuthenticateRequest(name=name, simple_token=self.auth.new_token_prefix())
+        if (
+            is_root
+            and revision == users.revision
+            and proposer.position.leader
+            and not proposer.raft.is_leader
+        ):
+            ended = asyncio.Event()
+            body = entry.SerializeToString()
+            proposer.proposals.propose(request_numbers.AUTHENTICATE, body, lambda _result: ended.set())
+            with suppress(TimeoutError):
+                await asyncio.wait_for(ended.wait(), _RESCUE_LOGIN_SECONDS)
+        if not is_root or revision != users.revision:
             raise EtcdError(errors.UNAVAILABLE, FILES_ARE_DELETED)
-        response = pb.AuthenticateResponse(token=self.auth.local_token(name))
+        response = pb.AuthenticateResponse(token=self.auth.local_token(name, entry.simple_token))
         return self.responder.header(self.reader.revision) + response.SerializeToString()
 
     def _password_of(self, name: str) -> bytes:

@@ -15,6 +15,7 @@ from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.interceptors.request_checks import SNAPSHOT
 from kvorum.api.v3.service import Methods, Responder, Writes, only_request, parse, parse_streamed
 from kvorum.base import limits
+from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import RESOURCE_EXHAUSTED, UNKNOWN, EtcdError
@@ -39,7 +40,7 @@ from kvorum.proto.rpc_pb2 import (
     StatusResponse,
 )
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
-from kvorum.server.position import FILES_ARE_DELETED, MemberPosition
+from kvorum.server.position import MemberPosition
 from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
 from kvorum.server.versions.downgrade import Downgrade
 from kvorum.state import request_numbers

@@ -10,6 +10,7 @@ from os import fspath
 from types import MappingProxyType
 from typing import Final, NamedTuple, final
 
+from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.base.limits import RECENT_ELECTION_SECONDS, RECENT_SYNC_SECONDS, SLOW_SYNC_SECONDS
 from kvorum.base.urls import is_loopback
 from kvorum.client import (
@@ -163,6 +164,8 @@ class Facts(NamedTuple):
     advertised URLs at which ``/health`` reports a failure."""
     only_http: Sequence[str] = ()
     """The caller's endpoints that pass ``/health`` without gRPC, as ``--listen-client-http-urls`` do."""
+    without_files: Sequence[str] = ()
+    """The endpoints whose ``/health`` reports deleted files. They are only asked if no login is possible."""
 
     @property
     def is_behind_proxy(self) -> bool:
@@ -185,14 +188,16 @@ async def gather(
     try:
         located = await locate_from(client, answers, has_tls=tls is not None)
     except (UnavailableError, DeadlineExceededError) as error:
-        lacks, full, seen = await asyncio.gather(
+        lacks, full, seen, health = await asyncio.gather(
             asyncio.gather(*(_lacks_leader(address.endpoint, tls) for address in endpoints)),
             full_members((), endpoints, tls),
             sightings((), endpoints, tls),
+            health_at(endpoints, tls),
         )
         leaderless = [address.endpoint for address, is_so in zip(endpoints, lacks, strict=True) if is_so]
         led = [address.endpoint for address, is_so in zip(endpoints, lacks, strict=True) if is_so is False]
-        return Facts(time.time(), (), own, error.message, leaderless, Reach(full=full), given, seen, led)
+        facts = Facts(time.time(), (), own, error.message, leaderless, Reach(full=full), given, seen, led)
+        return facts._replace(without_files=[at for at, why in health.items() if FILES_ARE_DELETED in why])
     located = [one for one in located if one.member.id]
     committed = max((one.status.raft_index for one in located if one.status), default=0)
     probed, health, members, reach, full, seen = await asyncio.gather(

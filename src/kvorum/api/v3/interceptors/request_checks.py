@@ -27,13 +27,14 @@ from kvorum.api.gate import (
 from kvorum.api.v3.blocking_calls import without_code
 from kvorum.api.v3.kv_requests import RANGE, KvRequests
 from kvorum.api.v3.long_lived_streams import requires_leader
+from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import DATA_LOSS, ERR_NO_LEADER, ERR_NOT_SUPPORTED_FOR_LEARNER, UNAVAILABLE, EtcdError
 from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.connection import CallPlan
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto.parsed_request import ParsedRequest
-from kvorum.server.position import FILES_ARE_DELETED, WRONG_DATA, MemberPosition
+from kvorum.server.position import WRONG_DATA, MemberPosition
 
 STATUS: Final = "/etcdserverpb.Maintenance/Status"
 SNAPSHOT: Final = "/etcdserverpb.Maintenance/Snapshot"
