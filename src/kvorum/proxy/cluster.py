@@ -16,7 +16,7 @@ from kvorum.base.urls import parse_cluster
 from kvorum.cluster.discovery import resolve_cluster
 from kvorum.config.settings import Config, ConfigError
 from kvorum.net.http1.client import HttpClient
-from kvorum.runtime.system.file_sync import sync_file
+from kvorum.runtime.system.file_sync import make_folder, sync_file, sync_name
 from kvorum.runtime.system.regular_files import read_file
 from kvorum.telemetry.logging import Logger
 
@@ -33,7 +33,7 @@ class ClusterFile:
 
     def prepare(self) -> None:
         """Create the directory. Raises OSError."""
-        self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_folder(self.path.parent)
 
     def read(self) -> list[str] | None:
         """Return the peer URLs, or None if there is no file.
@@ -61,6 +61,7 @@ class ClusterFile:
             file.flush()
             sync_file(file.fileno())
         os.replace(beside, self.path)
+        sync_name(self.path)
 
 
 async def find_peers(config: Config, file: ClusterFile, log: Logger) -> list[str]:

@@ -7,6 +7,7 @@ import errno
 import os
 import sys
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 try:
@@ -43,6 +44,27 @@ def sync_path(path: str | os.PathLike[str]) -> None:
         sync_file(handle)
     finally:
         os.close(handle)
+
+
+def sync_name(path: str | os.PathLike[str]) -> None:
+    """Write the name of a new file to the medium, in a directory that a user has chosen. Raises OSError.
+
+    This does nothing where it is impossible: on Windows, in a directory that the user may write but not read,
+    and on a file system that cannot sync directories.
+    """
+    try:
+        sync_path(os.path.dirname(path))
+    except OSError as error:
+        if error.errno not in (errno.EACCES, errno.EBADF, errno.EINVAL):
+            raise
+
+
+def make_folder(folder: Path) -> None:
+    """Create a directory for its owner only, with its parents, and sync their names. Raises OSError."""
+    missing = [each for each in (folder, *folder.parents) if not each.is_dir()]
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for each in missing:
+        sync_name(each)
 
 
 def drop_cache(handle: int, offset: int = 0, size: int = 0) -> None:

@@ -13,7 +13,7 @@ from kvorum.base.duration import Duration
 from kvorum.base.golang import human_bytes
 from kvorum.config.flags import BOOL, Flag
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.runtime.system.file_sync import sync_file
+from kvorum.runtime.system.file_sync import sync_file, sync_name
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.commands.endpoints import cluster_endpoints
@@ -64,6 +64,10 @@ def _save(session: Session, path: str) -> None:
     finally:
         if os.path.exists(part):
             os.unlink(part)
+    try:
+        sync_name(path)
+    except OSError as error:
+        raise CtlError(EXIT_INTERRUPTED, f"could not sync the directory of {path}: {error}") from None
     session.printer.line(f"Snapshot saved at {path}")
     if version:
         session.printer.line(f"Server version {version}")

@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from kvorum.net.tls.chain_link import ChainLink
 from kvorum.net.tls.pem import Block
+from kvorum.runtime.system.file_sync import make_folder
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.utl.cert.files import create_file, find, read_certificates, read_chain, read_keys
 from kvorum.tools.utl.cert.listing import check_ca_expiry
@@ -28,7 +29,7 @@ def create_members(directory: Path, members: Sequence[str], lifetime: timedelta)
     """Create a folder for each member, which is given as its names and addresses with commas between them."""
     hosts = _hosts_by_folder(members, "member")
     _check_absent([directory / name for name in hosts])
-    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_folder(directory)
     files: dict[Path, bytes] = {}
     # A copy in a member's folder also counts, because the existing members would not trust a new CA.
     has_cas = any(path.stem in _CA_OF.values() for path in find(directory, (".crt", ".key")))
@@ -144,7 +145,7 @@ def _write(files: dict[Path, bytes]) -> None:
     with ExitStack() as undo:  # so that the command can be repeated after a failure
         for folder in folders:
             if not folder.is_dir():
-                folder.mkdir(mode=0o700)
+                make_folder(folder)
                 undo.callback(folder.rmdir)
             for path in (path for path in files if path.parent == folder):
                 create_file(path, files[path], 0o600 if path.suffix == ".key" else 0o644)
