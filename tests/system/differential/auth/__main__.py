@@ -6,7 +6,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from tests.system.differential.auth.programs import make
+from tests.system.differential.auth import permissions, programs
 from tests.system.differential.auth.runner import Runner
 
 
@@ -15,7 +15,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.system.differential.auth")
     parser.add_argument("--seeds", default="0-299", help="A-B or one (0-299)")
     parser.add_argument("--steps", type=int, default=60)
+    parser.add_argument("--permissions", action="store_true", help="requests near the limits of the roles")
     options = parser.parse_args()
+    make = permissions.make if options.permissions else programs.make
     first, _, last = options.seeds.partition("-")
     failed = []
     began = time.monotonic()

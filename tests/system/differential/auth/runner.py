@@ -1,11 +1,12 @@
 """Run a program on both servers and describe the first difference."""
 
+from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, final
 
 from tests.system.differential.auth.programs import LOG_IN
-from tests.system.differential.auth.servers import Server, ServerPair, Step
+from tests.system.differential.auth.servers import ENDED, NOBODY, Server, ServerPair, Step
 
 
 @final
@@ -17,6 +18,8 @@ class Runner:
         self._pairs = 1
         self._servers = ServerPair(folder / "1")
         self.compared = 0
+        self.decisions: Final[Counter[tuple[str, bool]]] = Counter()
+        """How often etcd has denied (True) or not denied (False) each method to users other than root."""
 
     def run(self, program: Sequence[Step]) -> str | None:
         """Run a program. Returns a description of the first difference, or None."""
@@ -40,6 +43,8 @@ class Runner:
         self.compared += 1
         perform = _log_in if step.method == LOG_IN else Server.call
         one, other = (perform(server, step) for server in self._servers)
+        if step.actor not in ("root", NOBODY):
+            self.decisions[step.method, one == ENDED or "permission denied" in str(one)] += 1
         return None if one == other else f"  etcd: {one}\n  kvorum: {other}"
 
 

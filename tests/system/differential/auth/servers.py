@@ -9,9 +9,11 @@ import grpc
 from google.protobuf.message import Message
 
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto.v3election_pb2 import LeaderRequest, LeaderResponse
 from tests.support import process
 from tests.support.client import Client
 from tests.support.process import Member
+from tests.system.differential.normalize import without_leases_of_bare_keys
 from tests.system.differential.responses import RESPONSES
 
 ANSWERS: Final[dict[str, type[Message]]] = {
@@ -41,10 +43,17 @@ ANSWERS: Final[dict[str, type[Message]]] = {
 
 WATCH: Final = "etcdserverpb.Watch/Watch"
 KEEP_ALIVE: Final = "etcdserverpb.Lease/LeaseKeepAlive"
+RANGE_STREAM: Final = "etcdserverpb.KV/RangeStream"
+OBSERVE: Final = "v3electionpb.Election/Observe"
 STREAMS: Final[dict[str, tuple[type[Message], type[Message]]]] = {
     WATCH: (pb.WatchRequest, pb.WatchResponse),
     KEEP_ALIVE: (pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse),
+    RANGE_STREAM: (pb.RangeRequest, pb.RangeStreamResponse),
+    OBSERVE: (LeaderRequest, LeaderResponse),
 }
+
+ENDED: Final = "the stream has ended without a response"
+"""etcd ends an Observe call in this way if the user may not read the election."""
 
 INVALID: Final = "invalid"
 """The actor with an invalid token."""
@@ -85,7 +94,8 @@ class Server:
         """Make a call. Returns the comparable response."""
         try:
             if step.method in STREAMS:
-                return _comparable(self._first(step))
+                first = self._first(step)
+                return ENDED if first is None else _comparable(first)
             answer = self.client.call(
                 step.method, step.request, ANSWERS[step.method], self.metadata(step.actor)
             )
@@ -94,8 +104,8 @@ class Server:
             return call.code().name, call.details()
         return _comparable(answer)
 
-    def _first(self, step: Step) -> Message:
-        """Return the first response of a stream, then cancel the stream."""
+    def _first(self, step: Step) -> Message | None:
+        """Return the first response of a stream, if it has one, then cancel the stream."""
         kind, answer = STREAMS[step.method]
         stub = self.client.channel.stream_stream(
             f"/{step.method}",
@@ -106,7 +116,7 @@ class Server:
             iter([step.request]), metadata=self.metadata(step.actor), timeout=self.client.timeout_seconds
         )
         try:
-            return cast("Message", next(call))
+            return cast("Message | None", next(call, None))
         finally:
             call.cancel()
 
@@ -151,6 +161,9 @@ class Server:
 
 def _comparable(answer: Message) -> object:
     """Return a response without the fields that may differ."""
+    without_leases_of_bare_keys(answer)
+    if isinstance(answer, pb.RangeStreamResponse):
+        return list(answer.range_response.kvs)
     shown: Any = answer
     if isinstance(answer, pb.StatusResponse | pb.MemberListResponse | pb.HashResponse):
         return type(answer).__name__
