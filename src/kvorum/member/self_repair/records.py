@@ -19,6 +19,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from threading import Lock
 from typing import Final, NamedTuple, final
 
 from kvorum.config.settings import Config
@@ -111,6 +112,8 @@ class RepairRecords:
         self._config: Final = config
         self._files: Final = files
         self.disk: Final = files.disk
+        self._saving_history: Final = Lock()
+        """A member that stops may meet the thread of its periodic check. Both use one temporary file."""
 
     @property
     def has_log(self) -> bool:
@@ -231,7 +234,8 @@ class RepairRecords:
         """Save what ``history`` returns."""
         content = saved._asdict() | saved.history._asdict() | {"marks": encode_marks(saved.history.marks)}
         del content["history"]
-        small_files.write(self.disk, self._config.member_path / layout.HISTORY_FILE, content)
+        with self._saving_history:
+            small_files.write(self.disk, self._config.member_path / layout.HISTORY_FILE, content)
 
     def _has(self, name: str) -> bool:
         return self.disk.exists(str(self._config.member_path / name))
