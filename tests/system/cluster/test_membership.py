@@ -352,3 +352,19 @@ def test_the_last_voter_remembers_an_acknowledged_removal_after_a_crash(form, su
     removed.kill()
     cluster.client(survivor.start()).put(b"alone", b"yes")
     assert cluster.client(survivor).get(b"alone") == b"yes"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("survivor_runs", ["etcd", "self-repair"])
+@pytest.mark.parametrize("survivor_leads", [True, False])
+def test_a_member_removes_itself_beside_another_kind_of_survivor(form, survivor_leads, survivor_runs):
+    if survivor_runs == "etcd":
+        cluster = form([process.etcd37(), process.kvorum()])
+    else:
+        cluster = form(2, ["--auto-repair"])
+    survivor, removed = cluster.members
+    cluster.lead(survivor if survivor_leads else removed)
+    cluster.remove(removed, through=removed)
+    survivor.kill()
+    assert removed.wait_exit(60) == 0
+    cluster.client(survivor.start()).put(b"alone", b"yes")

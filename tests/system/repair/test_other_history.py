@@ -111,6 +111,27 @@ def test_a_member_that_is_restored_alone_stays_out_until_it_is_replaced(form, ba
 
 
 @slow
+@pytest.mark.parametrize("flags", [(), ("--auto-repair",)])
+def test_the_archive_has_the_data_of_the_peers_after_one_member_was_restored(form, back_up, tmp_path, flags):
+    archive = tmp_path / "archive"
+    cluster, _ = started(
+        form, 3, (*FAST, *flags, f"--archive-url={archive.as_uri()}", "--archive-max-lag=200ms")
+    )
+    member, others = cluster.wait_leader(), cluster.followers()
+    restore(member, back_up(cluster))
+    member.start(wait=False).wait_log("histories exist" if flags else LOST)
+    elect_another(cluster, others)
+    assert probe(member, "/health")[0] == 503
+    for one in (member, *others):
+        one.stop()
+    command = [Path(sys.executable).with_name("kvorumutl"), "archive", "restore", archive.as_uri()]
+    subprocess.run([*command, f"--data-dir={tmp_path / 'restored'}"], check=True)
+    with process.Member(process.kvorum(), tmp_path / "restored", name="restored") as restored:
+        assert read(cluster, restored, b"account") == b"amount=5"
+        assert read(cluster, restored, b"after") == b"the election"
+
+
+@slow
 @pytest.mark.parametrize("last", [process.kvorum, process.etcd37])
 def test_members_that_are_restored_one_by_one_form_the_restored_cluster(form, back_up, last):
     cluster, _ = started(form, [process.kvorum(), process.kvorum(), last()], FAST)
