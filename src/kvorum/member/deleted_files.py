@@ -61,13 +61,12 @@ class DeletedFiles:
         files = [(backend.path, backend.handle), *self._parts.wal.open_segments()]
         return [path for path, handle in files if self._directory.has_lost(path, handle)]
 
-    async def check(self) -> None:
-        """Stop or resume the member's work. Raises RuntimeError if no thread can start."""
-        find = partial(in_own_thread, self.find, "kvorum-directory", daemon=True)
-        paths = await find()
+    async def handle(self, paths: list[str]) -> None:
+        """Stop or resume the member's work after ``find``. Raises RuntimeError if no thread can start."""
         if paths and not self.node.position.has_deleted_files:
             await asyncio.sleep(_CONFIRM_SECONDS)
-            paths = [path for path in await find() if path in paths]
+            again = await in_own_thread(self.find, "kvorum-directory", daemon=True)
+            paths = [path for path in again if path in paths]
         if paths:
             self._stop_work(paths)
         else:

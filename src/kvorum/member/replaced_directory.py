@@ -159,26 +159,21 @@ class DirectoryWatch:
 
     def __init__(self, directory: OwnDirectory, config: Config, deleted: DeletedFiles) -> None:
         reporter = _Reporter(directory, config, deleted.node.store, deleted.node.problems)
-        jobs = self._run(directory, reporter), self._watch_files(deleted)  # a report may take seconds
-        self._tasks: Final = [asyncio.create_task(job) for job in jobs]
+        self._task: Final = asyncio.create_task(self._run(directory, deleted, reporter))
 
     def stop(self) -> None:
         """End the checks."""
-        for task in self._tasks:
-            task.cancel()
+        self._task.cancel()
 
-    async def _watch_files(self, deleted: DeletedFiles) -> None:
-        while True:
-            await next_period(_CHECK_SECONDS)
-            with suppress(RuntimeError):  # the last result stays if no thread can start
-                await deleted.check()
-
-    async def _run(self, directory: OwnDirectory, reporter: _Reporter) -> None:
+    async def _run(self, directory: OwnDirectory, deleted: DeletedFiles, reporter: _Reporter) -> None:
         with closing(reporter):
             while True:
                 await next_period(_CHECK_SECONDS)
                 with suppress(RuntimeError):  # the last result stays if no thread can start
-                    replacement = await in_own_thread(directory.replacement, "kvorum-directory", daemon=True)
+                    replacement, missing = await in_own_thread(
+                        lambda: (directory.replacement(), deleted.find()), "kvorum-directory", daemon=True
+                    )
+                    await deleted.handle(missing)  # first, because a report may take seconds
                     await reporter.report(replacement, _FIRST_REPORT_SECONDS)
 
 
