@@ -304,6 +304,8 @@ class Gate:
         token = shown.removeprefix("Bearer ")
         tokens = self._auth.tokens
         found = tokens.identify(token, self.users.revision)
+        if found is None and self._position.has_deleted_files:
+            found = self._auth.rescue_tokens.identify(token, self.users.revision)
         if found is not None:
             return found
         index = tokens.index_of(token)

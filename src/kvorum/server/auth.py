@@ -69,6 +69,8 @@ class Auth:
         self.tokens: Final[TokenProvider] = options.tokens or SimpleTokens(
             timers.time, options.token_ttl_seconds, has_old_peers=lambda: self.has_old_peers()
         )
+        self.rescue_tokens: Final = SimpleTokens(timers.time, options.token_ttl_seconds)
+        """They count only here, and only while the member's files are deleted."""
         self.applier: Final = AuthApplier(
             self.store,
             self.tokens,
@@ -107,9 +109,16 @@ class Auth:
 
     def new_token_prefix(self) -> str:
         """Return a random prefix for the next token, or an empty string if tokens need none."""
-        if not self.tokens.needs_prefix:
-            return ""
+        return self._random_prefix() if self.tokens.needs_prefix else ""
+
+    def _random_prefix(self) -> str:
         return "".join(PREFIX_LETTERS[self._random(len(PREFIX_LETTERS))] for _ in range(PREFIX_LENGTH))
+
+    def rescue_token(self, name: str) -> str:
+        """Return a token that no other member accepts, as they would a signed one."""
+        return self.rescue_tokens.assign(
+            name, self.store.revision, self._random_prefix(), 1, requested_here=True
+        )
 
     def local_token(self, name: str, prefix: str) -> str:
         """Return a token that this member accepts without a log entry. Raises EtcdError."""

@@ -165,6 +165,30 @@ def test_root_can_log_in_for_the_rescue(form, doctor, tmp_path, count):
     assert b"amount=1000" in next(tmp_path.glob("rescued-*.db")).read_bytes()
 
 
+@pytest.mark.slow
+def test_only_the_member_itself_trusts_a_login_that_no_quorum_has_confirmed(form, tmp_path):
+    def call(one, method, request, token=""):
+        metadata = [("token", token)] if token else []
+        return cluster.client(one).call(f"etcdserverpb.{method}", request, pb.AuthenticateResponse, metadata)
+
+    (tmp_path / "key").write_bytes(bytes(range(64)))
+    signed = f"--auth-token=jwt,priv-key={tmp_path}/key,sign-method=HS256"
+    cluster, _ = started(form, 3, (*FAST, "--bcrypt-cost=4", signed))
+    leader, (member, other) = cluster.leader(), cluster.followers()
+    steps = ("user add root:secret", "user grant-role root root", "auth enable")
+    paste([f"kvorumctl {at(member)} {step}" for step in steps])
+    delete(member)
+    member.wait_log(PROBLEM)
+    leader.pause()
+    other.pause()
+    member.wait_log("lost leader")
+    paste([f"{printed_command(member)} --user=root:secret"], directory=tmp_path)
+    token = call(member, "Auth/Authenticate", pb.AuthenticateRequest(name="root", password="secret")).token
+    cluster.heal()
+    with pytest.raises(grpc.RpcError, match="invalid auth token"):
+        call(leader, "Maintenance/Hash", pb.HashRequest(), token)
+
+
 def test_a_leader_hands_over_and_neither_acknowledges_nor_votes_until_its_log_returns(form, doctor, tmp_path):
     cluster, _ = started(form, 3, FAST)
     member = cluster.leader()

@@ -228,26 +228,21 @@ class AuthService:
     async def _authenticate_for_rescue(self, call: UnaryCall, name: str, password: bytes) -> bytes:
         """Let root log in at a member whose files were deleted, because ``snapshot save`` needs a token.
 
-        Without a leader, the member's own users must do. The other members learn a simple token only if the
-        cluster can still commit its entry.
+        Without a leader, the member's own users must do. They may be outdated, so only this member accepts
+        the token then. Otherwise, the others learn a simple token if the cluster can still commit its entry.
         """
-        users, proposer = self.gate.users, self.writes.proposer
-        while proposer.position.leader:
+        users, proposer, is_current = self.gate.users, self.writes.proposer, False
+        while proposer.position.leader and not is_current:
             with suppress(errors.ERR_LEADER_CHANGED):
                 await self.reader.linearizable_read()
-                break
+                is_current = True
         revision = users.revision
         if not await self.passwords.match(password, self._password_of(name), call.connection):
             self.log.info("invalid password", user_name=name)
             raise errors.ERR_AUTH_FAILED
         is_root = users.refuses_admin(Identity(name, revision)) is None
         entry = InternalAuthenticateRequest(name=name, simple_token=self.auth.new_token_prefix())
-        if (
-            is_root
-            and revision == users.revision
-            and proposer.position.leader
-            and not proposer.raft.is_leader
-        ):
+        if is_root and is_current and revision == users.revision and not proposer.raft.is_leader:
             ended = asyncio.Event()
             body = entry.SerializeToString()
             proposer.proposals.propose(request_numbers.AUTHENTICATE, body, lambda _result: ended.set())
@@ -255,7 +250,10 @@ class AuthService:
                 await asyncio.wait_for(ended.wait(), _RESCUE_LOGIN_SECONDS)
         if not is_root or revision != users.revision:
             raise EtcdError(errors.UNAVAILABLE, FILES_ARE_DELETED)
-        response = pb.AuthenticateResponse(token=self.auth.local_token(name, entry.simple_token))
+        token = (
+            self.auth.local_token(name, entry.simple_token) if is_current else self.auth.rescue_token(name)
+        )
+        response = pb.AuthenticateResponse(token=token)
         return self.responder.header(self.reader.revision) + response.SerializeToString()
 
     def _password_of(self, name: str) -> bytes:
