@@ -196,7 +196,9 @@ KINDS: Final = {
         "The member has lost a part of its log, and cannot follow its leader",
         "If you are restoring the whole cluster, stop and restore the other members too. If its newer files"
         " still exist, stop it and correct --data-dir or the mount. If its files are only an older copy, run"
-        " kvorumctl move-leader, because the next leader sends the missing entries. Otherwise check that the"
+        " kvorumctl move-leader ID against the other members, with the ID of one of them that does not lead"
+        " (kvorumctl endpoint status shows both), because the next leader sends the missing entries."
+        " Otherwise check that the"
         " others serve without it, and back them up with kvorumctl snapshot save. Then stop it, move its data"
         " directory away and keep it, run kvorumctl member remove and member add for it, and start it with"
         " --initial-cluster-state existing. If the others cannot regain a quorum, stop all members, and start"
@@ -301,6 +303,13 @@ KINDS: Final = {
     "tls-files": _urgent(
         "The changed TLS files cannot be loaded",
         "Correct the files. The old certificate stays in use, but the member would not start again.",
+    ),
+    "unrestored-peer": _urgent(
+        "The cluster was restored, but another member still has the history from before, and is ignored",
+        "Stop that member, move its data directory away and keep it, because it may have writes that the"
+        " snapshot lacks. Then restore it from the same snapshot with kvorumutl snapshot restore, and start"
+        " it. If the snapshot is gone, run kvorumctl member remove and member add for it instead, and start"
+        " it with --initial-cluster-state existing.",
     ),
     "v2-differs": _urgent(
         "The members have different v2 keys or indexes",

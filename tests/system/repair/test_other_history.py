@@ -150,6 +150,66 @@ def test_members_that_are_restored_one_by_one_form_the_restored_cluster(form, ba
     cluster.check_equal()
 
 
+def reports_unrestored_peer(member):
+    return 'kvorum_problem{kind="unrestored-peer"} 1' in probe(member, "/metrics")[1]
+
+
+@pytest.mark.parametrize(
+    ("last", "was_down"),
+    [
+        (process.kvorum, False),
+        pytest.param(process.kvorum, True, marks=slow),
+        pytest.param(process.etcd37, True, marks=slow),
+    ],
+)
+def test_restored_members_keep_an_unrestored_one_out_after_a_restart(form, back_up, last, was_down):
+    cluster, _ = started(form, [process.kvorum(), process.kvorum(), last()], FAST)
+    backup, (*restored, old) = back_up(cluster), cluster.members
+    if was_down:
+        old.kill()
+    for member in restored:
+        restore(member, backup)
+        member.start(wait=False)
+    assert [read(cluster, one, b"account") for one in restored] == [b"amount=1000"] * 2
+    for member in restored:
+        member.kill()
+    if was_down:
+        old.start(wait=False)
+    for member in restored:  # at first, only the old member could give it a quorum
+        member.start(wait=False).wait_log("ignoring a member that has another history")
+    assert [read(cluster, one, b"account") for one in restored] == [b"amount=1000"] * 2
+    wait_until(lambda: all(map(reports_unrestored_peer, restored)), "the problem is reported")
+    old.program = process.kvorum()
+    if was_down:
+        replace_as_advised(cluster, old)
+    else:
+        restore(old, backup)
+        old.start()
+    assert read(cluster, old, b"account") == b"amount=1000"
+    wait_until(lambda: not any(map(reports_unrestored_peer, restored)), "the problem has ended")
+    assert not any((one.data_dir / "member" / "restored-peers").exists() for one in restored)
+
+
+@slow
+def test_a_restored_member_follows_a_peer_that_has_joined_in_its_absence(form, back_up):
+    """The peer has compacted its log, so that no comparison can show that it was restored too."""
+    cluster, _ = started(form, 3, (*STEADY, "--snapshot-count=10", "--snapshot-catchup-entries=5"))
+    backup, (absent, witness, late) = back_up(cluster), cluster.members
+    cluster.kill_all()
+    for member in cluster.members:
+        restore(member, backup)
+    absent.start(wait=False)
+    witness.start()
+    assert read(cluster, absent, b"account") == b"amount=1000"
+    absent.kill()
+    late.start()
+    for number in range(40):
+        cluster.client(late).put(b"count", b"%d" % number)
+    late.stop()
+    cluster.lead(late.start())
+    assert read(cluster, absent.start(), b"account") == b"amount=1000"
+
+
 @slow
 def test_a_member_that_a_restore_has_left_empty_stays_out_until_it_is_restored(form, back_up):
     cluster, _ = started(form, 3, FAST)

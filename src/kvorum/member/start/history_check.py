@@ -7,13 +7,13 @@ sender of a message for its status (``self_repair/exchange.py``), and holds the 
 
 | the member | the sender has another history if |
 |---|---|
-| was restored, and has no entry since | the logs conflict, or it knows the member as one that has served |
+| was restored, and has not seen the sender with its history | the logs conflict, or it remembers the member |
 | has founded its cluster, and has no entry since | its history has begun with a restore |
 | has lost entries (``lost_log.py``) | the logs conflict |
 
-The member exchanges no message with such a peer, so it cannot vote, lead or finish its start with it, and its
-files stay as they are. That is why a restart needs no record, and why members that are restored one by one
-form their cluster once they are a majority. With self-repair, only the first case is checked here.
+The member exchanges no message with such a peer, so it cannot vote, lead or finish its start with it. Members
+that are restored one by one form their cluster once they are a majority, and ``restored_peers.py`` keeps the
+remaining ones out across restarts. With self-repair, only the first case is checked here.
 """
 
 import asyncio
@@ -27,6 +27,7 @@ from kvorum.member.self_repair.exchange import StatusExchange
 from kvorum.member.self_repair.history import FIRST_TERM, share_a_leader
 from kvorum.member.self_repair.status import PeerStatus
 from kvorum.member.start.bootstrap import MemberParts
+from kvorum.member.start.restored_peers import RestoredPeers
 from kvorum.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_SNAP, Message
 from kvorum.runtime.tasks import Tasks
 from kvorum.server.driver import Driver
@@ -59,6 +60,7 @@ class HistoryCheck:
         is_new = self._raft_log.last_term == FIRST_TERM
         self._was_restored: Final = is_new and self._raft_log.offset > 0
         self._was_founder: Final = is_new and not self._was_restored and not self._has_self_repair
+        self._restored: Final = RestoredPeers(config, parts.cluster, is_just_restored=self._was_restored)
         self._trusted: Final[set[int]] = set()
         self._different: Final[dict[int, str]] = {}
         """The peers with another history, each with the evidence."""
@@ -73,6 +75,14 @@ class HistoryCheck:
     def cause(self) -> str:
         """Why the member cannot join the peers that have contacted it, or an empty text."""
         return "; ".join(self._different.values()) if self._is_in_doubt() else ""
+
+    @property
+    def unrestored_peers(self) -> str:
+        """Which peers a restore has left behind, or an empty text. Self-repair has its own report."""
+        if self._has_self_repair or self._is_in_doubt():
+            return ""
+        left_behind = sorted(self._restored.unconfirmed.intersection(self._different))
+        return "; ".join(f"member {hex_id(one)}: {self._different[one]}" for one in left_behind)
 
     def distrust_all(self) -> None:
         """Compare the histories again, because the member has just found that it has lost entries."""
@@ -108,10 +118,13 @@ class HistoryCheck:
 
     def _holds(self, message: Message) -> bool:
         """Return whether a message must not reach Raft now, and if so, ask its sender."""
-        sender = message.from_
+        sender, unconfirmed = message.from_, self._restored.unconfirmed
+        for settled in self._restored.settled():
+            self._restored.confirm(settled)
+            self._stop_ignoring(settled)
         if sender not in self._different:
-            if not self._is_in_doubt():
-                self._gate.holds = self._holds if self._different else None
+            if not self._is_in_doubt() and sender not in unconfirmed:
+                self._gate.holds = self._holds if self._different or unconfirmed else None
                 return False
             if sender in self._trusted or (self._is_plain_founder() and message.type not in _FROM_LEADER):
                 return False
@@ -136,7 +149,10 @@ class HistoryCheck:
         peer = await self._exchange.ask(self._connections.urls_of(sender))
         own = self._exchange.own()
         if not isinstance(peer, str) and peer.cluster_id == own.cluster_id and peer.members:
-            self._record(sender, self._difference(own, peer, sender))
+            difference = self._difference(own, peer, sender)
+            if difference and not first_conflict(own, peer) and await self._has_witness(own, sender):
+                difference = ""
+            self._record(sender, difference)
         elif self._is_plain_founder():
             self._record(sender, "")
         elif sender not in self._silent:
@@ -147,11 +163,27 @@ class HistoryCheck:
                 error=peer if isinstance(peer, str) else "its address has no member of this cluster",
             )
 
+    async def _has_witness(self, own: PeerStatus, sender: int) -> bool:
+        """Return whether a confirmed peer has seen the sender serve in the restored cluster.
+
+        The sender may have joined while this member was down, and have compacted the entries that show it.
+        """
+        unconfirmed = self._restored.unconfirmed
+        if sender not in unconfirmed or own.last_term == FIRST_TERM:
+            return False
+        confirmed = [one for one in own.members if one.id != own.member_id and one.id not in unconfirmed]
+        responses = await self._exchange.ask_all(one.peer_urls for one in confirmed)
+        return any(
+            one.has_cluster_of(own) and _has_served(one, sender) and not first_conflict(own, one)
+            for one in responses.statuses
+        )
+
     def _difference(self, own: PeerStatus, peer: PeerStatus, sender: int) -> str:
         """Return what shows that a peer has another history, or an empty text."""
         name, is_new = peer.name, own.last_term == FIRST_TERM
         has_joined = _has_served(own, sender) or share_a_leader(own.marks, peer.marks)
-        if self._was_restored and _has_served(peer, own.member_id) and not has_joined:
+        is_unconfirmed = sender in self._restored.unconfirmed or (self._was_restored and is_new)
+        if is_unconfirmed and _has_served(peer, own.member_id) and not has_joined:
             return f"it was restored from a backup, but {name} remembers it from before the restore"
         if self._was_founder and is_new and peer.is_restored:
             return f"it has started without data, but {name} was restored from a backup"
@@ -159,11 +191,10 @@ class HistoryCheck:
         return f"its files are from another history than those of {name} (entry {index})" if index else ""
 
     def _record(self, sender: int, difference: str) -> None:
-        ignored = set[int]() if self._has_self_repair else self._gate.ignored  # the monitor keeps its own
         if not difference:
             self._trusted.add(sender)
-            self._different.pop(sender, None)
-            ignored.discard(sender)
+            self._restored.confirm(sender)
+            self._stop_ignoring(sender)
             return
         if sender not in self._different:
             self._log.warn(
@@ -173,8 +204,14 @@ class HistoryCheck:
             )
         self._different[sender] = difference
         self._gate.holds = self._holds
-        ignored.add(sender)
+        if not self._has_self_repair:  # the monitor keeps that set
+            self._gate.ignored.add(sender)
         self.on_difference()
+
+    def _stop_ignoring(self, member_id: int) -> None:
+        self._different.pop(member_id, None)
+        if not self._has_self_repair:
+            self._gate.ignored.discard(member_id)
 
 
 def _has_served(observer: PeerStatus, member_id: int) -> bool:

@@ -26,7 +26,10 @@ _CHECK_SECONDS: Final = 1.0
 
 @final
 class LostLog:
-    """Keeps the problem ``lost-log`` and the file of that name current. Create it before the node starts."""
+    """Keeps the problems ``lost-log`` and ``unrestored-peer``, and the file ``lost-log``, current.
+
+    Create it before the node starts.
+    """
 
     def __init__(
         self,
@@ -46,6 +49,7 @@ class LostLog:
         self._tasks: Final = Tasks(log)
         self._watching: asyncio.Task[None] | None = None
         self._is_reported = False
+        self._reports_peers = False
         self._known = self._saved = self._lost_end()
         histories.on_difference = self._watch
         if not config.manages_membership:
@@ -83,7 +87,7 @@ class LostLog:
         while True:
             await next_period(_CHECK_SECONDS)
             self._update()
-            if not self._is_reported and self._saved == NOTHING_LOST:
+            if not self._is_reported and not self._reports_peers and self._saved == NOTHING_LOST:
                 return
 
     def _update(self) -> None:
@@ -99,6 +103,10 @@ class LostLog:
         if cause or self._is_reported:
             self._problems.update("lost-log", cause)
         self._is_reported = bool(cause)
+        peers = self._histories.unrestored_peers
+        if peers or self._reports_peers:
+            self._problems.update("unrestored-peer", peers)
+        self._reports_peers = bool(peers)
 
     def _save(self) -> str:
         """Write or remove the file if it is outdated. Returns why the loss is not recorded, if it is not."""
