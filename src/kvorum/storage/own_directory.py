@@ -56,6 +56,7 @@ class _OpenFolder:
 
     def __init__(self, path: Path, handles: ExitStack) -> None:
         self.path: Final = path
+        self.plain_path: Final = os.path.abspath(path)
         self._real_path: Final = os.path.realpath(path)
         self._handle: Final = os.open(path, os.O_RDONLY)
         handles.callback(os.close, self._handle)
@@ -146,9 +147,9 @@ class OwnDirectory:
 
         A folder that was moved or covered as a whole has lost nothing. An error of the disk proves nothing.
         """
-        file = Path(path)
+        folder, name = os.path.split(os.path.abspath(path))  # the log has its path without ".."
         try:
-            return any(own.path == file.parent and own.has_lost(file.name, handle) for own in self._folders)
+            return any(own.plain_path == folder and own.has_lost(name, handle) for own in self._folders)
         except OSError:
             return False
 
