@@ -309,7 +309,7 @@ class Gate:
         if found is not None:
             return found
         index = tokens.index_of(token)
-        if not final and index > self._position.applied_index:
+        if not final and index > self._position.applied_index and not self._position.has_deleted_files:
             raise TokenNotAppliedError(index)
         self._log_invalid_token(token, peer)
         raise errors.ERR_INVALID_AUTH_TOKEN

@@ -2,11 +2,15 @@
 
 The open files still accept writes, but the next start would not find them. So the member treats its disk as
 one that hangs: the next batch of the log is held back, and with it every acknowledgement and every vote (rule
-A of ``server/ready.py``). It hands over the leadership, does not campaign, and refuses writes. It continues
-if the files return to their places.
+A of ``server/ready.py``). It hands over the leadership, then ignores Raft's messages, and refuses writes. It
+continues if the files return to their places.
 
 The open files may be the last copy of the data, so the member must not exit. It passes liveness probes,
 exports snapshots from the open database, and survives the errors that the deletion causes.
+
+Only a leader that keeps its quorum without this member proves that the others have every acknowledged write.
+Then the member fails as after other damage, because clients keep sending a share of their requests to an open
+port. With ``--auto-repair`` it joins anew, and otherwise it exits.
 """
 
 import asyncio
@@ -15,11 +19,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, final
 
+from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.settings import Config
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.server.node import Node
 from kvorum.server.ready import Written
+from kvorum.storage.damage import DamageError
 from kvorum.storage.own_directory import OwnDirectory
 from kvorum.storage.wal.errors import WalFailedError
 from kvorum.storage.wal.wal import Batch
@@ -29,13 +35,19 @@ from kvorum.telemetry.problem_kinds import KINDS, advice_for_deleted_files
 _CONFIRM_SECONDS: Final = 0.2
 """A file counts as deleted if it is still missing after this time. A purge, a defragmentation and a snapshot
 from the leader also take a file from its place, a moment before the member closes it."""
+_PROOF_SECONDS: Final = 5.0
+"""The time for other members to notice a deletion of their own files."""
+_REPLACE: Final = (
+    "The other members have a quorum and all data, so replace this one with kvorumctl member remove and"
+    " member add"
+)
 
 
 @final
 class DeletedFiles:
     """Stands between the Ready loop and the writer of the log. ``fail`` ends the member.
 
-    Set ``node`` before the member starts.
+    Set ``node`` and ``peers`` before the member starts.
     """
 
     def __init__(
@@ -53,7 +65,9 @@ class DeletedFiles:
         self._fail: Final = fail
         self._held: Final[list[Callable[[], None]]] = []
         """What happens when the files return: the write of a batch, and the reports of errors."""
+        self._deleted_at = 0.0
         self.node: Node
+        self.peers: PeerTransport
 
     def find(self) -> list[str]:
         """Return the open files that a start would need, but would not find. Any thread may ask."""
@@ -68,12 +82,28 @@ class DeletedFiles:
             again = await in_own_thread(self.find, "kvorum-directory", daemon=True)
             paths = [path for path in again if path in paths]
         if paths:
-            self._stop_work(paths)
+            cause = self._stop_work(paths)
+            if self._is_dispensable():
+                self._fail(DamageError(f"{cause}. {_REPLACE}"))
         else:
             self._resume()
 
-    def _stop_work(self, paths: list[str]) -> None:
+    def _is_dispensable(self) -> bool:
+        """Return whether a leader has passed its check of the quorum well after this member fell silent.
+
+        etcd may have lost its files too, and would go on for half a minute, so its quorum proves nothing.
+        """
         node = self.node
+        peers = [self.peers.peer(one.id) for one in node.cluster.voters() if one.id != node.cluster.local_id]
+        has_etcd = any(peer and peer.link.status.is_active and not peer.is_kvorum for peer in peers)
+        proven_at = self._deleted_at + _PROOF_SECONDS + 2 * node.options.election_seconds
+        return node.position.leader_ignored_at > proven_at and not has_etcd
+
+    def _stop_work(self, paths: list[str]) -> str:
+        """Stop the work, and return the cause."""
+        node = self.node
+        if not node.position.has_deleted_files or node.position.is_leader:
+            self._deleted_at = node.timers.time()
         cause = f"{' and '.join(paths)} {'was' if len(paths) == 1 else 'were'} deleted while the member ran"
         endpoint = f"--endpoints={self._config.advertise_client_urls[0]}"
         command = shlex.join(
@@ -83,6 +113,7 @@ class DeletedFiles:
         node.position.has_deleted_files = True
         node.problems.report("deleted-files", cause, kind, command=command)
         node.damage.set_deletion(cause)
+        return cause
 
     def _resume(self) -> None:
         node = self.node

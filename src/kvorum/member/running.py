@@ -135,6 +135,7 @@ class RunningMember:
         )
         self.driver = assemble(config, parts, _node_options(config, starting), host, log)
         self.node = self.deleted_files.node = self.driver.node
+        self.deleted_files.peers = transport.connections
         self._cluster_services = ClusterServices(config, transport, parts.raft, self.driver, log)
         self._revision_clock = RevisionClock(self.node, config.member_path / REVISION_TIMES_FILE, log)
         add("peer port", stop=partial(self._ports.shutdown_peers, 0))

@@ -120,11 +120,6 @@ class Auth:
             name, self.store.revision, self._random_prefix(), 1, requested_here=True
         )
 
-    def local_token(self, name: str, prefix: str) -> str:
-        """Return a token that this member accepts without a log entry. Raises EtcdError."""
-        index = self._position.applied_index
-        return self.tokens.assign(name, self.store.revision, prefix, index, requested_here=True)
-
     def when_applied(self, index: int, work: Callable[[], None], request_bytes: int = 0) -> None:
         """Call ``work``, which keeps a request, once the entry at ``index`` is applied.
 

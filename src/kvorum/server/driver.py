@@ -13,7 +13,7 @@ from typing import Final, final
 from kvorum.errors import ERR_STOPPED
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.rawnode import RawNode
-from kvorum.raft.types import MSG_APP, MSG_PROP, Entry, Message, Snapshot
+from kvorum.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_PROP, Entry, Message, Snapshot
 from kvorum.runtime import failpoint
 from kvorum.server.apply_queue import ApplyQueue
 from kvorum.server.forwarded import ForwardedRequests
@@ -70,6 +70,10 @@ class Driver:
         Messages that arrive together share one round. If it ``is_only_message``, the round runs at once.
         """
         if self._stopped or self._loop.has_failed:
+            return
+        if self.position.has_deleted_files and not self._raft.is_leader:
+            if message.type == MSG_HEARTBEAT:  # a response would let a leader without a quorum look healthy
+                self.position.leader_ignored_at = self.node.timers.time()
             return
         try:
             if message.type == MSG_PROP:

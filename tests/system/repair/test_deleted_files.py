@@ -9,7 +9,9 @@ import pytest
 from kvorum.proto import rpc_pb2 as pb
 from tests.diagnosis.advice import at, paste, wait_finding
 from tests.diagnosis.conftest import doctor as doctor
-from tests.support.waiting import wait_until
+from tests.support import process
+from tests.support.process import MemberError
+from tests.support.waiting import WAIT_SECONDS, wait_until
 from tests.system.repair.support import FAST, JOIN, REPAIR, flip, meet_damage, read, started, wait_replaced
 from tests.system.repair.test_mounts import SNAPSHOTS, Replaced, probe
 from tests.tools.ctl.conftest import kvorumctl as kvorumctl
@@ -138,7 +140,7 @@ def test_doctor_rescues_a_cluster_whose_majority_was_deleted(form, doctor, tmp_p
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("count", [1, 2, 3])
+@pytest.mark.parametrize("count", [2, 3])
 def test_root_can_log_in_for_the_rescue(form, doctor, tmp_path, count):
     cluster, _ = started(form, 3, (*FAST, "--bcrypt-cost=4"))
     members = [*cluster.followers(), cluster.leader()]
@@ -158,7 +160,7 @@ def test_root_can_log_in_for_the_rescue(form, doctor, tmp_path, count):
                 "etcdserverpb.Auth/Authenticate", pb.AuthenticateRequest(**login), pb.AuthenticateResponse
             )
     finding = wait_finding(lambda: doctor(at(member), "--user=root:secret"), "deleted-files")
-    assert ("member remove" if count == 1 else "snapshot save") in finding["commands"][0]
+    assert "snapshot save" in finding["commands"][0]
     everywhere = "--endpoints=" + ",".join(one.endpoint for one in reversed(members))
     assert doctor(everywhere, "--user=root:secret")["findings"][0]["check"] == "deleted-files"
     paste([f"{printed_command(member)} --user=root:secret"], directory=tmp_path)
@@ -177,11 +179,10 @@ def test_only_the_member_itself_trusts_a_login_that_no_quorum_has_confirmed(form
     leader, (member, other) = cluster.leader(), cluster.followers()
     steps = ("user add root:secret", "user grant-role root root", "auth enable")
     paste([f"kvorumctl {at(member)} {step}" for step in steps])
-    delete(member)
-    member.wait_log(PROBLEM)
     leader.pause()
     other.pause()
-    member.wait_log("lost leader")
+    delete(member)
+    member.wait_log(PROBLEM)
     paste([f"{printed_command(member)} --user=root:secret"], directory=tmp_path)
     token = call(member, "Auth/Authenticate", pb.AuthenticateRequest(name="root", password="secret")).token
     cluster.heal()
@@ -189,28 +190,57 @@ def test_only_the_member_itself_trusts_a_login_that_no_quorum_has_confirmed(form
         call(leader, "Maintenance/Hash", pb.HashRequest(), token)
 
 
-def test_a_leader_hands_over_and_neither_acknowledges_nor_votes_until_its_log_returns(form, doctor, tmp_path):
+def test_a_leader_hands_over_and_exits_once_the_others_have_a_quorum(form, tmp_path):
     cluster, _ = started(form, 3, FAST)
     member = cluster.leader()
     (segment,) = member.data_dir.glob("member/wal/*.wal")
     segment.rename(tmp_path / "segment")
-    member.wait_log(PROBLEM)
-    leader = wait_until(lambda: (found := cluster.leader()) is not member and found, "another member leads")
-    cluster.client(leader).put(b"later", b"write")
-    with pytest.raises(grpc.RpcError, match=REFUSAL):
-        cluster.client(member).get(b"later")
-    finding = doctor(at(leader))["findings"][0]
-    assert (finding["check"], finding["member"]) == ("deleted-files", member.name)
-    assert "member remove" in finding["commands"][0]
-
-    (other,) = set(cluster.members) - {member, leader}
-    other.kill()
-    with cluster.fresh_client(leader, 1) as client, pytest.raises(grpc.RpcError):
-        client.put(b"without", b"quorum")
+    assert member.wait_exit(WAIT_SECONDS) == 1
+    assert "The other members have a quorum and all data" in member.log_tail()
+    cluster.client(cluster.wait_leader()).put(b"later", b"write")
     (tmp_path / "segment").rename(segment)
-    assert read(cluster, member, b"later") == b"write"
+    assert read(cluster, member.start(), b"later") == b"write"
+
+
+def test_a_follower_counts_as_failed_until_its_log_returns(form, tmp_path):
+    cluster, _ = started(form, 2, FAST)
+    leader, (member,) = cluster.leader(), cluster.followers()
+    (segment,) = member.data_dir.glob("member/wal/*.wal")
+    segment.rename(tmp_path / "segment")
+    wait_until(lambda: "RAFT NO LEADER" in probe(leader, "/health")[1], "the leader has lost its quorum")
+    with pytest.raises(grpc.RpcError, match=REFUSAL):
+        cluster.client(member).get(b"account")
+    (tmp_path / "segment").rename(segment)
+    assert read(cluster, member, b"account") == b"amount=1000"
     cluster.client(member).put(b"with", b"quorum")
     assert read(cluster, member.restart(), b"with") == b"quorum"
+
+
+@pytest.mark.slow
+def test_beside_etcd_a_member_stays_and_can_be_saved_although_it_falls_behind(form, doctor, tmp_path):
+    cluster, _ = started(
+        form, [process.kvorum(), process.kvorum(), process.etcd37()], (*FAST, "--bcrypt-cost=4")
+    )
+    leader, member, _ = cluster.members
+    cluster.lead(leader)
+    steps = ("user add root:secret", "user grant-role root root", "auth enable")
+    paste([f"kvorumctl {at(member)} {step}" for step in steps])
+    delete(member)
+    member.wait_log(PROBLEM)
+    paste([f"kvorumctl {at(leader)} --user=root:secret put later write"])
+    with pytest.raises(MemberError):
+        member.wait_exit(12)
+    paste([f"{printed_command(member)} --user=root:secret"], directory=tmp_path)
+    everywhere = "--endpoints=" + ",".join(one.endpoint for one in cluster.members)
+    assert doctor(everywhere, "--user=root:secret")["findings"][0]["check"] == "deleted-files"
+
+
+@pytest.mark.slow
+def test_a_path_with_two_dots_is_watched_too(form, tmp_path):
+    (tmp_path / "other").mkdir()
+    cluster, _ = started(form, 1, (*FAST, f"--wal-dir={tmp_path}/other/../log"))
+    shutil.rmtree(tmp_path / "log")
+    cluster.members[0].wait_log(PROBLEM)
 
 
 @pytest.mark.slow

@@ -10,7 +10,6 @@ import asyncio
 import secrets
 from base64 import b64encode
 from collections.abc import Coroutine
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeVar, final
@@ -61,9 +60,6 @@ _FORWARDED: Final[dict[str, tuple[int, type[Message]]]] = {
     "RoleRevokePermission": (request_numbers.AUTH_ROLE_REVOKE_PERMISSION, pb.AuthRoleRevokePermissionRequest),
 }
 """Methods whose requests enter the log unchanged: their field in the log entry, and the message type."""
-
-_RESCUE_LOGIN_SECONDS: Final = 0.5
-"""How long a member whose files were deleted waits for the entry of a login, which may never be committed."""
 
 
 @final
@@ -228,32 +224,16 @@ class AuthService:
     async def _authenticate_for_rescue(self, call: UnaryCall, name: str, password: bytes) -> bytes:
         """Let root log in at a member whose files were deleted, because ``snapshot save`` needs a token.
 
-        Without a leader, the member's own users must do. They may be outdated, so only this member accepts
-        the token then. Otherwise, the others learn a simple token if the cluster can still commit its entry.
+        The member no longer follows the cluster, so its users may be outdated. Only it accepts the token.
         """
-        users, proposer, is_current = self.gate.users, self.writes.proposer, False
-        while proposer.position.leader and not is_current:
-            with suppress(errors.ERR_LEADER_CHANGED):
-                await self.reader.linearizable_read()
-                is_current = True
+        users = self.gate.users
         revision = users.revision
         if not await self.passwords.match(password, self._password_of(name), call.connection):
             self.log.info("invalid password", user_name=name)
             raise errors.ERR_AUTH_FAILED
-        is_root = users.refuses_admin(Identity(name, revision)) is None
-        entry = InternalAuthenticateRequest(name=name, simple_token=self.auth.new_token_prefix())
-        if is_root and is_current and revision == users.revision and not proposer.raft.is_leader:
-            ended = asyncio.Event()
-            body = entry.SerializeToString()
-            proposer.proposals.propose(request_numbers.AUTHENTICATE, body, lambda _result: ended.set())
-            with suppress(TimeoutError):
-                await asyncio.wait_for(ended.wait(), _RESCUE_LOGIN_SECONDS)
-        if not is_root or revision != users.revision:
+        if revision != users.revision or users.refuses_admin(Identity(name, revision)) is not None:
             raise EtcdError(errors.UNAVAILABLE, FILES_ARE_DELETED)
-        token = (
-            self.auth.local_token(name, entry.simple_token) if is_current else self.auth.rescue_token(name)
-        )
-        response = pb.AuthenticateResponse(token=token)
+        response = pb.AuthenticateResponse(token=self.auth.rescue_token(name))
         return self.responder.header(self.reader.revision) + response.SerializeToString()
 
     def _password_of(self, name: str) -> bytes:

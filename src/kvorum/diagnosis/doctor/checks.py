@@ -38,7 +38,7 @@ _DAY_SECONDS: Final = 24 * 3600
 _JUDGED_HERE: Final = (DAMAGE, *OWN_CERTIFICATE_KINDS)
 """The problems for which ``doctor`` has more detailed findings of its own."""
 _MOST_SERIOUS: Final = (
-    *("history", "directory", "lost-log"),  # a wrong step may lose data
+    *("history", "directory", "lost-log", "unrestored-peer"),  # a wrong step may lose data
     *("link", "quorum", "survivor", "alarm", "quota"),  # the whole cluster may have stopped
     *(DAMAGE, "member", "connections", "read", "requests"),  # some clients fail
 )

@@ -53,9 +53,9 @@ def _without_login(facts: Facts, shell: Shell) -> Trouble:
         DELETED_FILES,
         "",
         f"The files of the members at {', '.join(facts.without_files)} were deleted",
-        f"Their /health reports that. The other checks have failed: {facts.problem}",
+        f"Their /health reports that, but they do not accept this login. {facts.problem}".rstrip(),
         f"{_KEEP_RUNNING} Save them to another disk with the commands below. Then run doctor again with only"
-        " one of these endpoints, because a login elsewhere needs a quorum.",
+        " one of these endpoints, because each of them accepts only its own logins.",
         [backup_command(shell, endpoint, facts.now) for endpoint in facts.without_files],
     )
 

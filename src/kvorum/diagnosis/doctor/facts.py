@@ -48,7 +48,7 @@ from kvorum.diagnosis.metric_lines import MetricLines
 from kvorum.diagnosis.other_data import OtherData
 from kvorum.diagnosis.releases import MemberRelease, release_in_metrics, release_in_vitals
 from kvorum.diagnosis.repair_status import Sighting, sightings
-from kvorum.errors import ERR_USER_EMPTY
+from kvorum.errors import ERR_INVALID_AUTH_TOKEN, ERR_USER_EMPTY
 from kvorum.net.tls.expiry.dates import CertificateExpiry, expiries_in, expiry_of
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.checkup_pb2 import CurrentProblem, RepairStatus, VitalsResponse
@@ -165,7 +165,7 @@ class Facts(NamedTuple):
     only_http: Sequence[str] = ()
     """The caller's endpoints that pass ``/health`` without gRPC, as ``--listen-client-http-urls`` do."""
     without_files: Sequence[str] = ()
-    """The endpoints whose ``/health`` reports deleted files. They are only asked if no login is possible."""
+    """The endpoints whose ``/health`` reports deleted files. Such members refuse the logins of others."""
 
     @property
     def is_behind_proxy(self) -> bool:
@@ -187,7 +187,10 @@ async def gather(
     given = sort_endpoints(answers)
     try:
         located = await locate_from(client, answers, has_tls=tls is not None)
-    except (UnavailableError, DeadlineExceededError) as error:
+    except EtcdError as error:
+        is_silent = isinstance(error, (UnavailableError, DeadlineExceededError))
+        if not is_silent and error.message != ERR_INVALID_AUTH_TOKEN.message:
+            raise
         lacks, full, seen, health = await asyncio.gather(
             asyncio.gather(*(_lacks_leader(address.endpoint, tls) for address in endpoints)),
             full_members((), endpoints, tls),
@@ -197,12 +200,15 @@ async def gather(
         leaderless = [address.endpoint for address, is_so in zip(endpoints, lacks, strict=True) if is_so]
         led = [address.endpoint for address, is_so in zip(endpoints, lacks, strict=True) if is_so is False]
         facts = Facts(time.time(), (), own, error.message, leaderless, Reach(full=full), given, seen, led)
-        return facts._replace(without_files=[at for at, why in health.items() if FILES_ARE_DELETED in why])
+        if not (deleted := [at for at, why in health.items() if FILES_ARE_DELETED in why]) and not is_silent:
+            raise
+        return facts._replace(without_files=deleted)
     located = [one for one in located if one.member.id]
     committed = max((one.status.raft_index for one in located if one.status), default=0)
-    probed, health, members, reach, full, seen = await asyncio.gather(
+    silent = [at for at in unanswered(located, endpoints, tls) if _is_silent(answers.get(at, ""))]
+    probed, (health, of_given), members, reach, full, seen = await asyncio.gather(
         compare(client, _readable(answers, located), tls, is_repeated),
-        health_at([at for at in unanswered(located, endpoints, tls) if _is_silent(answers.get(at, ""))], tls),
+        asyncio.gather(health_at(silent, tls), health_at(() if is_repeated else endpoints, tls)),
         asyncio.gather(*(_of_member(client, one, tls, committed) for one in located)),
         reach_of(client, located, tls),
         full_members(located, endpoints, tls),
@@ -221,7 +227,8 @@ async def gather(
         learners = [at.endpoint for at, one in answers.items() if isinstance(one, Status) and one.is_learner]
         probed = await look_behind(client, probed, learners, tls)
     facts = Facts(time.time(), members, own, reach=replace(reach, full=full), given=given, sightings=seen)
-    return _with_silent(facts._replace(probed=probed), answers, health)
+    deleted = [at for at, why in (health | of_given).items() if FILES_ARE_DELETED in why]
+    return _with_silent(facts._replace(probed=probed, without_files=deleted), answers, health)
 
 
 def _is_silent(answer: Status | str) -> bool:
