@@ -65,7 +65,9 @@ class DeletedFiles:
         self._fail: Final = fail
         self._held: Final[list[Callable[[], None]]] = []
         """What happens when the files return: the write of a batch, and the reports of errors."""
-        self._deleted_at = 0.0
+        self._deleted_at = self._heard_since = self._heard_at = 0.0
+        self._leader = 0
+        """Whose heartbeats have arrived without a gap since ``_heard_since``."""
         self.node: Node
         self.peers: PeerTransport
 
@@ -88,22 +90,33 @@ class DeletedFiles:
         else:
             self._resume()
 
-    def _is_dispensable(self) -> bool:
-        """Return whether a leader has passed its check of the quorum well after this member fell silent.
+    def _heard(self, leader: int) -> None:
+        now = self.node.timers.time()
+        if leader != self._leader or now - self._heard_at > self.node.options.election_seconds:
+            self._leader, self._heard_since = leader, now
+        self._heard_at = now
 
-        etcd may have lost its files too, and would go on for half a minute, so its quorum proves nothing.
+    def _is_dispensable(self) -> bool:
+        """Return whether a leader has lasted so long without this member that the others must be a quorum.
+
+        Its process must have run since before the deletion, because a later one may have been restored from
+        an older backup. Members of etcd prove nothing, because they go on for half a minute without files.
         """
         node = self.node
         peers = [self.peers.peer(one.id) for one in node.cluster.voters() if one.id != node.cluster.local_id]
-        has_etcd = any(peer and peer.link.status.is_active and not peer.is_kvorum for peer in peers)
-        proven_at = self._deleted_at + _PROOF_SECONDS + 2 * node.options.election_seconds
-        return node.position.leader_ignored_at > proven_at and not has_etcd
+        if any(peer and peer.link.status.is_active and not peer.is_kvorum for peer in peers):
+            return False
+        connected_since = node.stalls.active_since(self._leader) if self._leader else None
+        if connected_since is None or connected_since > self._deleted_at:
+            return False
+        return self._heard_at - self._heard_since > _PROOF_SECONDS + 2 * node.options.election_seconds
 
     def _stop_work(self, paths: list[str]) -> str:
         """Stop the work, and return the cause."""
         node = self.node
-        if not node.position.has_deleted_files or node.position.is_leader:
-            self._deleted_at = node.timers.time()
+        if not node.position.has_deleted_files:
+            self._leader, self._deleted_at = 0, node.timers.time()
+            node.position.on_ignored_heartbeat = self._heard
         cause = f"{' and '.join(paths)} {'was' if len(paths) == 1 else 'were'} deleted while the member ran"
         endpoint = f"--endpoints={self._config.advertise_client_urls[0]}"
         command = shlex.join(

@@ -72,9 +72,10 @@ class Driver:
         if self._stopped or self._loop.has_failed:
             return
         if self.position.has_deleted_files and not self._raft.is_leader:
-            if message.type == MSG_HEARTBEAT:  # a response would let a leader without a quorum look healthy
-                self.position.leader_ignored_at = self.node.timers.time()
-            return
+            heard = self.position.on_ignored_heartbeat
+            if heard is not None and message.type == MSG_HEARTBEAT and message.term >= self._raft.term:
+                heard(message.from_)
+            return  # a response would let a leader without a quorum look healthy
         try:
             if message.type == MSG_PROP:
                 self._forwarded.receive(message, self.node.timers.time())

@@ -34,8 +34,8 @@ class MemberPosition:
         """Whether that difference may include the users and roles."""
         self.has_deleted_files = False
         """Whether a start would not find the log or the database. ``member/deleted_files.py`` sets it."""
-        self.leader_ignored_at = 0.0
-        """When such a member last got a heartbeat, which it does not answer."""
+        self.on_ignored_heartbeat: Callable[[int], None] | None = None
+        """Called with the sender of each current heartbeat, which such a member does not answer."""
         self.begun_term = 0
         """The last term whose first entry this member has applied as its leader."""
         self.when_term_begins: Final[list[Callable[[], None]]] = []

@@ -51,6 +51,13 @@ def printed_command(member):
     return json.loads(member.wait_log(PROBLEM))["command"]
 
 
+def restore_member(member, snapshot):
+    shutil.rmtree(member.data_dir, ignore_errors=True)
+    names = ("--name", "--data-dir", "--initial-cluster", "--initial-advertise-peer-urls")
+    flags = [f"'{flag}'" for flag in member.command() if flag.partition("=")[0] in names]
+    paste([f"kvorumutl snapshot restore {snapshot} {' '.join(flags)}"])
+
+
 def restore(cluster, commands, directory):
     """Run the commands that save a snapshot, and start all members from it."""
     (directory := directory / "rescue").mkdir()
@@ -58,10 +65,7 @@ def restore(cluster, commands, directory):
     (snapshot,) = directory.iterdir()
     cluster.kill_all()
     for member in cluster.members:
-        shutil.rmtree(member.data_dir, ignore_errors=True)
-        names = ("--name", "--data-dir", "--initial-cluster", "--initial-advertise-peer-urls")
-        flags = [f"'{flag}'" for flag in member.command() if flag.partition("=")[0] in names]
-        paste([f"kvorumutl snapshot restore {snapshot} {' '.join(flags)}"])
+        restore_member(member, snapshot)
     cluster.restart_all()
 
 
@@ -200,6 +204,29 @@ def test_a_leader_hands_over_and_exits_once_the_others_have_a_quorum(form, tmp_p
     cluster.client(cluster.wait_leader()).put(b"later", b"write")
     (tmp_path / "segment").rename(segment)
     assert read(cluster, member.start(), b"later") == b"write"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("leader_is", ["stale", "restored"])
+def test_a_leader_that_may_lack_writes_does_not_end_the_last_copy(form, tmp_path, leader_is):
+    cluster, _ = started(form, 3, FAST)
+    first, (second, member) = cluster.leader(), cluster.followers()
+    paste([f"kvorumctl {at(first)} snapshot save {tmp_path}/old.db"])
+    first.pause()
+    cluster.client(cluster.wait_leader()).put(b"later", b"write")
+    cluster.wait_level()
+    for one in (second, member):
+        delete(one)
+    for one in (second, member):
+        one.wait_log(PROBLEM)
+    first.resume()
+    for one in (first, second) if leader_is == "restored" else ():
+        one.kill()
+        restore_member(one, tmp_path / "old.db")
+        one.start(wait=False)
+    with pytest.raises(MemberError):
+        member.wait_exit(15)
+    assert cluster.client(member).get(b"later", serializable=True) == b"write"
 
 
 def test_a_follower_counts_as_failed_until_its_log_returns(form, tmp_path):
