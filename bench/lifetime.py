@@ -1,7 +1,8 @@
 """A member's memory in each phase of its life: ``python -m bench.lifetime`` (Linux, a few minutes).
 
-The member has the production guide's settings and the smallest budget. The exit status is 1 if, together with
-its child processes, it exceeds 128 MiB in any phase. The index of data beyond 10 MB is allowed in addition.
+The member is compiled if ``dist/unpacked`` exists. It has the production guide's settings and the smallest
+budget. The exit status is 1 if, together with its child processes, it exceeds 128 MiB in any phase. The index
+of data beyond 10 MB is allowed in addition.
 
 Each result is the highest sum of ``RssAnon`` of the member and its child processes, sampled every 5 ms. A
 cgroup also counts the kernel's own memory, and cached pages, which it reclaims at the limit.
@@ -220,11 +221,10 @@ def main() -> int:
     """Run the benchmark. With the default settings, record it in RESULTS.md."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--megabytes", type=int, nargs="+", default=[10, 100], help="the sizes of the data")
-    parser.add_argument(
-        "--package", type=Path, default=servers.FOLDERS[servers.INTERPRETED], help="the folder with Kvorum"
-    )
+    build = servers.COMPILED if servers.FOLDERS[servers.COMPILED].is_dir() else servers.INTERPRETED
+    parser.add_argument("--package", type=Path, default=servers.FOLDERS[build], help="the folder with Kvorum")
     options = parser.parse_args()
-    about = report.about("bench.lifetime")
+    about = report.about("bench.lifetime", build=build)
     runs = [measure(options.package, megabytes) for megabytes in options.megabytes]
     if options == parser.parse_args([]):
         rows = [(name, *(f"{run[name]} MiB" for run in runs)) for name in runs[0]]
