@@ -283,3 +283,39 @@ def test_the_log_is_kept_while_the_leader_asks_which_form_of_snapshot_a_follower
         assert source.in_flight()
 
     simulate(scenario, tmp_path, streams=True, keeps_log=True, delay_seconds=0.02)
+
+
+@pytest.mark.long
+def test_the_log_is_kept_after_a_snapshot_only_until_all_followers_have_caught_up(tmp_path):
+    async def scenario(cluster):
+        leader = await leader_of(cluster)
+        behind = next(member for member in cluster.members if member is not leader)
+        running = leader.require()
+
+        async def kept_after_a_snapshot():
+            for _ in range(10):
+                writes = (propose(leader, request_numbers.DELETE_RANGE, request) for _ in range(110))
+                await asyncio.gather(*writes)
+            await asyncio.sleep(1)
+            return running.parts.raft.last_index - running.parts.raft.first_index
+
+        request = DeleteRangeRequest(key=b"key")
+        behind.crash(power=False)
+        await kept_after_a_snapshot()
+        behind.start()
+        while behind.running is None or behind.require().node.position.applied_index < 1000:  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
+        behind.crash(power=False)
+        assert await kept_after_a_snapshot() > 1100
+        behind.start()
+        await asyncio.sleep(3)
+        assert await kept_after_a_snapshot() < 1100
+        assert running.peers.peering.source.in_flight()
+
+    simulate(scenario, tmp_path, streams=True, keeps_log=True)
+
+
+@pytest.mark.parametrize(("budget_mib", "commit_mib"), [(32, 2), (1024, 8)])
+def test_a_small_budget_makes_commits_smaller(tmp_path, budget_mib, commit_mib):
+    with running_inside(tmp_path, [f"--memory-budget-bytes={budget_mib << 20}"]) as inside:
+        assert inside.node.store.backend.commit_bytes == commit_mib << 20

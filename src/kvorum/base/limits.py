@@ -231,6 +231,9 @@ BACKEND_BATCH_LIMIT: Final = 10_000
 """``--backend-batch-limit``: operations in one commit (etcd ``backend.go``)."""
 MAX_COMMIT_BYTES: Final = 8 * 1024 * 1024
 """After this many changed bytes a commit follows at once. The event loop waits while LMDB writes them."""
+BUDGET_PER_COMMIT: Final = 16
+"""A commit also follows after this fraction of the memory budget. LMDB holds the changed pages, which can
+have three times the size of their data, and keeps that memory for later commits."""
 COMMIT_PART_BYTES: Final = 4 * 1024 * 1024
 """A log entry that changes very many keys is committed in parts of this size. The event loop waits for each
 commit, which takes about 20 ms. Records of small keys are counted with twice their size."""

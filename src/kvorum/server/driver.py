@@ -136,6 +136,7 @@ class Driver:
         it applies another entry. So an entry without effect follows each snapshot.
         """
         if not self._stopped:
+            self.snapshots.have_all_caught_up = False
             self._raft.report_snapshot(member_id, ok)
             self._loop.schedule_round()
             if ok:

@@ -16,7 +16,7 @@ from typing import Final, final
 
 from google.protobuf.message import DecodeError
 
-from kvorum.base.limits import RAFT_MAX_INFLIGHT_BYTES, WAL_SEGMENT_BYTES
+from kvorum.base.limits import BUDGET_PER_COMMIT, MAX_COMMIT_BYTES, RAFT_MAX_INFLIGHT_BYTES, WAL_SEGMENT_BYTES
 from kvorum.cluster import request_ids
 from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.cluster.peer.gate import PeerGate
@@ -285,6 +285,7 @@ class Bootstrap:
             clock=self._clock,
             batch_interval_seconds=config.backend_batch_interval.seconds,
             batch_limit=config.backend_batch_limit,
+            commit_bytes=min(MAX_COMMIT_BYTES, self._memory.total // BUDGET_PER_COMMIT),
             on_commit=self._disk_metrics.commit_seconds.observe,
             beside_loop=beside_loop,
             synced=not config.unsafe_no_fsync,

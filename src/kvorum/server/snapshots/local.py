@@ -6,9 +6,9 @@ records the snapshot. Only then are older segments and files removed. After a re
 newest snapshot.
 
 In memory, the last ``--snapshot-catchup-entries`` entries are kept for members that lag a little. A member
-that is alone keeps almost none. While a snapshot is being sent to another member, and for a while after, no
-entries are dropped. Otherwise the receiver would miss the entries after its snapshot, and would need one
-snapshot after another.
+that is alone keeps almost none. While a snapshot is being sent to another member, and for a while after
+unless all have caught up, no entries are dropped. Otherwise the receiver would miss the entries after its
+snapshot, and would need one snapshot after another.
 
 All these rules also have a limit in bytes, unlike etcd's. Entries that change nothing do not count towards
 the quota, so large ones could fill the memory and the disk. The limit is higher while a follower catches up.
@@ -132,7 +132,9 @@ class Snapshots:
         self._problems: Final = problems
         self._timers: Final = timers
         self._has_loop = self._is_stopped = False
-        self._in_flight: Final = in_flight
+        self._was_sent_recently: Final = in_flight
+        self.have_all_caught_up = False
+        """Whether all followers were up to date at some time after the last snapshot was sent to one."""
         self._index = last_index
         self._truncated_to = last_index
         self._dropped_to = 0
@@ -205,6 +207,9 @@ class Snapshots:
         A member that was removed from a cluster of two is not: the other one may lead already.
         """
         return _only_member(self._store.conf_state) == self._raft.id
+
+    def _in_flight(self) -> bool:
+        return self._was_sent_recently() and not self.have_all_caught_up
 
     def _conf_state(self) -> ConfState:
         return decode_conf_state(self._store.conf_state)
@@ -290,6 +295,10 @@ class Snapshots:
     def _note_sent(self, index: int) -> None:
         """Record the snapshots that are on their way to the followers that have not reached ``index``."""
         behind = {member: one for member, one in self._raft.status().progress.items() if one.match < index}
+        if any(one.pending_snapshot for one in behind.values()):
+            self.have_all_caught_up = False
+        elif self._raft.is_leader and not behind:
+            self.have_all_caught_up = True
         self._sent = {member: self._sent.get(member, set()) for member in behind}
         for member, follower in behind.items():
             sent = self._sent[member]

@@ -8,7 +8,7 @@ In a tool, a commit is durable when it returns. In a member it becomes durable l
 
 When to commit (``due_in``): after ``batch_interval_seconds``, or after ``batch_limit`` operations, as in
 etcd, but not before the last commit is durable. A commit blocks the event loop while it writes to the
-kernel's cache, so it always follows after MAX_COMMIT_BYTES.
+kernel's cache, so it always follows after ``commit_bytes``.
 
 The map: LMDB reserves address space for the database and cannot grow it inside a transaction. A transaction
 that finds the map full can only be aborted, and all its changes are lost. So the map grows between two
@@ -237,7 +237,7 @@ class Backend:
     Args:
         path: the database file; its directory must exist. A lock file is created beside it.
         clock: monotonic seconds.
-        batch_interval_seconds, batch_limit: when a commit is due.
+        batch_interval_seconds, batch_limit, commit_bytes: when a commit is due.
         map_bytes: initial address space.
         headroom_bytes: how much address space must be free, besides as much as is used.
         synced: whether LMDB's commits wait for the disk.
@@ -269,6 +269,7 @@ class Backend:
         "before_commit",
         "change_bytes",
         "changed",
+        "commit_bytes",
         "commit_seconds",
         "commits",
         "file",
@@ -296,6 +297,7 @@ class Backend:
         clock: Callable[[], float],
         batch_interval_seconds: float = BACKEND_BATCH_INTERVAL_SECONDS,
         batch_limit: int = BACKEND_BATCH_LIMIT,
+        commit_bytes: int = MAX_COMMIT_BYTES,
         map_bytes: int = INITIAL_MAP_BYTES,
         headroom_bytes: int = MAP_HEADROOM_BYTES,
         synced: bool = True,
@@ -308,6 +310,7 @@ class Backend:
         self._clock = clock
         self._batch_interval = batch_interval_seconds
         self._batch_limit = batch_limit
+        self.commit_bytes = commit_bytes
         self._headroom = headroom_bytes
         self._synced: Final = synced
         self.before_commit = before_commit
@@ -431,6 +434,7 @@ class Backend:
         return Backend(
             path,
             clock=self._clock,
+            commit_bytes=self.commit_bytes,
             map_bytes=self._map_bytes,
             headroom_bytes=self._headroom,
             synced=self._synced,
@@ -558,7 +562,7 @@ class Backend:
 
     def due_in(self, now: float) -> float:
         """Return the seconds until pending changes must be committed; zero or less means now."""
-        if self.pending_bytes >= MAX_COMMIT_BYTES:
+        if self.pending_bytes >= self.commit_bytes:
             return 0.0
         if self.syncs.unsynced:
             return self._batch_interval  # another commit would be durable no sooner

@@ -19,7 +19,6 @@ import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, TypeAlias, final
 
-from kvorum.base.limits import MAX_COMMIT_BYTES
 from kvorum.runtime import failpoint
 from kvorum.storage.mvcc.backend import KEY_TABLE, Backend, read_chunk
 from kvorum.storage.mvcc.install import put_in_place
@@ -67,7 +66,7 @@ class DatabaseCopy:
                 table.delete(key)
             else:
                 table.put(key, value)
-        if self.backend.pending_bytes >= MAX_COMMIT_BYTES:
+        if self.backend.pending_bytes >= self.backend.commit_bytes:
             self.backend.commit()
 
     def commit(self) -> None:

@@ -36,6 +36,7 @@ from kvorum.base.limits import (
     COMMIT_PART_BYTES,
     INITIAL_MAP_BYTES,
     MAP_HEADROOM_BYTES,
+    MAX_COMMIT_BYTES,
     MIN_KEYS_TO_FREEZE,
 )
 from kvorum.base.steps import interruptible
@@ -195,6 +196,7 @@ class Store:
         clock: Callable[[], float],
         batch_interval_seconds: float = BACKEND_BATCH_INTERVAL_SECONDS,
         batch_limit: int = BACKEND_BATCH_LIMIT,
+        commit_bytes: int = MAX_COMMIT_BYTES,
         map_bytes: int = INITIAL_MAP_BYTES,
         headroom_bytes: int = MAP_HEADROOM_BYTES,
         on_commit: Callable[[float], None] | None = None,
@@ -220,6 +222,7 @@ class Store:
             clock=clock,
             batch_interval_seconds=batch_interval_seconds,
             batch_limit=batch_limit,
+            commit_bytes=commit_bytes,
             map_bytes=map_bytes,
             headroom_bytes=headroom_bytes,
             on_commit=on_commit,
