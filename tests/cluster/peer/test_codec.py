@@ -165,6 +165,15 @@ def test_the_cache_of_entries_is_bounded() -> None:
     assert frames.of([first]) is not before
 
 
+def test_the_bound_of_the_cache_counts_the_objects_of_small_entries() -> None:
+    frames = EntryFrames()
+    first = Entry(1, 1, 0, b"small")
+    before = frames.of([first])
+    for index in range(2, limits.PEER_ENTRY_FRAMES_BYTES // 256):
+        frames.of([Entry(1, index, 0, b"small")])
+    assert frames.of([first]) is not before
+
+
 @pytest.mark.parametrize(
     "claim", [limits.PEER_MESSAGE_BYTES + 1, 1 << 40, (1 << 64) - 1], ids=["one more", "a tebibyte", "all"]
 )

@@ -37,6 +37,8 @@ _ENTRIES: Final = 1
 _MESSAGE: Final = 2
 _ENTRIES_TAG: Final = b"\x01"
 _MESSAGE_TAG: Final = b"\x02"
+_CACHED_OBJECT_BYTES: Final = 384
+"""Memory that a cached batch holds besides its bytes. For one small entry, that is most of its memory."""
 
 _NOTHING: Final[list[Message]] = []
 
@@ -145,7 +147,7 @@ class EntryFrames:
             self._frames.clear()
             self._size = 0
         self._frames[entries[0].index] = (entries[-1], framed)
-        self._size += len(framed)
+        self._size += len(framed) + _CACHED_OBJECT_BYTES
         return framed
 
 
