@@ -6,7 +6,7 @@ SHELL  := /bin/bash
 PIP    := $(BIN)/python -m pip -q --disable-pip-version-check
 INSTALL = scripts/environment.sh '$(PYTHON)' $(VENV)
 INTO   := installed
-SOURCE := pyproject.toml scripts/build_hook.py scripts/metadata_hook.py scripts/compile_modules.py scripts/compiled_modules.txt $(shell find src -name '*.py' -o -path '*/static/*')
+SOURCE := pyproject.toml scripts/build_hook.py scripts/metadata_hook.py $(wildcard scripts/compile*) $(shell find src -name '*.py' -o -path '*/static/*')
 
 # The development tools are installed without bytecode, so Python must be allowed to cache what it imports.
 unexport PYTHONDONTWRITEBYTECODE
