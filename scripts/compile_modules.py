@@ -32,14 +32,26 @@ FLAGS = [
 ]
 GCC_FLAGS = ["-freorder-blocks-algorithm=stc", "-freorder-blocks-and-partition", "-freorder-functions"]
 """Move the handling of errors, which is half of the code, away from what the processor has to cache."""
-CORRECTIONS = [
-    # In mypyc 2.4, ``data[3:2]`` raises SystemError if ``data`` is bytes. It must be empty.
-    ("bytes_ops.c", "slice_len = endn - startn;", "slice_len = endn > startn ? endn - startn : 0;"),
+CORRECTIONS = {
+    # ``data[3:2]`` raises SystemError if ``data`` is bytes. It must be empty.
+    "reversed_slice": (
+        "bytes_ops.c",
+        "slice_len = endn - startn;",
+        "slice_len = endn > startn ? endn - startn : 0;",
+    ),
     # Python 3.12 deprecates ``throw`` with three arguments. If warnings are errors, the warning would replace
     # each cancellation.
-    ("misc_ops.c", "(_m, type, value, traceback, NULL)", "(_m, value, NULL)"),
-]
-DEALLOCATOR = re.compile(r"^\w+_dealloc\(.*\)\n\{\n(?:(?!\}).*\n)*\}", re.MULTILINE)
+    "throw_arguments": ("misc_ops.c", "(_m, type, value, traceback, NULL)", "(_m, value, NULL)"),
+    # ``str(n)``, f-strings and ``b"%d" % n`` never free an integer of 2**62 or more. ``CPyTagged_AsObject``
+    # returns a new reference, and ``CPyTagged_LongAsObject`` a borrowed one.
+    "large_integer_leak": (
+        "misc_ops.c",
+        "PyObject_Str(CPyTagged_AsObject(n))",
+        "PyObject_Str(CPyTagged_LongAsObject(n))",
+    ),
+}
+"""File, wrong text and right text in mypyc 2.4's runtime, by the name of the reproduction in
+tests/guards/mypyc_faults."""
 RARE_FUNCTIONS = [
     "CPy_AddTraceback",
     "CPy_AttributeError",
@@ -104,7 +116,7 @@ def compile_modules(sources: list[str], directory: Path) -> Path:
     """Compile modules below ``directory``. Returns the folder that corresponds to ``src``."""
     options = ["--config-file", "pyproject.toml", "--shadow-file", LIMITS, str(_variable_limits(directory))]
     for source in sources:
-        options += ["--shadow-file", source, str(_with_call_sites(source, directory))]
+        options += ["--shadow-file", source, str(corrected_source(source, directory))]
     extensions = mypycify(
         [*options, *sources],
         opt_level="1",
@@ -114,7 +126,7 @@ def compile_modules(sources: list[str], directory: Path) -> Path:
         group_name="kvorum",
     )
     correct_runtime(directory / "c")
-    correct_deallocators(directory / "c")
+    check_generated_code((directory / "c/ops.txt").read_text())
     check_rare_functions(Path(include_dir()))
     extensions[0].extra_compile_args += FLAGS
     build = ParallelBuild(Distribution({"name": "kvorum", "ext_modules": extensions}))
@@ -134,52 +146,51 @@ def _variable_limits(directory: Path) -> Path:
     return copy
 
 
-def _with_call_sites(source: str, directory: Path) -> Path:
-    """Write a copy of a module whose log lines name their place (base/call_site.py). No line moves."""
+def corrected_source(source: str, directory: Path) -> Path:
+    """Write a copy of a module in which log lines name their place and exceptions their cause.
+
+    base/call_site.py and base/causes.py have the inserted functions. No line moves.
+    """
     text = Path(source).read_bytes()
     lines = text.splitlines(keepends=True)
-    insertions = []
-    for call in ast.walk(ast.parse(text)):
-        if isinstance(call, ast.Call) and LOGS.fullmatch(ast.unparse(function := call.func)):
-            opening = f"called_at({source!r}, {call.lineno}, ".encode()
-            insertions.append((function.lineno, function.col_offset, opening))
-            insertions.append((function.end_lineno or 0, function.end_col_offset or 0, b")"))
+    insertions, imports = [], set()
+    for node in ast.walk(ast.parse(text)):
+        if isinstance(node, ast.Call) and LOGS.fullmatch(ast.unparse(node.func)):
+            inner, opening, closing = node.func, f"called_at({source!r}, {node.lineno}, ", ")"
+            imports.add(b"from kvorum.base.call_site import called_at\n")
+        elif isinstance(node, ast.Raise) and node.exc and node.cause:
+            inner, opening, closing = node.exc, "caused_by(", f", {ast.unparse(node.cause)})"
+            imports.add(b"from kvorum.base.causes import caused_by\n")
+        else:
+            continue
+        insertions.append((inner.lineno, inner.col_offset, opening.encode()))
+        insertions.append((inner.end_lineno or 0, inner.end_col_offset or 0, closing.encode()))
     for line, column, inserted in sorted(insertions, reverse=True):
         lines[line - 1] = lines[line - 1][:column] + inserted + lines[line - 1][column:]
-    if insertions:
-        lines.append(b"from kvorum.base.call_site import called_at\n")
     copy = directory / source.replace("/", ".")
-    copy.write_bytes(b"".join(lines))
+    copy.write_bytes(b"".join([*lines, *sorted(imports)]))
     return copy
 
 
 def correct_runtime(folder: Path) -> None:
     """Correct errors in the copy of mypyc's runtime library."""
-    for name, wrong, right in CORRECTIONS:
+    for name, wrong, right in CORRECTIONS.values():
         text = (folder / name).read_text()
         if wrong not in text:
             raise RuntimeError(f"mypyc's {name} no longer contains {wrong!r}: update CORRECTIONS")
         (folder / name).write_text(text.replace(wrong, right))
 
 
-def correct_deallocators(folder: Path) -> None:
-    """Free the objects of ``acyclic`` classes at once, however deeply their release is nested.
-
-    mypyc 2.4 passes them to CPython's trashcan, which queues deeply nested objects through the garbage
-    collector's header. These objects have no such header, so the trashcan would overwrite other memory.
-    """
-
-    def corrected(function: re.Match[str]) -> str:
-        if "PyObject_GC_UnTrack" in function[0]:
-            return function[0]
-        return re.sub(r".*CPy_TRASHCAN_(BEGIN|END).*", "", function[0])
-
-    texts = {path: path.read_text() for path in folder.rglob("__native*.c")}
-    results = {path: DEALLOCATOR.sub(corrected, text) for path, text in texts.items()}
-    if results == texts:
-        raise RuntimeError("no acyclic class uses mypyc's trashcan any more: remove correct_deallocators")
-    for path, text in results.items():
-        path.write_text(text)
+def check_generated_code(listing: str) -> None:
+    """Raise RuntimeError if mypyc's listing of its code (ops.txt) compares a tuple's copy with ``is``."""
+    for function in re.split(r"^def ", listing, flags=re.MULTILINE):
+        copies = set(re.findall(r"^ +(r\d+) = box\(tuple\[", function, re.MULTILINE))
+        for operands in re.findall(r"^ +r\d+ = (\w+) [=!]= (\w+)$", function, re.MULTILINE):
+            if copies.intersection(operands):
+                raise RuntimeError(
+                    f"{function.partition('(')[0]} compares a tuple of fixed length with `is`, but compiled"
+                    " code copies such tuples: use `==`, or a class"
+                )
 
 
 def check_rare_functions(folder: Path) -> None:

@@ -168,7 +168,7 @@ class Archiver:
         if self._confirmed() is None:
             archived = self.planner.note.mark.entry if self.planner.note else 0
             has_skipped = entries[0].index > max(archived, self._backlog.last) + 1
-            new = (entry for entry in entries if entry.index > archived)
+            new = [entry for entry in entries if entry.index > archived]
             if self._was_behind or has_skipped or any(map(requests.changes_data, new)):
                 return self._age_at_start_seconds + behind
             return 0.0
@@ -383,7 +383,7 @@ class Archiver:
         """Return the timeline that has this member's entries and True, or else one that ends before them."""
         timelines = sorted(await self._beside(self._store.folders), reverse=True)
         last, note = None, self.planner.note
-        for name in (name for name in timelines if names.cluster_of(name) == self._node.cluster.id):
+        for name in [name for name in timelines if names.cluster_of(name) == self._node.cluster.id]:
             listing = await self._beside(partial(listings.list_from, self._files(name), None))
             if await self._is_own(listing.tip):
                 return listing, True
@@ -509,12 +509,15 @@ class Archiver:
     async def _remove_before(self, files: TimelineFiles, kept: FullSnapshot) -> None:
         listed = self.planner.listing.snapshots if self.planner.listing else []
         if any(one.position.mark.entry < kept.position.mark.entry for one in listed):
+            damage = None
             try:
                 await self._beside(partial(snapshots.check, files, kept))
             except DamagedError as error:
+                damage = error
+            if damage is not None:
                 present = await self._beside(partial(files.names, names.SNAPSHOTS))
                 if kept.name in present:  # otherwise it has expired
-                    self._reports.damage(error, self._node.timers.time())
+                    self._reports.damage(damage, self._node.timers.time())
                 self.planner.found_damaged(kept)
                 return
         if count := await self._beside(partial(snapshots.remove_before, files, kept)):

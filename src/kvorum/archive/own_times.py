@@ -75,18 +75,18 @@ class OwnTimes:
 
     def with_doubt(self, after: int, batches: list[bytes]) -> list[bytes]:
         """Return the batches after an entry with widened times, in case the step is never recorded."""
-        for step in (_record_of(each) for each in self.periods.doubtful if each.last > after):
+        for step in [_record_of(each) for each in self.periods.doubtful if each.last > after]:
             batches = [widened(batch, step) for batch in batches]
         return batches
 
     def _plan_records(self) -> None:
         after, last = self.uploads or (0, 0)
-        own = (
+        own = [
             each._replace(after=max(after, each.after), last=min(last, each.last))
             for each in self.periods.doubtful
-        )
+        ]
         needed = [each for each in own if each.after < each.last]
-        for new in (each for each in needed if each not in self._needed):
+        for new in [each for each in needed if each not in self._needed]:
             others = [each for each in self._unrecorded if each.after < new.after or each.last > new.last]
             self._unrecorded, self.periods.is_saved = [*others, new], False
         self._needed = needed

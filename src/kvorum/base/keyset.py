@@ -99,6 +99,9 @@ class KeySet:
     def __len__(self) -> int:
         return self._size
 
+    def __bool__(self) -> bool:
+        return self._size > 0
+
     def __contains__(self, key: bytes) -> bool:
         at = bisect_left(self._lasts, key)
         if at == len(self._lasts):

@@ -33,6 +33,9 @@ class LargeDict(Generic[Value]):
     def __len__(self) -> int:
         return sum(map(len, self.parts))
 
+    def __bool__(self) -> bool:
+        return sum(map(len, self.parts)) > 0
+
     def __contains__(self, key: object) -> bool:
         return key in self.parts[hash(key) & MASK]
 
@@ -63,7 +66,7 @@ class LargeDict(Generic[Value]):
 
     def items(self) -> Iterator[tuple[bytes, Value]]:
         """Yield all keys with their values."""
-        return chain.from_iterable(part.items() for part in self.parts)
+        return chain.from_iterable([part.items() for part in self.parts])
 
     def clear_gradually(self) -> None:
         """Remove all keys one by one, because removing a million at once takes a fraction of a second."""

@@ -9,7 +9,7 @@ else:
     T = TypeVar("T")
 
     def mypyc_attr(
-        *, allow_interpreted_subclasses: bool = False, native_class: bool = True, acyclic: bool = False
+        *, allow_interpreted_subclasses: bool = False, native_class: bool = True
     ) -> Callable[[T], T]:
         """Return the class unchanged. Only mypyc reads the mark."""
         return lambda cls: cls

@@ -62,6 +62,9 @@ class PendingReads:
     def __len__(self) -> int:
         return len(self._pending)
 
+    def __bool__(self) -> bool:
+        return len(self._pending) > 0
+
     def add(self, committed: int, request: Message) -> None:
         """Add a request, with the commit index that answers it."""
         self._pending.append((committed, request))

@@ -13,8 +13,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, final
 
-from kvorum.base.subclasses import mypyc_attr
-
 NONE: Final = 0
 """No member: no leader, or no vote (etcd ``raft.None``)."""
 
@@ -86,7 +84,6 @@ TRANSITION_JOINT_EXPLICIT: Final = 2
 
 
 @final
-@mypyc_attr(acyclic=True)
 class Entry:
     """A log entry, identified in the whole cluster by ``(term, index)`` (Raft §5.3, Log Matching).
 
@@ -120,7 +117,6 @@ class Entry:
 
 
 @final
-@mypyc_attr(acyclic=True)
 class HardState:
     """What a member must store before it responds: term, vote and, as a hint, commit index (Raft Figure 2).
 
@@ -246,7 +242,6 @@ class ConfChange:
 
 
 @final
-@mypyc_attr(acyclic=True)
 class Message:
     """A message between members, or from the caller to its own member (see ``type`` and ``from_``).
 

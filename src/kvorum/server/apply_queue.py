@@ -261,9 +261,10 @@ class ApplyQueue:
 
     def _run_step(self) -> None:
         """Run one step of the long entry."""
-        if self._long is None or self._is_superseded():
+        long = self._long
+        if long is None or self._is_superseded():
             return
-        entry, request, last_term = self._long
+        entry, request, last_term = long
         time = self._timers.time
         self._store.paused = False
         freezer = self._freezer = self._freezer or Freezer()

@@ -282,8 +282,9 @@ class ReadyLoop:
     @property
     def stalled_seconds(self) -> float:
         """How long the log has been waiting for the disk; 0.0 if it is not waiting."""
-        if self._snap_file_started_at is not None:
-            return self._clock() - self._snap_file_started_at
+        started_at = self._snap_file_started_at
+        if started_at is not None:
+            return self._clock() - started_at
         return self._writer.stalled_seconds()
 
     @property

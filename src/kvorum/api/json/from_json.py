@@ -108,6 +108,9 @@ class ObjectSplitter:
     def __len__(self) -> int:
         return len(self._text)
 
+    def __bool__(self) -> bool:
+        return len(self._text) > 0
+
 
 _MARKS: Final = re.compile(rb'\\.|["{}\n]', re.DOTALL).finditer
 

@@ -248,6 +248,10 @@ class Peer:
         if not has_succeeded:
             self._later_appends.clear()  # the member would reject them
             self.link.member.unreachable(self.link.peer_id)
+        self._send_later_appends()
+
+    def _send_later_appends(self) -> None:
+        """Send the appends that have waited, until one of them is large again."""
         while self._later_appends and self._large_append is None:
             self.send(self._later_appends.popleft())
         self.flush()

@@ -93,10 +93,10 @@ class LogHistory(NamedTuple):
         last = mark_at(leader.marks, leader.end)
         if last.digest <= EMPTY or last.term != mark_at(self.marks, self.end).term:
             return self  # otherwise the leader's last mark holds for all later entries of this member
-        marks = (
+        marks = [
             LogMark(index, own.term or its.term, own.digest or its.digest)
             for index, own, its in side_by_side(self.marks, leader.marks, self.end)
-        )
+        ]
         return LogHistory(_shortened(marks), self.end, self.is_restored or leader.is_restored)
 
 

@@ -347,12 +347,13 @@ class StreamCall(GrpcCall):
     def opened(self) -> None:
         """Run the interceptors, and start the handler."""
         plan: CallPlan = self.request.plan
-        assert plan.stream_handler is not None
+        handler = plan.stream_handler
+        assert handler is not None
         self.phase = RUNNING
         plan.counters.started += 1
         plan.client.stream += 1
         if all(interceptor.begin(self, b"") for interceptor in self.chain.all):
-            self.start(plan.stream_handler)
+            self.start(handler)
 
     def start(self, handler: StreamHandler) -> None:
         """Call a handler soon, unless the call has ended by then."""

@@ -127,9 +127,9 @@ class ClientConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Store the transport and limit its buffer."""
-        self._transport = cast("asyncio.Transport", transport)
-        self._transport.set_write_buffer_limits(high=PEER_SNAPSHOT_PIECE_BYTES)
-        self._reading = PacedReading(self._transport, lanes().consensus, self._parse_piece)
+        self._transport = stream = cast("asyncio.Transport", transport)
+        stream.set_write_buffer_limits(high=PEER_SNAPSHOT_PIECE_BYTES)
+        self._reading = PacedReading(stream, lanes().consensus, self._parse_piece)
 
     def data_received(self, data: bytes) -> None:
         """Begin to parse the bytes."""

@@ -12,7 +12,7 @@ when a wait begins, and ``sweep`` enforces it.
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine
-from contextlib import aclosing
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, cast, final
 
@@ -21,6 +21,7 @@ from kvorum.base.urls import format_remote_address
 from kvorum.net.calls import NO_RESPONSE
 from kvorum.net.connection_limit import PLAIN_BYTES, TLS_BYTES
 from kvorum.net.http1 import wire
+from kvorum.net.http1.closing import close_after
 from kvorum.net.http1.parser import BodyReader, RequestParser
 from kvorum.net.http1.router import Route
 from kvorum.net.http1.types import ExtraInfo, HttpRequest, HttpResponse, error_response
@@ -158,7 +159,7 @@ class HttpConnection(asyncio.Protocol):
 
     def _receive_first(self) -> None:
         if self.receive_piece():
-            lane = self._lanes.vital if self._server.vital is ALL_HTTP else self._lanes.input
+            lane = self._lanes.vital if self._server.vital == ALL_HTTP else self._lanes.input
             lane.submit(self, self.receive_piece)
 
     def receive_piece(self) -> bool:
@@ -372,10 +373,10 @@ class HttpConnection(asyncio.Protocol):
 
     def respond(self, request: HttpRequest, response: HttpResponse) -> None:
         """Write the answer to the current request. It is dropped if the request was cancelled."""
-        body = response.body
-        if request.chain is not None:
+        body, chain = response.body, request.chain
+        if chain is not None:
             size = len(body) if isinstance(body, bytes) else _size_of_stream(response)
-            request.pass_response(request.chain, response.status, size)
+            request.pass_response(chain, response.status, size)
         if request.cancelled or self._transport is None:
             return
         assert request is self._current, "answered twice"
@@ -559,7 +560,13 @@ class HttpConnection(asyncio.Protocol):
             self.respond(request, response)
 
     async def _pump(self, request: HttpRequest, response: HttpResponse) -> None:
-        """Send a stream piece by piece, no faster than the client reads."""
+        if await close_after(response.body, partial(self._send_stream, request, response)):
+            self._task = None
+            if not request.cancelled:
+                self._completed(request)
+
+    async def _send_stream(self, request: HttpRequest, response: HttpResponse) -> bool:
+        """Send a stream piece by piece, no faster than the client reads. Returns False after a failure."""
         stream = cast("Any", response.body)
         try:
             if request.method != "HEAD":
@@ -578,14 +585,8 @@ class HttpConnection(asyncio.Protocol):
             self._failed(request, error)
             self._flush()
             self.abort()
-            return
-        finally:
-            if hasattr(stream, "aclose"):
-                async with aclosing(stream):
-                    pass
-        self._task = None
-        if not request.cancelled:
-            self._completed(request)
+            return False
+        return True
 
     async def _send_large(self, request: HttpRequest, pieces: deque[bytes], *, as_one_chunk: bool) -> None:
         """Remove and send one piece in each turn of the event loop. The rest counts as not sent."""

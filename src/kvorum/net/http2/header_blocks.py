@@ -21,7 +21,6 @@ from typing import Final, final
 from hpack.huffman_table import HUFFMAN_COMPLETE, HUFFMAN_EMIT_SYMBOL, HUFFMAN_FAIL, HUFFMAN_TABLE
 
 from kvorum.base import limits
-from kvorum.base.subclasses import mypyc_attr
 from kvorum.net.http2.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, ConnectionFailed
 
 HEADER_BOMB_FACTOR: Final = 4
@@ -50,7 +49,6 @@ _FAILS: Final[int] = HUFFMAN_FAIL
 
 
 @final
-@mypyc_attr(acyclic=True)
 class Field:
     """One header field. It never changes, and is compared by identity, which makes it a fast key.
 

@@ -474,11 +474,12 @@ class Outbound:
         stream.state = CLOSED
         self.streams.pop(stream.id, None)
         self._release_headers(stream.id)
-        if stream.outgoing is not None:
+        outgoing = stream.outgoing
+        if outgoing is not None:
             self.sendable.pop(stream, None)
-            self._unshare(stream.outgoing)
+            self._unshare(outgoing)
             self._stop_loading(stream)
-            self.unsent -= stream.outgoing.size
+            self.unsent -= outgoing.size
             stream.outgoing = None
 
     def hold_headers(self, stream_id: int, size: int) -> None:

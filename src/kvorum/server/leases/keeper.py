@@ -99,8 +99,9 @@ class LeaseClock:
 
     def resume(self) -> None:
         """Note that the long entry has ended."""
-        if self._entry_began is not None:
-            late = self._timers.time() - self._entry_began - LEASE_PAUSE_AFTER_SECONDS
+        began = self._entry_began
+        if began is not None:
+            late = self._timers.time() - began - LEASE_PAUSE_AFTER_SECONDS
             paused = min(max(late, 0.0), self._budget_seconds)
             self._behind_seconds += paused
             self._budget_seconds -= paused

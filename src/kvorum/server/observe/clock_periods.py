@@ -153,7 +153,7 @@ class ClockPeriods:
             latest_ms = max(newest.latest_ms, now.latest_ms + newest.highest - now.highest)
             periods[-1] = newest._replace(last=last, latest_ms=latest_ms)
         self._periods, self.is_saved = [], False
-        for each in (each for each in periods if each.after < each.last):
+        for each in [each for each in periods if each.after < each.last]:
             missing = each.lowest - now.lowest, now.highest - each.highest
             earlier, later = (ms if ms > CLOCK_TOLERANCE_MS else 0 for ms in missing)
             if earlier or later:

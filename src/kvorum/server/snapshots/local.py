@@ -144,9 +144,9 @@ class Snapshots:
         self._saving = False
         self._bytes_since_truncation = 0
         """Roughly how much the log in memory has grown since it last had its usual size."""
-        applied = (
+        applied = [
             entry for entry in raft.committed_after(last_index) if entry.index <= store.consistent_index
-        )
+        ]
         self.new_bytes = sum(len(entry.data) for entry in applied)
         """The size of the entries that were committed since the last snapshot. The caller adds to it."""
         self.is_installing = False

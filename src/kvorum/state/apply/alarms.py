@@ -40,6 +40,9 @@ class Alarms:
     def __len__(self) -> int:
         return sum(map(len, self._raised.values()))
 
+    def __bool__(self) -> bool:
+        return sum(map(len, self._raised.values())) > 0
+
     def of(self, alarm: int) -> list[AlarmMember]:
         """Return the raised alarms of one type, or of all types (NONE), sorted by type and member."""
         kinds = sorted(self._raised) if alarm == NONE else [alarm]

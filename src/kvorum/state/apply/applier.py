@@ -356,11 +356,14 @@ class Applier:
     def _write(self, change: Callable[[WriteTxn], LongAnswer]) -> LongAnswer:
         """Run ``change`` in a transaction, and undo it if it fails."""
         transaction = self._store.write()
+        failure = None
         try:
             answer = yield from change(transaction)
         except Exception as error:
-            yield from self._undo(transaction, error)
-            raise
+            failure = error
+        if failure is not None:
+            yield from self._undo(transaction, failure)
+            raise failure
         publishing = self._end(transaction)
         if publishing is not None:
             yield from publishing
@@ -462,7 +465,7 @@ class Applier:
         else:
             self.alarms.refuse_corrupt()
         execution = txn.TxnRun(self._store.read(), request, self._lessor, self.is_awaited, self._keep)
-        transaction = None
+        transaction, failure = None, None
         try:
             while not execution.decide():
                 yield
@@ -473,9 +476,12 @@ class Applier:
             execution.close()
             raise
         except Exception as error:
-            if transaction is not None:
-                yield from self._undo(transaction, error)
-            raise
+            if transaction is None:
+                raise
+            failure = error
+        if failure is not None:
+            yield from self._undo(transaction, failure)
+            raise failure
         publishing = self._end(transaction)
         if publishing is not None:
             yield from publishing

@@ -7,7 +7,6 @@ about as long as the operation on the key, so a request is converted once (``dec
 from collections.abc import Iterator
 from typing import Final, final
 
-from kvorum.base.subclasses import mypyc_attr
 from kvorum.proto.parsed_request import ParsedRequest
 from kvorum.state.apply.alarms import KEY_OVERHEAD_BYTES
 
@@ -117,7 +116,6 @@ class DeleteOp(KvOp):
 
 
 @final
-@mypyc_attr(acyclic=True)
 class Condition:
     """A Compare. Its operand is ``value`` if the target is the value, and ``number`` otherwise."""
 

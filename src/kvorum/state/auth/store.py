@@ -434,7 +434,7 @@ class AuthStore:
     def _granted(self, roles: frozenset[str], kinds: tuple[int, int]) -> Iterator[Range]:
         """Yield the ranges of the roles' permissions, in the order in which etcd reads them."""
         for role in filter(None, map(self.role, sorted(roles, key=raw_bytes))):
-            yield from (_keys_of(each) for each in role.keyPermission if each.permType in kinds)
+            yield from [_keys_of(each) for each in role.keyPermission if each.permType in kinds]
 
     def refuses_keys(self, identity: Identity, keys: KeySet, *, write: bool) -> EtcdError | None:
         """Return why a user may not read or write one of the keys of a lease; None if the user may."""

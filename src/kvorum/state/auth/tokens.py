@@ -98,6 +98,9 @@ class SimpleTokens:
     def __len__(self) -> int:
         return len(self._tokens)
 
+    def __bool__(self) -> bool:
+        return len(self._tokens) > 0
+
     def identify(self, token: str, revision: int) -> Identity | None:
         """Return the token's user and restart the token's lifetime; None if it is invalid."""
         dot = token.find(".")

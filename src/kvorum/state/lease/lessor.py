@@ -303,6 +303,9 @@ class Lessor:
     def __len__(self) -> int:
         return len(self._ttl)
 
+    def __bool__(self) -> bool:
+        return len(self._ttl) > 0
+
     def __contains__(self, lease_id: int) -> bool:
         return name_of(lease_id) in self._ttl
 

@@ -46,6 +46,9 @@ class IntervalTree(Generic[T]):
     def __len__(self) -> int:
         return self._size
 
+    def __bool__(self) -> bool:
+        return self._size > 0
+
     def add(self, start: bytes, end: bytes, value: T) -> None:
         """Add an interval that is not in the tree."""
         assert start < end, "an empty interval"

@@ -54,6 +54,9 @@ class ProgressTimer:
     def __len__(self) -> int:
         return len(self._due)
 
+    def __bool__(self) -> bool:
+        return len(self._due) > 0
+
     def add(self, stream: "WatchStream", now: float) -> None:
         """Begin a stream's ticks, if this is its first watch that requests notifications."""
         if stream.progress_interval:

@@ -40,6 +40,9 @@ class RangeIndex(Generic[T]):
     def __len__(self) -> int:
         return len(self._values)
 
+    def __bool__(self) -> bool:
+        return len(self._values) > 0
+
     @property
     def most_matches(self) -> int:
         """An upper bound of how many ranges contain the same key."""

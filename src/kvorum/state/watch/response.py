@@ -14,7 +14,6 @@ from collections.abc import Iterable, Iterator
 from typing import Final, Protocol, final
 
 from kvorum.base.limits import WATCH_CATCH_UP_BYTES
-from kvorum.base.subclasses import mypyc_attr
 from kvorum.proto.wire import varint
 from kvorum.state.watch.watcher import NO_DELETE, NO_PUT, PREV_KV, VARIANTS, Watcher, WatcherGroup, encode_id
 from kvorum.storage.mvcc.keyvalue import is_creation, is_delete
@@ -46,6 +45,9 @@ class LongResponse:
 
     def __len__(self) -> int:
         return self._size
+
+    def __bool__(self) -> bool:
+        return self._size > 0
 
     def __bytes__(self) -> bytes:
         return b"".join([self.head, *self.events])
@@ -90,7 +92,6 @@ class PreviousValues(Protocol):
 
 
 @final
-@mypyc_attr(acyclic=True)
 class Event:
     """One change of one key, shared by all its watchers.
 

@@ -186,6 +186,9 @@ class Table:
         self.flush()
         return self._backend.file.stat(self._backend.txn, self._records.db, "entries")
 
+    def __bool__(self) -> bool:
+        return len(self) > 0
+
     @property
     def size_bytes(self) -> int:
         """The size of the table's pages."""
@@ -729,13 +732,14 @@ class BackendSnapshot:
             SnapshotExpiredError: the snapshot was closed, possibly because the map had to grow.
         """
         with self._lock:
-            if self._txn is None:
+            txn = self._txn
+            if txn is None:
                 raise SnapshotExpiredError
             records = self._begun.pop((table, after), None)
             if records is None:
                 if after:
-                    return read_chunk(self._txn, self._tables[table], after, limit)
-                records = self._tables[table].iterate(self._txn, is_whole=True)
+                    return read_chunk(txn, self._tables[table], after, limit)
+                records = self._tables[table].iterate(txn, is_whole=True)
             if chunk := take_batch(records, limit)[0]:
                 self._begun[table, chunk[-1][0]] = records
             return chunk

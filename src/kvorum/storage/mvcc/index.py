@@ -215,6 +215,9 @@ class KeyIndex:
     def __len__(self) -> int:
         return len(self._live)
 
+    def __bool__(self) -> bool:
+        return len(self._live) > 0
+
     def get(self, key: bytes) -> bytes | None:
         """Return the key's current packed revision, None if the key does not exist."""
         state = self._head.parts[hash(key) & MASK].get(key)
@@ -334,11 +337,13 @@ class KeyIndex:
     def newest_at(self, keys: Iterable[bytes], bound: bytes) -> Iterator[bytes | None]:
         """Yield each key's newest packed revision before the bound, None if it did not exist then."""
         parts, existing = self._head.parts, self._existing
-        return (
-            state[:REVISION_BYTES]
-            if (state := parts[hash(key) & MASK].get(key, bound)) < bound
-            else existing(key, bound)
-            for key in keys
+        return iter(
+            [
+                state[:REVISION_BYTES]
+                if (state := parts[hash(key) & MASK].get(key, bound)) < bound
+                else existing(key, bound)
+                for key in keys
+            ]
         )
 
     def _existing(self, key: bytes, bound: bytes) -> bytes | None:

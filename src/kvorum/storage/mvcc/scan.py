@@ -278,8 +278,9 @@ class Scan:
             if self.seen or self.store.backend.count_records() > most:
                 return self.read()
             self._position = b"\0"
+        position = self._position
         self._check_replaced()
-        records, last = take_batch(self.store.records(self._position), STEP_KEYS)
+        records, last = take_batch(self.store.records(position), STEP_KEYS)
         self._at_end = last or records[-1][0] >= self._bound
         if records:
             self._position = records[-1][0] + b"\0"

@@ -682,7 +682,7 @@ class Store:
         indexed: dict[bytes, bytes] = {}
         for key, history in self.index.history():
             indexed.update((history[at : at + 12], key) for at in range(0, len(history), 12))
-        doomed = set(chain.from_iterable(job.backlog() for job in self._compactions))
+        doomed = set(chain.from_iterable([job.backlog() for job in self._compactions]))
         uncounted = self.backend.key_value_bytes
         for packed, kv in self.backend.keys.iterate(self.backend.txn, is_whole=True):
             uncounted -= len(kv)

@@ -97,14 +97,16 @@ def _number(value: bytes | None) -> int:
 def to_etcd(bucket: bytes, records: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
     """Convert records of a Kvorum table to those of etcd's bucket."""
     if bucket == KEY:
-        return map(_with_etcd_key, records)  # mypyc would turn a generator expression into a list
+        return map(_with_etcd_key, records)  # a list would hold the whole table
     if bucket == META:
-        return (
-            (key, conf_state_to_json(decode_conf_state(value)) if key == CONF_STATE else value)
-            for key, value in records
+        return iter(
+            [
+                (key, conf_state_to_json(decode_conf_state(value)) if key == CONF_STATE else value)
+                for key, value in records
+            ]
         )
     if bucket in _NAMED:
-        names = ((key if is_whole_name(key) else _NAMED[bucket](value), value) for key, value in records)
+        names = [(key if is_whole_name(key) else _NAMED[bucket](value), value) for key, value in records]
         return iter(sorted(names))
     return iter(records)
 
@@ -127,7 +129,7 @@ def with_storage_version(
 def without_v3(bucket: bytes, records: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
     """Return only those records of a bucket that describe the members and the log position."""
     if bucket == META:
-        return (record for record in records if record[0] in (CONSISTENT_INDEX, TERM, CONF_STATE))
+        return iter([record for record in records if record[0] in (CONSISTENT_INDEX, TERM, CONF_STATE)])
     return records if bucket in (b"cluster", b"members", b"members_removed") else iter(())
 
 
@@ -140,10 +142,12 @@ def from_etcd(bucket: bytes, records: Iterable[tuple[bytes, bytes]]) -> Iterator
     if bucket == KEY:
         return map(_key_value, records)
     if bucket == META:
-        return (
-            (key, encode_conf_state(conf_state_from_json(value)) if key == CONF_STATE else value)
-            for key, value in records
-            if key != STORAGE_VERSION
+        return iter(
+            [
+                (key, encode_conf_state(conf_state_from_json(value)) if key == CONF_STATE else value)
+                for key, value in records
+                if key != STORAGE_VERSION
+            ]
         )
     if bucket in _NAMED:
         return iter(sorted((key_of_name(name), value) for name, value in records))

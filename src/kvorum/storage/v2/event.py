@@ -73,8 +73,8 @@ class NodeView:
             return self.leaf_json(trim)
         # Directories may be nested deeper than Python's stack. A level is a directory and its remaining
         # nodes.
-        parts = [self.opening(trim)]
         levels = [(self, iter(self.nodes))]
+        parts = [self.opening(trim)]
         separator = ""
         while levels:
             node, rest = levels[-1]
@@ -84,8 +84,8 @@ class NodeView:
                 parts.append(node.closing())
                 separator = ","
             elif child.nodes:
-                parts += (separator, child.opening(trim))
                 levels.append((child, iter(child.nodes)))
+                parts += (separator, child.opening(trim))
                 separator = ""
             else:
                 parts += (separator, child.leaf_json(trim))
@@ -117,13 +117,14 @@ class NodeView:
         if not self.value or len(self.value) < LONG_VALUE:
             yield self.to_json(trim)
             return
+        value = self.value
         rest = NodeView(
             self.key, self.modified_index, self.created_index, "", False, self.expiration, self.ttl
         )
         # Only the value is found, because all quotes in the key are escaped.
         before, name, after = rest.to_json(trim).partition('"value":')
         yield before + name
-        yield from json_pieces(self.value)
+        yield from json_pieces(value)
         yield after.removeprefix('""')
 
     def opening(self, trim: str) -> str:

@@ -97,6 +97,12 @@ def _bytes_of(event: V2Event) -> int:
     return sum(len(text) if text.isascii() else 4 * len(text) for text in texts)
 
 
+def _not_hidden(key: str, events: Iterable[V2Event]) -> Iterator[V2Event]:
+    for event in events:
+        if not is_hidden(key, event.node.key):
+            yield event
+
+
 def _concerns(event: V2Event, key: str, recursive: bool) -> bool:
     """Return whether a watcher of ``key`` gets the event."""
     changed = event.node.key
@@ -212,8 +218,9 @@ class WatcherHub:
             raise V2Error(RAFT_INTERNAL, "etcdserver: too many requests")
         watcher = V2Watcher(self, key, recursive, stream, since, store_index)
         past = self.history.scan(key, recursive, since, store_index)
-        if self.deletion and since <= self.deletion.index and _concerns(self.deletion, key, recursive):
-            past = chain(past, (self.deletion,))
+        deletion = self.deletion
+        if deletion and since <= deletion.index and _concerns(deletion, key, recursive):
+            past = chain(past, (deletion,))
         watcher.add(past if stream else islice(past, 1))
         if watcher.events:
             watcher.since = watcher.last_index + 1  # the store's index may be of an unfinished deletion
@@ -296,7 +303,7 @@ class WatcherHub:
                 self.remove(watcher)
             else:
                 past = history.scan(watcher.key, watcher.recursive, since, store_index)
-                shown = (event for event in past if not is_hidden(watcher.key, event.node.key))
+                shown = _not_hidden(watcher.key, past)
                 missed = list(shown if watcher.stream else islice(shown, 1))
                 watcher.add(missed)
                 if not missed:

@@ -145,11 +145,14 @@ class Walk:
         """Yield the records of a table in order, and a ``Lost`` in place of each part that is damaged."""
         cursor = TreeCursor(self, self._file, tree, is_tolerant=True)
         while True:
+            lost = None
             try:
                 if not cursor.advance():
                     return
             except PageError as error:
-                yield Lost(cursor.start, cursor.end, str(error))
+                lost = Lost(cursor.start, cursor.end, str(error))
+            if lost is not None:
+                yield lost
                 continue
             for position, key in enumerate(cursor.keys):
                 fault = cursor.lost_values.get(position)
