@@ -13,7 +13,7 @@ from typing import Final
 
 import pytest
 
-from tests.tidy import rules, words
+from tests.tidy import compiled, compiled_samples, rules, words
 from tests.tidy.rules import Long
 from tests.tidy.source import (
     PACKAGE,
@@ -94,37 +94,61 @@ def test_functions_with_faults_in_old_pythons_are_avoided(pattern, places, inste
     none_of(f"{name_of(path)}:{line}: {text} (use {instead})" for path, line, text in matches(pattern, files))
 
 
-def compiled_functions() -> Iterator[tuple[Path, ast.FunctionDef | ast.AsyncFunctionDef]]:
-    """Yield the functions of the modules that ``make install`` compiles."""
-    for module in text_of(ROOT / "scripts" / "compiled_modules.txt").split():
-        path = PACKAGE / f"{module}.py"
-        for node in ast.walk(parsed(path)):
-            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-                yield path, node
+# --- compiled modules --------------------------------------------------------------------------------------
+
+COMPILED: Final = {
+    name: PACKAGE / f"{name}.py" for name in text_of(ROOT / "scripts/compiled_modules.txt").split()
+}
 
 
-def test_an_exception_in_a_compiled_function_has_its_own_name() -> None:
-    """A variable of a compiled function has one type, so another exception of that name is a TypeError."""
+def test_compiled_modules_avoid_what_mypyc_gets_wrong() -> None:
+    reviewed = {
+        (rule, module, function)
+        for rule, places in compiled.REVIEWED.items()
+        for module, (names, _) in places.items()
+        for function in names.split()
+    }
+    found = {
+        (rule, module, function): f"{name_of(path)}:{line}: {rule.__name__}: {rule.__doc__}"
+        for module, path in COMPILED.items()
+        for rule, function, line in compiled.offences(parsed(path))
+    }
+    none_of(message for place, message in found.items() if place not in reviewed)
+    none_of(f"{module}: take {function} off REVIEWED" for _, module, function in reviewed - found.keys())
 
-    def offences() -> Iterator[str]:
-        for path, function in compiled_functions():
-            types: dict[str, str] = {}
-            for node in ast.walk(function):
-                if isinstance(node, ast.ExceptHandler) and node.name and node.type:
-                    kind = ast.unparse(node.type)
-                    if types.setdefault(node.name, kind) != kind:
-                        yield f"{name_of(path)}:{node.lineno}: {node.name} is also {types[node.name]}"
 
-    none_of(offences())
+@pytest.mark.parametrize(("rule", "wrong", "right"), compiled_samples.SAMPLES)
+def test_a_rule_for_compiled_modules_finds_its_construct(rule: str, wrong: str, right: str) -> None:
+    assert {found.__name__ for found, _, _ in compiled.offences(ast.parse(wrong))} == {rule}
+    assert not list(compiled.offences(ast.parse(right)))
 
 
-def test_a_compiled_module_has_no_async_generator() -> None:
+def test_each_rule_for_compiled_modules_has_a_sample_and_is_documented() -> None:
+    names = {rule.__name__ for rule in (*compiled.FUNCTION_RULES, *compiled.CLASS_RULES, compiled.recursion)}
+    assert names == {rule for rule, _, _ in compiled_samples.SAMPLES}
+    page = text_of(ROOT / "docs/design/compiled-modules.md")
+    none_of(name for name in names if f"`{name}`" not in page)
+
+
+def test_a_compiled_base_of_an_interpreted_class_has_a_mark() -> None:
+    closed = {
+        cls
+        for name, path in COMPILED.items()
+        for cls in compiled.closed_classes(f"kvorum.{name.replace('/', '.')}", parsed(path))
+    }
     none_of(
-        f"{name_of(path)}:{function.lineno}: {function.name} (mypyc cannot compile it)"
-        for path, function in compiled_functions()
-        if isinstance(function, ast.AsyncFunctionDef)
-        and any(isinstance(node, ast.Yield) for node in ast.walk(function))
+        f"{name_of(path)}:{line}: give {base} the mark @mypyc_attr(allow_interpreted_subclasses=True)"
+        for path in set(SOURCE).difference(COMPILED.values())
+        for line, base in compiled.base_classes(parsed(path))
+        if base in closed
     )
+
+
+def test_a_base_without_a_mark_is_found() -> None:
+    bases = "class A: ...\n@mypyc_attr(allow_interpreted_subclasses=True)\nclass B: ..."
+    user = "from p import m\nfrom p.m import A, B\nclass C(A[int]): ...\nclass D(B): ...\nclass E(m.A): ..."
+    closed = set(compiled.closed_classes("p.m", ast.parse(bases)))
+    assert [line for line, base in compiled.base_classes(ast.parse(user)) if base in closed] == [3, 5]
 
 
 # --- size --------------------------------------------------------------------------------------------------
