@@ -311,13 +311,11 @@ class Backend:
     ) -> None:
         self.path: Final = path
         self._clock = clock
-        self._batch_interval = batch_interval_seconds
-        self._batch_limit = batch_limit
+        self._batch_interval, self._batch_limit = batch_interval_seconds, batch_limit
         self.commit_bytes = commit_bytes
         self._headroom = headroom_bytes
         self._synced: Final = synced
-        self.before_commit = before_commit
-        self.on_commit = on_commit
+        self.before_commit, self.on_commit = before_commit, on_commit
         self._failure: BackendError | None = None
         self._handed_out: Final[dict[bytes, Table]] = {}
         self.restarted_readers: Final[set[object]] = set()
