@@ -14,7 +14,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help run demo install deb wheels artifacts \
 	dev peers check docs reference proto lock screenshot clean \
 	test test-long test-release coverage mutations test-compiled test-guides test-portable test-lowest test-types test-browser \
-	test-arm64 test-artifacts test-deb test-debian test-machines test-newest test-pythons test-stress \
+	test-arm64 test-artifacts test-deb test-debian test-machines test-newest test-pythons test-sanitized test-stress \
 	slow sim sim-seeds sim-model differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-network test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
 
@@ -139,9 +139,10 @@ test-long: $(VENV)/.run $(VENV)/.dev ## the other tests that CI runs; twenty min
 test-release: $(VENV)/.run $(VENV)/.dev ## all that CI leaves out, for many hours; continues after an interruption
 	$(BIN)/python -m tests.release $(SEED:%=--seed %) $(ARGS)
 
-# The compiled modules run instead of the source, because PYTHONPATH comes first.
+# The compiled modules run instead of the source, because PYTHONPATH comes first. Python's debug allocator
+# ends a process that has written outside a block, and overwrites freed blocks, so that their use is noticed.
 test-compiled: dist/unpacked $(VENV)/.dev ## test and test-long with compiled modules; TESTS=tests/raft runs a part
-	PYTHONPATH=$(CURDIR)/dist/unpacked $(PYTEST) $(call again,not interpreted)
+	PYTHONMALLOC=debug PYTHONPATH=$(CURDIR)/dist/unpacked $(PYTEST) $(call again,not interpreted)
 
 test-stress: $(VENV)/.run $(VENV)/.dev ## the quick tests in a random order, beside eight busy processes; SEED=1 fixes the order
 	trap 'kill $$(jobs -p)' EXIT; for _ in {1..8}; do yes >/dev/null & done; \
@@ -208,6 +209,20 @@ dist/newest/.dev: requirements/dev.lock $(VENV)/.run
 test-newest: dist/newest/.dev ## the newest supported Python, without what only Linux has (needs micromamba)
 	PYTHONPATH=$(CURDIR)/tests/system/portable dist/newest/bin/python -m pytest $(WORKERS) $(call again,portable or pythons)
 
+# The compiled package for the newest Python, with AddressSanitizer. The checks cause false warnings, hence -w.
+dist/sanitized: NEWEST_PIP := dist/python/bin/python -m pip -q --disable-pip-version-check --python dist/newest
+dist/sanitized: $(SOURCE) requirements/compile.lock dist/newest/.dev
+	rm -rf $@ $@.new
+	$(NEWEST_PIP) install --require-hashes -r requirements/compile.lock
+	CC=gcc CFLAGS='-fsanitize=address -fno-omit-frame-pointer -fno-strict-overflow -w' HATCH_BUILD_HOOK_ENABLE_CUSTOM=1 \
+		$(NEWEST_PIP) wheel --no-deps --no-build-isolation -w $@.new .
+	$(BIN)/python -m zipfile -e $@.new/*.whl $@.new
+	rm $@.new/*.whl
+	mv $@.new $@
+
+test-sanitized: dist/sanitized ## AddressSanitizer in real clusters, and mutated inputs for both builds (needs gcc and micromamba); SEED=2 draws others
+	KVORUM_TEST_SEED=$(SEED) dist/newest/bin/python -m pytest -n 2 -m sanitized tests/system/sanitized $(ARGS)
+
 VERSIONS = $(shell sed -nE 's/.*Python :: (3\.[0-9]+).*/\1/p' pyproject.toml)
 
 test-pythons: ## the quick tests on each supported version of Python (needs micromamba)
@@ -259,7 +274,7 @@ mutations: dist/mutations-tools $(VENV)/.dev ## plant 100 bugs in a copy of the 
 slow: dist/examples $(VENV)/.run $(VENV)/.dev ## the slow tests, and property tests with all their examples
 	scripts/peers.sh bench
 	KVORUM_TEST_ALL_EXAMPLES=1 $(PYTEST) -n 3 \
-		$(call marked,(slow or hypothesis) and not (arm64 or guide or helm or kubernetes or network))
+		$(call marked,(slow or hypothesis) and not (arm64 or guide or helm or kubernetes or network or sanitized))
 
 # SEED is the first of $(1) seeds. test-release draws a new one.
 seeds = --seeds $$(($(SEED) + 0))..$$(($(SEED) + $(1) - 1))

@@ -138,6 +138,15 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         )
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _allocator(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Start the members of a file marked ``memory`` without the debug allocator, whose blocks are larger."""
+    with pytest.MonkeyPatch.context() as patch:
+        if request.node.get_closest_marker("memory"):
+            patch.delenv("PYTHONMALLOC", raising=False)
+        yield
+
+
 @pytest.fixture
 def start_member(tmp_path: Path) -> Iterator[StartMember]:
     """Start members with data under tmp_path. All are ended after the test."""

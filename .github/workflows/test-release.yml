@@ -16,7 +16,7 @@ jobs:
       matrix:
         # A job may last six hours, which is too short for all stages together.
         stages:
-          - docs test-types test-compiled test-debian test-newest test-pythons test-windows test-browser test-guides
+          - docs test-types test-compiled test-debian test-newest test-sanitized test-pythons test-windows test-browser test-guides
           - test-long test-stress differential soak power-cuts damage
           - test-arm64 test-deb test-artifacts test-machines
           - test-network test-kubernetes test-helm ecosystem

@@ -35,6 +35,7 @@ STAGES = (
     Stage("test-compiled", ("ONLY=not long",), (*_PEERS, "cc")),
     Stage("test-debian", needs=(*_PEERS, "/usr/bin/python3")),
     Stage("test-newest", needs=_CONDA),
+    Stage("test-sanitized", needs=("micromamba", "gcc")),
     Stage("test-pythons", needs=_CONDA),
     Stage("test-windows", needs=("wine", "micromamba")),
     Stage("test-browser", ("ARGS=-m 'slow or not slow'",), (*_PEERS, "chromium")),

@@ -25,7 +25,7 @@ from tests.support.inside import Inside, running_inside
 from tests.support.memory import pool_metric
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.memory]
 
 MIB: Final = 1 << 20
 SMALL: Final = f"--memory-budget-bytes={32 * MIB}"

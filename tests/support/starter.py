@@ -38,7 +38,8 @@ class Copy:
         output, member_output = os.pipe()
         nothing = os.open(os.devnull, os.O_RDONLY)
         standard = (nothing, *(outputs or (member_output, member_output)))
-        process = _starter(next(_turns) % STARTERS).start(arguments, env, str(cwd), standard)
+        starter = _starter(next(_turns) % STARTERS, os.environ.get("PYTHONMALLOC"))
+        process = starter.start(arguments, env, str(cwd), standard)
         os.close(member_output)
         os.close(nothing)
         self.stdout: Final[IO[bytes]] = os.fdopen(output, "rb")
@@ -60,6 +61,6 @@ def run(arguments: Sequence[str], env: Mapping[str, str], cwd: Path) -> subproce
 
 
 @cache
-def _starter(_number: int) -> Starter:
-    """Return a starter, which ends with this process."""
+def _starter(_number: int, _allocator: str | None) -> Starter:
+    """Return a starter, which ends with this process. Its forks keep the allocator with which it began."""
     return Starter()

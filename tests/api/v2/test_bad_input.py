@@ -22,7 +22,7 @@ from tests.support.waiting import wait_until
 from tests.system.differential_v2.steps import FORM
 from tests.system.differential_v2.wire import Answer, Connection
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.memory]
 
 MIB = 1024 * 1024
 IDLE_POLLS = 10_000

@@ -18,7 +18,7 @@ from tests.support.process import Member, Program, etcd, etcd34, etcd36, etcd37,
 from tests.support.waiting import wait_until
 from tests.system.cluster.test_releases import wait_version
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.memory]
 
 FLAGS: Final = (*LOOSE, "--enable-v2=true", "--snapshot-count=100")
 BEHIND: Final = 6000

@@ -31,7 +31,7 @@ from tests.support.clients.streams import Bidi
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.memory]
 
 SEED = 20161121
 MEBIBYTE = 1 << 20

@@ -28,11 +28,11 @@ def shuffled(events, choose, seconds):
                 return
 
 
-def soak_repairs(events, choose, directory, say, *, members=3, flags=()):
+def soak_repairs(events, choose, directory, say, *, members=3, flags=(), env=None):
     """Run a round for each event, and return the totals. Raises AssertionError if a check fails."""
     totals, counts, authority = Counter(), Counter(), Authority(directory)
     stranger = authority.credentials(authority.issue("stranger"))
-    with _secured(directory, authority, members, flags) as cluster:
+    with _secured(directory, authority, members, flags, env) as cluster:
         try:
             for number, event in enumerate(events, 1):
                 began = time.monotonic()
@@ -53,14 +53,14 @@ def soak_repairs(events, choose, directory, say, *, members=3, flags=()):
 
 
 @contextmanager
-def _secured(directory, authority, members, more_flags):
+def _secured(directory, authority, members, more_flags, env=None):
     """Form a cluster whose clients are root by their certificate, which outlasts a member's restart."""
     own, flags = authority.issue("member"), [*FLAGS, *more_flags]
     for port in ("", "peer-"):
         flags += [f"--{port}cert-file={own.cert}", f"--{port}key-file={own.key}", f"--{port}client-cert-auth"]
         flags += [f"--{port}trusted-ca-file={authority.path}"]
     root = authority.credentials(authority.issue("root"))
-    with forming(directory, [process.kvorum()] * members, flags, credentials=root) as cluster:
+    with forming(directory, [process.kvorum()] * members, flags, env=env, credentials=root) as cluster:
         call, auth = cluster.client(cluster.wait_leader()).call, "etcdserverpb.Auth/"
         call(auth + "UserAdd", pb.AuthUserAddRequest(name="root", password="secret"), pb.AuthUserAddResponse)
         grant = pb.AuthUserGrantRoleRequest(user="root", role="root")

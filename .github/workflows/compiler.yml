@@ -1,0 +1,27 @@
+# Runs `make test-sanitized` when mypy, which contains the compiler, or our use of it changes.
+name: Compiler
+
+on:
+  push:
+    branches: [main]
+    paths: [requirements/compile.lock, "scripts/compile*"]
+  pull_request:
+    paths: [requirements/compile.lock, "scripts/compile*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  sanitized:
+    runs-on: ubuntu-latest
+    # ci.yml explains the container and the first steps.
+    container:
+      image: python:3.11-bookworm
+      options: --init
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+      - uses: mamba-org/setup-micromamba@v2
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: make test-sanitized
