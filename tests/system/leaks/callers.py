@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import time
 import warnings
 from contextlib import closing
 from importlib import import_module
@@ -17,6 +18,7 @@ from tests.support.client import Client
 from tests.support.clients import websocket
 
 SECONDS = 120
+IDLE_SECONDS = 2
 METHODS = {
     f"/{service.full_name}/{method.name}": method
     for module in iter_modules(kvorum.proto.__path__)
@@ -41,6 +43,7 @@ class Caller:
     def __init__(self, member):
         self.member, self.called, self.token, self._turn = member, set(), "", 0
         self.client = Client(member.endpoint, SECONDS)
+        self._used_at = {}
         self._connections = {port: self._connect(port) for port in (member.client_port, member.peer_port)}
 
     def close(self):
@@ -59,6 +62,9 @@ class Caller:
         """Return the status and the body of the response."""
         self.called.add((method, target.partition("?")[0]))
         connection = self._connections[self.member.peer_port if peer else self.member.client_port]
+        if time.monotonic() - self._used_at.get(peer, 0) > IDLE_SECONDS:
+            connection.close()  # before the member does; the request opens another one
+        self._used_at[peer] = time.monotonic()
         connection.request(method, target, body, dict(headers))
         response = connection.getresponse()
         return response.status, response.read()
