@@ -159,7 +159,7 @@ class SimulatedApi:
 
     def call(self, call: Call, body: bytes) -> None:
         """Call a method with the request's bytes."""
-        call.ids = self._ids
+        call.ids, call.message = self._ids, body
         plan = call.request.plan = self._methods.plan(call.request)
 
         def run() -> None:
