@@ -146,6 +146,16 @@ def test_commits_wait_for_the_last_sync_and_then_entries_do(tmp_path):
     store.close()
 
 
+def test_smaller_commits_leave_as_much_data_to_one_sync(tmp_path):
+    store = open_deferred(tmp_path / "db")
+    store.backend.commit_bytes = MAX_COMMIT_BYTES // 4
+    for _ in range(4 * MAX_UNSYNCED_COMMITS):
+        assert not store.backend.is_held
+        apply(store)
+    assert store.backend.is_held
+    store.close()
+
+
 @pytest.mark.parametrize("interval", [0.002, 0.1, 5])
 def test_even_a_small_change_is_committed_within_the_batch_interval(tmp_path, interval):
     """Only the database can show that the log has lost its last block."""

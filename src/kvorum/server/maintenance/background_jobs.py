@@ -354,7 +354,7 @@ class BackgroundJobs:
     def _waits_for_syncs(self) -> bool:
         """Return whether further commits would let the file grow, because its free pages are not durable."""
         backend = self._store.backend
-        return backend.is_held or backend.syncs.unsynced >= MAX_UNSYNCED_FOR_COMPACTION
+        return backend.is_held or backend.unsynced_commits >= MAX_UNSYNCED_FOR_COMPACTION
 
     def _waits_for_watchers(self) -> bool:
         """Return whether the next compaction would begin now, and remove what watchers are about to read."""

@@ -512,9 +512,14 @@ class Backend:
         return self._failure is not None
 
     @property
+    def unsynced_commits(self) -> int:
+        """The commits that are not durable. If ``commit_bytes`` is reduced, several of them count as one."""
+        return self.syncs.unsynced * self.commit_bytes // MAX_COMMIT_BYTES
+
+    @property
     def is_held(self) -> bool:
         """Whether no further log entry may be applied now, because the syncs must catch up."""
-        return self.holds > 0 or self.must_grow or self.syncs.unsynced >= MAX_UNSYNCED_COMMITS
+        return self.holds > 0 or self.must_grow or self.unsynced_commits >= MAX_UNSYNCED_COMMITS
 
     def commit(self) -> None:
         """Commit everything written so far. Other readers see it at once; ``syncs`` knows when it is durable.
