@@ -13,7 +13,7 @@ Function = ast.FunctionDef | ast.AsyncFunctionDef
 _SCOPES = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
 _YIELDS = (ast.Yield, ast.YieldFrom)
 _WAITS = (*_YIELDS, ast.Await, ast.AsyncWith, ast.AsyncFor)
-_OPERATIONS = (ast.BinOp, ast.Compare, ast.Call, ast.Tuple, ast.List, ast.Subscript)
+_OPERATIONS = (ast.BinOp, ast.Compare, ast.Call, ast.Tuple, ast.List, ast.Dict, ast.Subscript, ast.AugAssign)
 _LAZY = re.compile(r"(itertools\.)?(chain(\.from_iterable)?|islice|takewhile|iter|map|filter|zip|enumerate)")
 _LEVELS = ("debug", "info", "warn", "warning", "error", "exception", "panic", "fatal")
 _LOGGER = re.compile(r".*\b_?(log|logger)|.*\.named\(.*\)", re.IGNORECASE)
@@ -66,8 +66,8 @@ def operand_is_assigned(function: Function) -> Iterator[ast.AST]:
             for part in ast.iter_child_nodes(node):
                 if any(isinstance(n, ast.NamedExpr) and n.target.id in earlier for n in within([part])):
                     yield node
-                if isinstance(part, ast.Name):
-                    earlier.add(part.id)
+                if isinstance(operand := part.value if isinstance(part, ast.keyword) else part, ast.Name):
+                    earlier.add(operand.id)
 
 
 def next_without_default(function: Function) -> Iterator[ast.AST]:
@@ -145,7 +145,9 @@ def generator_needs_closing(function: Function) -> Iterator[ast.AST]:
     """A dropped generator does not run its cleanup. Close it in each caller, and list it in REVIEWED."""
     if "contextmanager" not in map(ast.unparse, function.decorator_list):
         for node in within(function.body):
-            cleans_up = isinstance(node, ast.With) or (isinstance(node, ast.Try) and node.finalbody)
+            caught = [ast.unparse(each.type) for each in getattr(node, "handlers", []) if each.type]
+            cleans_up = isinstance(node, ast.With) or getattr(node, "finalbody", None)
+            cleans_up = cleans_up or "GeneratorExit" in caught
             if cleans_up and any(isinstance(each, _YIELDS) for each in within(node.body)):
                 yield node
 
@@ -237,6 +239,7 @@ _NESTING = "follows a parsed message, whose depth protobuf bounds"
 REVIEWED = {
     generator_needs_closing: {
         "server/leases/keeper": ("keys_in_steps", "closed by server/reads/long_reads.py"),
+        "state/apply/applier": ("_txn", "closed with the steps of its entry"),
         "state/apply/compares": ("holds_for_range", "closed by TxnRun.close"),
         "state/apply/range": ("find_in_steps _find_in", "closed by each caller that stops early"),
         "state/apply/txn": ("_long_range read_in_steps", "closed by TxnRun.close and long_reads.py"),
