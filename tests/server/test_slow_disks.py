@@ -141,3 +141,19 @@ def test_a_member_whose_writes_time_out_is_not_healthy(tmp_path):
             )
 
     simulate(scenario, tmp_path, members=1)
+
+
+def test_a_follower_shortens_its_log_in_memory_while_its_disk_saves_a_snapshot(tmp_path):
+    async def scenario(cluster):
+        leader = await leader_of(cluster)
+        slow = next(member for member in cluster.members if member is not leader)
+        slow.machine.sync_seconds = 0.05
+        raft, position, most = slow.require().parts.raft, slow.require().node.position, 0
+        for _ in range(200):
+            await propose(leader, request_numbers.PUT, PutRequest(key=b"k", value=bytes(1000)))
+            await asyncio.sleep(0.005)
+            most = max(most, min(position.applied_index, raft.durable_index) - raft.first_index)
+        assert position.applied_index > 150
+        assert most < 20
+
+    simulate(scenario, tmp_path, small_limits=True)

@@ -12,6 +12,7 @@ snapshot, and would need one snapshot after another.
 
 All these rules also have a limit in bytes, unlike etcd's. Entries that change nothing do not count towards
 the quota, so large ones could fill the memory and the disk. The limit is higher while a follower catches up.
+A follower keeps it even while a snapshot is being saved, because it may apply far more in that time.
 
 Source: etcd ``server/etcdserver/server.go`` (triggerSnapshot, snapshot).
 """
@@ -197,6 +198,11 @@ class Snapshots:
             (is_large or applied_index - self._truncated_to >= LONE_MEMBER_LOG_ENTRIES) and self.is_alone()
         ):
             self._truncate_log(applied_index)
+        elif is_large and self._saving and not self._raft.is_leader:  # the disk is slower than the leader
+            by_count = applied_index - self._options.catchup_entries
+            keep_from = self._last_to_drop(applied_index, by_count, self._half_bytes)
+            if keep_from > self._truncated_to:
+                self._truncate_log(keep_from)
         is_due = applied_index - self._index >= self._options.count or self._dropped_to > self._index
         if (is_due or is_large) and not self._saving:
             self._take(applied_index)

@@ -21,7 +21,7 @@ import lmdb
 from kvorum.storage.mvcc.sync_record import SyncRecord
 
 MAX_UNSYNCED_COMMITS: Final = 16
-"""With so many commits that are not durable, no further entry is applied. Each has up to MAX_COMMIT_BYTES."""
+"""With so many commits that are not durable, no further entry is applied. See ``unsynced_commits``."""
 MAX_UNSYNCED_FOR_COMPACTION: Final = 6
 """A compaction waits earlier, so that it never delays entries."""
 
