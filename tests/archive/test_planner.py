@@ -140,7 +140,7 @@ def test_uploaders_whose_clocks_disagree_expire_nothing_by_taking_turns(error):
     retention = Retention(7 * DAY, 6 * HOUR)
     retention.listed(snapshots, 0, 1000 * (START + 6000 + max(0, error)))
     assert retention.due(6 * DAY) is None
-    assert retention.due(8 * DAY) == snapshots[-1]
+    assert retention.due(8 * DAY) == max(snapshots, key=lambda each: each.position.time_ms)
 
 
 @pytest.mark.parametrize("wrong", [-START, YEAR])

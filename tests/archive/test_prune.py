@@ -1,6 +1,7 @@
 """``kvorumutl archive prune`` on made-up timelines with chosen times, and on a real one."""
 
 import json
+import re
 import secrets
 import signal
 import time
@@ -21,6 +22,8 @@ pytestmark = pytest.mark.long
 DAY_MS = 86_400_000
 NOW_MS = time.time_ns() // 10**6
 TEN_DAYS = [-10, -9, -8, -7, -6, -5, -4, -3, -2, -1]
+INTERVAL = 2 * 86_400
+RETAIN = ("--retention=84h", "--snapshot-interval=48h")
 
 
 def write_timeline(folder, days, *, cluster=1, first=1):
@@ -58,30 +61,36 @@ def kept(url):
         pytest.param(TEN_DAYS, -900, 1, id="the tool's clock is behind"),
         pytest.param([*TEN_DAYS[:9], 900], -1, 5, id="the last time is ahead"),
         pytest.param([-10, 900, *TEN_DAYS[2:]], 0, 5, id="an early time is ahead"),
-        pytest.param([*TEN_DAYS[:6], -900, *TEN_DAYS[7:]], 0, 5, id="the first young time is behind"),
+        pytest.param([*TEN_DAYS[:6], -900, *TEN_DAYS[7:]], 0, 3, id="the first young time is behind"),
         pytest.param([*TEN_DAYS[:8], -900, -900, -1], 0, 5, id="two late times are behind"),
         pytest.param([-10, -9, -1], 0, 1, id="the newest snapshot is young"),
     ],
 )
 def test_one_wrong_clock_expires_nothing_that_is_retained(tmp_path, days, now, first):
     timeline = write_timeline(tmp_path, days)
-    rest = pruning.expired(timeline, NOW_MS + now * DAY_MS, round(3.5 * DAY_MS), ProgressLine).rest
+    rest = pruning.expired(timeline, NOW_MS + now * DAY_MS, round(3.5 * DAY_MS), INTERVAL, ProgressLine).rest
     assert [(span.start.revision, span.end.revision) for span in rest.spans] == [(first, len(days))]
     assert not rest.missing
 
 
-@pytest.mark.parametrize("is_hint", [False, True])
-def test_files_from_before_the_correction_of_a_clock_are_as_young_as_the_correction(tmp_path, is_hint):
-    files = write_timeline(tmp_path, [-33, -32.5, -32, -31.5, -31, -30.5, -30.2, -0.001]).files
-    last = Position(NOW_MS - 1000, 0, Mark(7, names.NO_DIGEST))
-    files.write(names.ClockStep(last, 0, 1, NOW_MS - 1000, is_hint=is_hint).name, [b""])
-    timeline = ArchivedTimeline(files, files.names())
-    assert pruning.expired(timeline, NOW_MS, 7 * DAY_MS, ProgressLine).unneeded == []
+def test_files_from_before_the_correction_of_a_clock_stay(tmp_path):
+    timeline = write_timeline(tmp_path, [*(number / 8 - 33 for number in range(20)), -0.002, -0.001])
+    assert pruning.expired(timeline, NOW_MS, 7 * DAY_MS, 6 * 3600, ProgressLine).unneeded == []
+
+
+def test_old_files_that_few_snapshots_follow_stay_with_advice_that_deletes_them(tmp_path, kvorumutl):
+    write_timeline(tmp_path, TEN_DAYS)
+    command = ["archive", "prune", tmp_path, "--retention=84h", "--yes"]
+    done = kvorumutl(*command)
+    assert (done.status, kept(tmp_path)) == (0, [(1, 10)])
+    assert "above 0" in kvorumutl(*command, "--snapshot-interval=0").stderr
+    done = kvorumutl(*command, *re.search(r"add (\S+) (\S+)", done.stderr).groups())
+    assert ("too few" in done.stderr, kept(tmp_path)) == (False, [(5, 10)])
 
 
 def test_the_long_turn_of_an_uploader_whose_clock_is_behind_does_not_expire(tmp_path):
     timeline = write_timeline(tmp_path, [-9, -8, *(day - 365 for day in range(-7, 0)), 0])
-    rest = pruning.expired(timeline, NOW_MS, round(3.5 * DAY_MS), ProgressLine).rest
+    rest = pruning.expired(timeline, NOW_MS, round(3.5 * DAY_MS), INTERVAL, ProgressLine).rest
     assert rest.spans[0].start.revision <= 2
 
 
@@ -91,7 +100,7 @@ def test_a_snapshot_of_another_past_does_not_replace_the_earlier_ones(tmp_path):
     other = own._replace(position=own.position._replace(mark=names.mark_of(5, b"another request")))
     listed = [other.name if name == own.name else name for name in timeline.listed]
     plan = pruning.expired(
-        ArchivedTimeline(timeline.files, listed), NOW_MS, round(3.5 * DAY_MS), ProgressLine
+        ArchivedTimeline(timeline.files, listed), NOW_MS, round(3.5 * DAY_MS), INTERVAL, ProgressLine
     )
     assert (plan.rest.spans[-1].start.revision, plan.problems) == (3, [])
 
@@ -100,15 +109,13 @@ def test_a_preview_deletes_nothing_and_each_timeline_keeps_its_end(tmp_path, kvo
     write_timeline(tmp_path, [day - 100 for day in TEN_DAYS])
     write_timeline(tmp_path, TEN_DAYS, first=21)
     before = contents(tmp_path)
-    preview = kvorumutl("archive", "prune", tmp_path, "--retention=84h")
+    preview = kvorumutl("archive", "prune", tmp_path, *RETAIN)
     assert preview.stdout.count("delete 8 files, with all moments before revision") == 2
     assert "Add --yes to delete 16 files" in preview.stdout
     assert "needs --retention" in kvorumutl("archive", "prune", tmp_path, "--yes").stderr
     assert "above 0" in kvorumutl("archive", "prune", tmp_path, "--yes", "--retention=0").stderr
     assert contents(tmp_path) == before
-    done = json.loads(
-        kvorumutl("archive", "prune", tmp_path, "--retention=84h", "--yes", "-w", "json").stdout
-    )
+    done = json.loads(kvorumutl("archive", "prune", tmp_path, *RETAIN, "--yes", "-w", "json").stdout)
     assert (done["deleted"], len(before) - len(contents(tmp_path))) == (True, 16)
     assert kept(tmp_path) == [(5, 10), (25, 30)]
 
@@ -116,7 +123,7 @@ def test_a_preview_deletes_nothing_and_each_timeline_keeps_its_end(tmp_path, kvo
 def test_the_snapshot_before_a_damaged_one_stays(tmp_path, kvorumutl):
     timeline = write_timeline(tmp_path, TEN_DAYS)
     (tmp_path / timeline.files.name / timeline.snapshots[2].block(0)).write_bytes(b"damaged")
-    done = kvorumutl("archive", "prune", tmp_path, "--retention=84h", "--yes")
+    done = kvorumutl("archive", "prune", tmp_path, *RETAIN, "--yes")
     assert (done.status, kept(tmp_path)) == (1, [(3, 10)])
     assert "its checksum is wrong, so the files before this snapshot stay" in done.stdout
 
@@ -162,7 +169,7 @@ def test_a_timeline_is_deleted_by_name_if_a_restored_cluster_continues_it(tmp_pa
 
 def test_refused_ignored_and_interrupted_deletions_are_reported(tmp_path, kvorumutl, monkeypatch):
     write_timeline(tmp_path, TEN_DAYS)
-    command = ["archive", "prune", URL, "--retention=84h", "--yes"]
+    command = ["archive", "prune", URL, *RETAIN, "--yes"]
     with SmallS3() as s3:
         use_store(monkeypatch, AWS_ENDPOINT_URL=s3.endpoint)
         s3.load(tmp_path)

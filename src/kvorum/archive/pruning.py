@@ -1,8 +1,8 @@
 """What ``kvorumutl archive prune`` deletes: the expired beginning of a timeline, or a timeline that is named.
 
-Every time may be wrong, both this machine's and those in the names. So a file expires only if several times
-agree. A listing cannot show whether a cluster still runs, because an idle one uploads nothing. Neither can it
-prove that a later timeline has the data of an earlier one. So a timeline never expires as a whole.
+Files expire by the members' rule (``retention.py``). A listing cannot show whether a cluster still runs,
+because an idle one uploads nothing. Neither can it prove that a later timeline has the data of an earlier
+one. So a timeline never expires as a whole.
 """
 
 from collections.abc import Iterator, Sequence
@@ -13,8 +13,9 @@ from typing import Final, NamedTuple
 from kvorum.archive import names, snapshots
 from kvorum.archive.catalogue import ArchivedTimeline
 from kvorum.archive.errors import ArchiveError, DamagedError
-from kvorum.archive.names import ClockStep, FullSnapshot, Position
+from kvorum.archive.names import FullSnapshot
 from kvorum.archive.restore.replay import BeginStep, read_ahead
+from kvorum.archive.retention import seconds_left
 
 _DELETED_AT_ONCE: Final = 1000
 """S3's limit for one request."""
@@ -27,6 +28,8 @@ class Pruning(NamedTuple):
     unneeded: list[str]
     problems: list[str]
     """A sentence for each damaged snapshot, because of which earlier files stay."""
+    lacks_snapshots: bool = False
+    """Whether files that are old enough stay, because too few snapshots follow them."""
 
     @property
     def rest(self) -> ArchivedTimeline:
@@ -37,13 +40,19 @@ class Pruning(NamedTuple):
         )
 
 
-def expired(timeline: ArchivedTimeline, now_ms: int, retention_ms: int, step: BeginStep) -> Pruning:
+def expired(
+    timeline: ArchivedTimeline, now_ms: int, retention_ms: int, interval: float, step: BeginStep
+) -> Pruning:
     """Return what only moments before the retention period need. Raises ArchiveError.
 
     The snapshot that becomes the first is read, because a restore can no longer use an earlier one instead.
     """
+    old = list(_old_snapshots(timeline, now_ms, retention_ms, interval))
+    first = (old or timeline.snapshots)[:1]
+    by_age = next(_old_snapshots(timeline, now_ms, retention_ms, inf), None)
+    lacks_snapshots = by_age is not None and by_age.position.mark.entry > first[0].position.mark.entry
     problems = []
-    for snapshot in reversed(list(_old_snapshots(timeline, now_ms, retention_ms))):
+    for snapshot in old:
         unneeded = names.ending_before(timeline.listed, snapshot.position.mark.entry)
         if not unneeded:
             break
@@ -52,46 +61,23 @@ def expired(timeline: ArchivedTimeline, now_ms: int, retention_ms: int, step: Be
         except DamagedError as error:
             problems.append(f"{error}, so the files before this snapshot stay")
         else:
-            return Pruning(timeline, unneeded, problems)
-    return Pruning(timeline, [], problems)
+            return Pruning(timeline, unneeded, problems, lacks_snapshots)
+    return Pruning(timeline, [], problems, lacks_snapshots)
 
 
-def _positions(timeline: ArchivedTimeline) -> list[Position]:
-    found = [*(each.position for each in timeline.snapshots), *(each.end for each in timeline.changes)]
-    return sorted(found, key=lambda each: each.mark.entry)
-
-
-def _past_steps(timeline: ArchivedTimeline, now_ms: int) -> list[ClockStep]:
-    """Return the steps of clocks. One after a reboot counts too, because it may correct an older error."""
-    steps = [*names.clock_steps_in(timeline.listed), *names.clock_steps_in(timeline.listed, hints=True)]
-    return [step for step in steps if step.latest_ms <= now_ms]
-
-
-def _old_snapshots(timeline: ArchivedTimeline, now_ms: int, retention_ms: int) -> Iterator[FullSnapshot]:
-    """Yield the snapshots from which the whole retention period can be restored, oldest first.
-
-    The period ends with the timeline, in case this machine's clock is ahead. A snapshot is old only if all
-    files before it and the one after it are too, in case a member's clock was behind. A time in the future
-    is ignored, because it would keep its file and all later ones for ever. What a step of a clock has put in
-    doubt is as young as that step. A snapshot that claims to be older than an earlier one has no known age.
-    """
-    positions = _positions(timeline)
-    if not positions:
+def _old_snapshots(
+    timeline: ArchivedTimeline, now_ms: int, retention_ms: int, interval: float
+) -> Iterator[FullSnapshot]:
+    """Yield the snapshots from which the whole retention period can be restored, newest first."""
+    if timeline.end is None or not timeline.snapshots:
         return
-    cutoff_ms = min(now_ms, positions[-1].time_ms) - retention_ms
-    young = next((each.mark.entry for each in positions if cutoff_ms < each.time_ms <= now_ms), inf)
-    steps = _past_steps(timeline, now_ms)
-    young = min([young, *(step.after + 1 for step in steps if cutoff_ms < step.latest_ms)])
-    old = (each.mark.entry for each in positions if each.time_ms <= cutoff_ms and each.mark.entry < young)
-    last_old = max(old, default=0)
-    reached_ms = 0
-    for snapshot in timeline.snapshots:
-        entry, time_ms = snapshot.position.mark.entry, snapshot.position.time_ms
-        if time_ms <= now_ms:
-            reached_ms = max(reached_ms, time_ms)
+    # This machine's clock may be ahead, so only changes after the last snapshot show that time has passed.
+    last_ms = max(each.position.time_ms for each in timeline.snapshots)
+    since_last = min(max(0, timeline.end.time_ms - last_ms) / 1000, interval)
+    for snapshot, left in seconds_left(timeline.snapshots, now_ms, retention_ms / 1000, interval, since_last):
+        entry = snapshot.position.mark.entry
         around = (span for span in timeline.spans if span.start.mark.entry < entry <= span.end.mark.entry)
-        is_old = entry < last_old and reached_ms <= time_ms <= cutoff_ms
-        if is_old and all(snapshot in span.snapshots for span in around):
+        if left <= 0 and all(snapshot in span.snapshots for span in around):
             yield snapshot
 
 
@@ -113,8 +99,8 @@ def objections(
     end = timeline.end
     if end is None:
         return []
-    last_ms = max(each.time_ms for each in _positions(timeline)[-2:])
-    last_ms = max([last_ms, *(step.latest_ms for step in _past_steps(timeline, now_ms))])
+    positions = [*(each.position for each in timeline.snapshots), *(each.end for each in timeline.changes)]
+    last_ms = max(each.time_ms for each in sorted(positions, key=lambda each: each.mark.entry)[-2:])
     later = [each for each in others if each.end is not None and each.end.time_ms > last_ms]
     newest_ms = max((each.end.time_ms for each in later if each.end is not None), default=last_ms)
     reasons = []

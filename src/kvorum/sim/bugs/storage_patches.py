@@ -158,7 +158,7 @@ def trust_the_times_of_snapshots(original: Function) -> Function:
     """Take the age of a snapshot from the wall clock alone."""
 
     def listed(retention: Any, snapshots: Any, now: float, wall_ms: int) -> None:
-        retention._made_by = dict.fromkeys(snapshots, float("-inf"))
+        retention._snapshots, retention._last_seen_at = snapshots, float("-inf")
         original(retention, snapshots, now, wall_ms)
 
     return listed

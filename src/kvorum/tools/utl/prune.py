@@ -29,6 +29,7 @@ def prune_options() -> list[Flag]:
             "",
             f"how much of each timeline to keep; required with --yes  [{_USUAL_RETENTION}]",
         ),
+        Flag("snapshot-interval", DURATION, "6h", "the members' --archive-snapshot-interval"),
         Flag("delete-history", LIST, "", "delete these timelines completely, and nothing else"),
         Flag(
             "force",
@@ -43,6 +44,9 @@ def prune_options() -> list[Flag]:
 def run_prune(url: str, params: Mapping[str, Any], *, as_json: bool) -> int:
     """Show what can be deleted, and delete it with ``--yes``. Returns the exit status."""
     retention_ms, now_ms = _retention_ms(params), time.time_ns() // 1_000_000
+    interval = float(params["snapshot_interval"].seconds)
+    if interval <= 0:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "--snapshot-interval must be above 0")
     archive, only = split_url(url)
     timelines = read_timelines(archive, warn=warn, with_leftovers=True)
     chosen = [each for each in timelines if only in ("", each.files.name)]
@@ -51,7 +55,7 @@ def run_prune(url: str, params: Mapping[str, Any], *, as_json: bool) -> int:
     if params["delete_history"]:
         plans = _whole(_named(chosen, params["delete_history"]), timelines, now_ms, retention_ms)
     else:
-        plans = [pruning.expired(each, now_ms, retention_ms, ProgressLine) for each in chosen]
+        plans = [pruning.expired(each, now_ms, retention_ms, interval, ProgressLine) for each in chosen]
     has_problems = any(plan.problems for plan in plans)
     is_refused = bool(params["delete_history"]) and has_problems and not params["force"]
     deletes = params["yes"] and not is_refused
@@ -65,6 +69,13 @@ def run_prune(url: str, params: Mapping[str, Any], *, as_json: bool) -> int:
         raise ArchiveError("nothing was deleted; add --force if you are sure that you do not need this data")
     if not as_json:
         _print_result(plans, params)
+    for plan in plans:
+        if plan.lacks_snapshots:
+            warn(
+                f"{plan.timeline.files.name} keeps files from before the retention period, because too few"
+                " snapshots follow them to rule out a wrong clock; if the members' clocks were right, add"
+                f" --snapshot-interval {params['retention'] or _USUAL_RETENTION} to go by age alone"
+            )
     return int(has_problems and not params["delete_history"])
 
 
