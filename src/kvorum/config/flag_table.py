@@ -226,7 +226,7 @@ def _archive() -> list[Flag]:
         Flag("archive-max-lag", DURATION, "5s", "Time within which a change is uploaded.", group),
         Flag("archive-snapshot-interval", DURATION, "6h", "Time between full snapshots.", group),
         Flag("archive-retention", DURATION, "168h",
-             "How far back point-in-time recovery can go (0 keeps everything).", group),
+             "How far back point-in-time recovery can go, at least (0 keeps everything).", group),
         Flag("archive-recipient", LIST, "",
              "Encrypt the archive for these age public keys.", group, adds=True),
     ]  # fmt: skip
