@@ -11,9 +11,7 @@ import pytest
 
 from kvorum.tools.cli.typed_time import parse_time
 
-pytestmark = pytest.mark.skipif(
-    not os.path.exists("/usr/share/zoneinfo/Europe/Berlin"), reason="the system has no time zone database"
-)
+pytestmark = pytest.mark.long  # a bare system may lack the time zone database
 
 ZONES = [
     *("UTC", "Europe/Berlin", "Europe/London", "Europe/Dublin", "America/Chicago", "America/Sao_Paulo"),
