@@ -1,4 +1,4 @@
-"""A real member with a clock that steps, a store that refuses, and setups that endanger the data."""
+"""A real member with a store that refuses, and with setups that endanger the data."""
 
 import json
 import os
@@ -15,19 +15,6 @@ from urllib.request import urlopen
 import pytest
 from pyrage.x25519 import Identity
 
-from kvorum import embed
-from kvorum.archive import names
-from kvorum.archive.batches import AppliedBatch
-from kvorum.archive.catalogue import ArchivedTimeline, Target, choose
-from kvorum.archive.errors import ArchiveError
-from kvorum.archive.files import TimelineFiles
-from kvorum.archive.restore import moments
-from kvorum.archive.stores import open_store
-from kvorum.base.utc import time_text
-from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
-from kvorum.proto.rpc_pb2 import PutRequest
-from kvorum.raft.types import Entry
-from kvorum.server.observe.clock_periods import read_note
 from tests.archive.small_s3 import URL, SmallS3, error, use_store
 from tests.archive.support import archiving, metric, restored_hash, wait_archived
 from tests.support import process
@@ -51,21 +38,6 @@ def kvorumctl(*words):
     return subprocess.run(command, capture_output=True, env=process.clean_environment(), timeout=60)
 
 
-def with_path(folder):
-    return {"PYTHONPATH": os.pathsep.join(filter(None, (str(folder), os.environ.get("PYTHONPATH"))))}
-
-
-def clock_behind(folder, seconds):
-    """Return a file whose size is the number of seconds by which members ``with_path(folder)`` are behind."""
-    behind = folder / "behind"
-    (folder / "sitecustomize.py").write_text(
-        "import os, time\n"
-        f"time.time_ns = lambda real=time.time_ns: real() - os.stat({str(behind)!r}).st_size * 10**9\n"
-    )
-    behind.write_bytes(bytes(seconds))
-    return behind
-
-
 def problems(member):
     with urlopen(f"{member.url}/metrics", timeout=60) as response:
         lines = response.read().decode().splitlines()
@@ -76,196 +48,6 @@ def finding(member, check):
     wait_until(lambda: check in problems(member), f"{check} is reported")
     report = json.loads(kvorumctl("--endpoints", member.endpoint, "doctor", "-w", "json").stdout)
     return next(one for one in report["findings"] if one["check"] == check)
-
-
-def a_later_moment():
-    """Return a time that is after all that has happened, once it has passed."""
-    moment = time.time_ns() // 1_000_000 + 1
-    wait_until(lambda: time.time_ns() // 1_000_000 > moment)
-    return time_text(moment)
-
-
-def candidates(refusal):
-    first, last = re.search(r"revision (\d+) to (\d+)", refusal).groups()
-    return range(int(first), int(last) + 1)
-
-
-def wait_recorded(endpoint):
-    """Wait until a member has a row for the key's last change. Until then, its latest time is the present."""
-
-    def times():
-        return kvorumctl("--endpoints", endpoint, "history", "key", "-w", "json").stdout
-
-    wait_until(lambda: times() == times())
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("error_seconds", [-8 * HOUR, 400 * 24 * HOUR])
-def test_a_short_error_of_the_clock_leaves_candidates_and_expires_nothing(error_seconds, tmp_path, kvorumutl):
-    folder = tmp_path / "archive"
-    flags = {"archive_max_lag": "250ms", "archive_snapshot_interval": "1ms"}
-    with embed.Member(archive_url=folder.as_uri(), **flags) as member, member.client() as client:
-
-        def put(revision):
-            client.put("key", str(revision))
-            wait_until(lambda: wait_archived(folder, revision).snapshots[-1].position.revision == revision)
-            wait_recorded(member.endpoint)
-
-        put(2)
-        member.step_clock(error_seconds)
-        put(3)
-        member.step_clock(-error_seconds)
-        put(4)
-        moment = a_later_moment()
-        put(5)
-        reverted = kvorumctl("--endpoints", member.endpoint, "revert", "", "--to-time", moment, "--dry-run")
-        assert 4 in candidates(reverted.stderr.decode())
-    timeline = wait_archived(folder, 5)
-    assert {2, 3, 4, 5} <= {each.position.revision for each in timeline.snapshots}
-    assert timeline.end.time_ms <= time.time() * 1000
-    refused = kvorumutl("archive", "restore", folder, "--data-dir", tmp_path / "new", "--to-time", moment)
-    assert 4 in candidates(refused.stderr)
-
-
-@pytest.mark.slow
-def test_revert_names_the_candidates_when_the_clocks_of_members_disagree(tmp_path):
-    (tmp_path / "sitecustomize.py").write_text(
-        "import sys, time\n"
-        "if any('m1-kvorum' in word for word in sys.orig_argv):\n"
-        f"    time.time_ns = lambda real=time.time_ns: real() - {HOUR} * 10**9\n"
-    )
-    with forming(tmp_path, [process.kvorum()] * 2, env=with_path(tmp_path)) as cluster:
-        client, endpoints = cluster.client(cluster.members[1]), [one.endpoint for one in cluster.members]
-        client.put(b"key", b"2")
-        wait_recorded(endpoints[1])
-        moment = a_later_moment()
-        later = time.time() + 5
-        wait_until(lambda: time.time() > later, "the difference exceeds the inaccuracy of recorded times")
-        client.put(b"key", b"3")
-
-        def refusal():
-            done = kvorumctl("--endpoints", endpoints[1], "revert", "", "--to-time", moment, "--dry-run")
-            return done.stderr if done.returncode else b""
-
-        assert b"the candidates are revision 2 to 3, because the members' clocks" in wait_until(refusal)
-
-
-@pytest.mark.slow
-def test_revert_trusts_a_majority_whose_clocks_have_not_stepped():
-    with embed.Cluster(3) as cluster, cluster.leader().client() as client:
-
-        def put(value):
-            client.put("key", value)
-            recorded = time.time() + 4
-            wait_until(lambda: time.time() > recorded, "the inaccuracy of recorded times has passed")
-            return a_later_moment()
-
-        def revert_after_step_of(member):
-            member.step_clock(-HOUR)
-            return kvorumctl("--endpoints", member.endpoint, "revert", "", "--to-time", moment, "--dry-run")
-
-        moment = put("good")
-        put("mistake")
-        assert b"compared with revision 2." in revert_after_step_of(cluster.members[0]).stdout
-        assert {2, 3} <= {*candidates(revert_after_step_of(cluster.members[1]).stderr.decode())}
-
-
-def written_by_release_dc0a3b7d(folder, seconds, name="timeline"):
-    """One put for each file: exact times in the batches, and names that never go back."""
-    store = open_store(str(folder))
-    store.create()
-    files, after, name_ms = TimelineFiles(store, name), names.Mark(0, names.NO_DIGEST), 0
-    for index, second in enumerate(seconds, 1):
-        put = InternalRaftRequest(put=PutRequest(key=b"%d" % index)).SerializeToString()
-        batch = AppliedBatch([Entry(0, index, 0, put)], 1000 * second, 1000 * second, index + 1)
-        name_ms = max(name_ms, 1000 * second)
-        end = names.Position(name_ms, index + 1, batch.last_mark())
-        files.write(names.ChangesFile(end, after, 0).name, [batch.encode()])
-        if index == 1:
-            files.write(names.FullSnapshot(end, "0" * 8).name, [b""])
-        after = end.mark
-    return ArchivedTimeline(files, files.names())
-
-
-def test_the_times_of_an_earlier_release_are_searched_in_the_batches(tmp_path):
-    timeline = written_by_release_dc0a3b7d(tmp_path / "right", range(100, 5000, 100))
-    assert moments.find(timeline, Target(time_ms=250_000))[1].entry == 2
-    seconds = [100, 9 * HOUR, 9 * HOUR + 100, 17 * HOUR + 105, *range(9 * HOUR + 110, 9 * HOUR + 140, 10)]
-    timeline = written_by_release_dc0a3b7d(tmp_path / "stepped", seconds)
-    with pytest.raises(ArchiveError, match="from revision 4 to 7: "):
-        moments.find(timeline, Target(time_ms=1000 * (9 * HOUR + 125)))
-
-
-@pytest.mark.parametrize(
-    "case", ["up", *(pytest.param(each, marks=pytest.mark.slow) for each in ("down", "no note"))]
-)
-def test_a_correction_of_the_clock_leaves_candidates_for_the_times_of_earlier_runs(
-    case, tmp_path, connect, kvorumutl, request
-):
-    folder, behind = tmp_path / "archive", clock_behind(tmp_path, HOUR)
-    member = process.Member(
-        process.kvorum(), tmp_path / "data", flags=archiving(folder), env=with_path(tmp_path)
-    )
-    request.addfinalizer(member.close)
-    member.start()
-    client = connect(member)
-    wait_archived(folder, client.put(b"key", b"good").header.revision)
-    moment = a_later_moment()
-    wait_archived(folder, client.put(b"key", b"mistake").header.revision)
-    member.stop()
-    if case == "no note":
-        for name in ("archive-clock", "revision-clock"):
-            Path(member.data_dir, "member", name).unlink()
-    if case != "down":
-        member.start()
-        os.truncate(behind, 0)
-        member.wait_log("the system clock has stepped")
-        member.stop()
-    os.truncate(behind, 0)
-    member.start()
-    wait_archived(folder, client.put(b"other", b"").header.revision)
-    wait_until(lambda: any(folder.glob("*/blocks/*-clock-*[0-9]")), "the step is recorded")
-
-    refused = kvorumutl("archive", "restore", folder, "--data-dir", tmp_path / "new", "--to-time", moment)
-    assert {2, 3} <= {*candidates(refused.stderr)}
-    refused = kvorumctl("--endpoints", member.endpoint, "revert", "key", "--to-time", moment, "--yes")
-    assert {2, 3} <= {*candidates(refused.stderr.decode())}
-
-
-@pytest.mark.slow
-def test_a_wrong_clock_is_remembered_from_a_run_that_found_no_quorum(tmp_path):
-    """That run sets the time of the log's file, by which the next one dates the entries that it finds."""
-    folder, behind = tmp_path / "archive", clock_behind(tmp_path, 0)
-    with forming(tmp_path, [process.kvorum()] * 2, archiving(folder), env=with_path(tmp_path)) as cluster:
-        wait_archived(folder, cluster.client(cluster.wait_leader()).put(b"key", b"").header.revision)
-        cluster.kill_all()
-        os.truncate(behind, HOUR)
-        for member in cluster.members:
-            note = Path(member.data_dir, "member/archive-clock")
-            before = read_note(note)
-            member.start(wait=False)
-            wait_until(lambda note=note, before=before: read_note(note) != before, "the clock is saved")
-            member.kill()
-        os.truncate(behind, 0)
-        cluster.restart_all()
-        wait_until(lambda: any(folder.glob("*/blocks/*-clock-*[0-9]")), "the step is recorded")
-
-
-@pytest.mark.slow
-def test_a_step_of_a_follower_that_has_uploaded_nothing_refuses_no_time(tmp_path, kvorumutl):
-    folder = tmp_path / "archive"
-    with embed.Cluster(2, archive_url=folder.as_uri(), archive_max_lag="2s") as cluster:
-        leader = cluster.leader()
-        (follower,) = (member for member in cluster.members if member is not leader)
-        with leader.client() as client:
-            wait_archived(folder, 1)
-            client.put("key", "good")
-            moment = a_later_moment()
-            client.put("key", "mistake")
-        wait_archived(folder, 3)
-        follower.step_clock(-HOUR)
-        follower.stop()  # it records a step by then
-    assert restored_hash(kvorumutl, folder, tmp_path / "new", "--to-time", moment)[0] == 2
 
 
 @pytest.mark.slow
@@ -304,14 +86,6 @@ def test_a_member_that_was_down_counts_the_changes_that_it_missed_from_then(s3, 
         follower.start()
         cluster.wait_level()
         assert metric(leader, "lag_seconds") - 0.5 < metric(follower, "lag_seconds")
-
-
-def test_a_time_at_which_an_idle_cluster_may_have_run_needs_the_name_of_a_timeline(tmp_path):
-    idle = written_by_release_dc0a3b7d(tmp_path / "archive", [100, 200], "19700101T000140Z-1-0000")
-    rehearsal = written_by_release_dc0a3b7d(tmp_path / "archive", [300, 400], "19700101T000500Z-2-0000")
-    assert choose([idle, rehearsal], Target(time_ms=150_000)) is idle
-    with pytest.raises(ArchiveError, match="several timelines"):
-        choose([idle, rehearsal], Target(time_ms=350_000))
 
 
 @pytest.mark.slow

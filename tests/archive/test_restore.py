@@ -111,10 +111,11 @@ def test_a_time_within_the_millisecond_of_a_change_does_not_select_it(archive):
     [
         (["--to-revision", "8"], "its last change is revision 7"),
         (["--to-revision", "0"], "at least 1"),
-        (["--to-time", "2999-01-01T00:00:00Z"], "its last change is revision 7"),
+        (["--to-time", "2999-01-01T00:00:00Z"], "future"),
+        (["--to-time", "now"], "its last change is revision 7"),
         (["--to-time", "1970-01-01 00:00 UTC"], "the first moment after it is revision 1"),
-        (["--to-time", "2026-12-29T10:15:00"], "give its zone"),
-        (["--to-time", ""], "takes a time"),
+        (["--to-time", "03/04/2026 10:15"], "--to-time"),
+        (["--to-time", ""], "--to-time"),
         (["--to-time", "2026-12-29T10:15:00Z", "--to-revision", "3"], "either"),
     ],
 )

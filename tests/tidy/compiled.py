@@ -18,9 +18,7 @@ _LAZY = re.compile(r"(itertools\.)?(chain(\.from_iterable)?|islice|takewhile|ite
 _LEVELS = ("debug", "info", "warn", "warning", "error", "exception", "panic", "fatal")
 _LOGGER = re.compile(r".*\b_?(log|logger)|.*\.named\(.*\)", re.IGNORECASE)
 
-EXITS_AT_ONCE = re.compile(
-    r"(asyncio\.timeout|timeouts\.(at|after)|self\._places\.held_for)\(.*\)|self\._saving_clock|response"
-)
+EXITS_AT_ONCE = re.compile(r"(asyncio\.timeout|timeouts\.(at|after)|self\._places\.held_for)\(.*\)|response")
 """The asynchronous context managers whose ``__aexit__`` never waits: timeouts, locks and an HTTP response."""
 
 
@@ -252,7 +250,6 @@ REVIEWED = {
         "net/grpc/protocol": ("lost", _CAN_WAIT),
         "runtime/memory": ("__init__", _CAN_WAIT),
         "runtime/scheduler": ("wake", _CAN_WAIT),
-        "server/observe/clock_periods": ("_merge_two", _CAN_WAIT),
         "server/snapshots/local": ("save_received", _CAN_WAIT),
         "server/stalls": ("_was_connected", _CAN_WAIT),
         "server/timed_out": ("_catch_up", _CAN_WAIT),

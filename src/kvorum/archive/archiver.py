@@ -20,8 +20,7 @@ from kvorum.archive.encryption import Recipients
 from kvorum.archive.errors import ArchiveError, DamagedError
 from kvorum.archive.files import TimelineFiles
 from kvorum.archive.lag_note import LagNote
-from kvorum.archive.names import ChangesFile, ClockStep, FullSnapshot, Mark
-from kvorum.archive.own_times import OwnTimes
+from kvorum.archive.names import ChangesFile, ClockStep, FullSnapshot, Mark, Position
 from kvorum.archive.planner import (
     Action,
     ListTimeline,
@@ -49,11 +48,10 @@ from kvorum.raft.types import Entry
 from kvorum.runtime.timers import until_next_period
 from kvorum.server import requests
 from kvorum.server.node import Node
-from kvorum.server.observe.clock_periods import read_note, write_note
 from kvorum.server.observe.wall_clock import ClockReading, WallClock
 from kvorum.server.position import WRONG_DATA
 from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
-from kvorum.storage.layout import ARCHIVE_BEHIND_FILE, ARCHIVE_CLOCK_FILE
+from kvorum.storage.layout import ARCHIVE_BEHIND_FILE
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Metrics
 
@@ -114,12 +112,11 @@ class Archiver:
         self._reports: Final = FailureReports(node.problems)
         self._backlog: Final = Backlog(node.memory.archive)
         self._last_old_entry: Final = raft.last_index
-        self._clock_file: Final = options.timeline_file.with_name(ARCHIVE_CLOCK_FILE)
-        self._saving_clock: Final = asyncio.Lock()
         self._saved_note = self._read_note()
-        written_ms = options.log_written_ms if self._saved_note else 0
-        self.own_times: Final = OwnTimes(clock, read_note(self._clock_file), raft.last_index, written_ms)
-        self._created: Final = self._read_clock()
+        self._created: Final = clock.read()
+        self._offset = self._created.offset
+        self.clock_steps: Final[list[ClockStep]] = []
+        """The steps of the member's clock that the archive lacks."""
         self.planner: Final = Planner(options.schedule, self._saved_note, node.timers.time())
         self._lag_note: Final = LagNote(
             options.timeline_file.with_name(ARCHIVE_BEHIND_FILE), 2 * options.schedule.max_lag_seconds
@@ -131,7 +128,6 @@ class Archiver:
         if self._was_behind:
             self.planner.unprotected_since = node.timers.time() - self._age_at_start_seconds
         self._tasks: Final[dict[asyncio.Task[None], None]] = {}
-        self._is_joining = True
         self._is_running = self._is_asleep = self._is_noting_lag = False
         self._failures_total = self._bytes_total = self._enough_bytes = 0
         self._rests_until = self._decided_at = self._next_watch = 0.0
@@ -152,11 +148,13 @@ class Archiver:
         now, confirmed = self._read_clock(), self._confirmed()
         current = confirmed or self._created
         is_late = now.monotonic - current.monotonic > _LATE_SECONDS
-        earliest_ms, latest_ms, name_ms = 0, now.latest_ms, now.steady_ms
+        earliest_ms, latest_ms, name_ms = 0, now.time_ms, now.steady_ms
         if applied_index <= self._last_old_entry and (written_ms := self._options.log_written_ms):
-            latest_ms, name_ms = written_ms + self.own_times.periods.behind_ms, min(written_ms, name_ms)
+            latest_ms, name_ms = written_ms, min(written_ms, name_ms)
         elif self._is_running:
-            earliest_ms = min(now.earliest_of(current), now.earliest_ms) if is_late else now.earliest_ms
+            position = self._node.position
+            is_own = position.is_leader and entries[0].term == position.term  # it has just committed them
+            earliest_ms = min(now.time_of(current), now.time_ms) if is_late and not is_own else now.time_ms
         entries = without_refused_learners(entries, self._node.cluster)
         batch = AppliedBatch(entries, earliest_ms, latest_ms, self._node.store.revision)
         age_seconds = self._age_seconds(entries, now) if is_late or confirmed is None else 0.0
@@ -175,21 +173,13 @@ class Archiver:
         return behind if behind > _LATE_SECONDS else 0.0
 
     def _read_clock(self) -> ClockReading:
-        """Return the present, and notice a step that puts the times of earlier batches in doubt."""
+        """Return the present, and notice a step of the clock."""
         now = self._clock.read()
-        self.own_times.follow(now, self._backlog.last)
+        step_ms, self._offset = now.offset - self._offset, now.offset
+        if step_ms and len(self.clock_steps) < limits.KEPT_CLOCK_STEPS:
+            position = Position(now.time_ms, 0, Mark(self._backlog.last, names.NO_DIGEST))
+            self.clock_steps.append(ClockStep(position, max(1, now.time_ms - step_ms), now.time_ms))
         return now
-
-    async def _save_clock(self) -> None:
-        async with self._saving_clock:
-            if not self.own_times.periods.is_saved:
-                try:
-                    await self._beside(partial(write_note, self._clock_file, self.own_times.note()))
-                except asyncio.CancelledError:
-                    self.own_times.periods.is_saved = False
-                    raise
-                except (ArchiveError, OSError, RuntimeError) as error:
-                    self._log.warn("failed to save the state of the clock for the next start", error=error)
 
     def _current(self) -> ClockReading:
         return self._confirmed() or self._created
@@ -220,7 +210,7 @@ class Archiver:
 
     def start(self) -> None:
         """Begin to upload. The member must have joined its cluster."""
-        self._is_joining, self._is_running = False, True
+        self._is_running = True
         if self._precautions is not None:
             self._spawn(
                 self._precautions.watch(self._node.problems, self._node.cluster.id, self._own_timeline)
@@ -232,7 +222,7 @@ class Archiver:
 
     async def stop(self) -> None:
         """Upload the last changes, if that is quick. Call it while the member still has its peers."""
-        self._is_joining = self._is_running = False
+        self._is_running = False
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -264,19 +254,12 @@ class Archiver:
 
     def _on_raft_tick(self, now: float) -> None:
         """Notice what cannot wait for the end of a sleep. The member is awake for Raft anyway."""
-        if self._is_joining:  # the next run may have to date entries by the time of this run's log file
-            self._node.timers.call_later(0, self._follow_clock_while_joining)
-        elif now >= self._next_watch and self._is_asleep and self._is_running:
+        if now >= self._next_watch and self._is_asleep and self._is_running:
             self._next_watch = now + self._watch_seconds
             is_due = now >= self._rests_until or self._node.memory.archive.used >= self._enough_bytes
             has_other_leader = self._node.position.leader != self._decided_on[0]
             if is_due or has_other_leader or self._clock.may_have_stepped(self._checked):
                 self._node.timers.call_later(0, self._check)  # an error within Raft's tick stops the member
-
-    def _follow_clock_while_joining(self) -> None:
-        if self._is_joining:
-            self._read_clock()
-            self._save_clock_soon()
 
     def _check(self) -> None:
         if not self._is_running:
@@ -290,16 +273,11 @@ class Archiver:
         if not self._is_noting_lag and (write := self._lag_note.update(now_ms, lag_seconds)):
             self._is_noting_lag = True
             self._spawn(self._note_lag(write))
-        self._save_clock_soon()
-
-    def _save_clock_soon(self) -> None:
-        if not self.own_times.periods.is_saved and not self._saving_clock.locked():
-            self._spawn(self._save_clock())
 
     def _inputs(self) -> tuple[object, ...]:
         """Return what ends the planner's rest when it changes."""
-        node, waiting_since, step = self._node, self._backlog.waiting_since, self.own_times.unrecorded
-        return node.position.leader, tuple(node.cluster.members), node.v2.replaced_at, waiting_since, step
+        node, waiting_since, steps = self._node, self._backlog.waiting_since, len(self.clock_steps)
+        return node.position.leader, tuple(node.cluster.members), node.v2.replaced_at, waiting_since, steps
 
     def _situation(self) -> Situation:
         node, backlog, pool = self._node, self._backlog, self._node.memory.archive
@@ -315,7 +293,7 @@ class Archiver:
             waiting_since=backlog.waiting_since,
             kept_bytes=pool.used,
             limit_bytes=pool.limit,
-            clock_step=self.own_times.unrecorded,
+            clock_step=self.clock_steps[0] if self.clock_steps else None,
             repaired_at=node.v2.replaced_at,
         )
 
@@ -433,9 +411,7 @@ class Archiver:
         if taken is None:
             return False
         pieces, end = taken
-        await self._begin_upload(after.entry, end.mark.entry)
-        await self._save_clock()
-        pieces = self.own_times.with_doubt(after.entry, pieces)
+        await self._until_durable(end.mark.entry)
         if tip is not None:  # listings need times that increase, whatever the clocks do
             end = end._replace(time_ms=max(end.time_ms, tip.end.time_ms + 1))
         files = self._files(known.timeline if known else self._new_timeline())
@@ -451,14 +427,10 @@ class Archiver:
         await self._save_note()
         return True
 
-    async def _begin_upload(self, after: int, last: int) -> None:
-        """Wait until this member's disk has the entries, which it may have applied before its own sync.
-
-        After a crash, the end of its log tells which times in the archive can be from its clock.
-        """
+    async def _until_durable(self, last: int) -> None:
+        """Wait until this member's disk has the entries, which it may have applied before its own sync."""
         while self._raft.durable_index < last:  # noqa: ASYNC110 (an event would cost time in each sync)
             await asyncio.sleep(_SYNC_POLL_SECONDS)
-        self.own_times.uploading(after, last)
 
     def _check_own_data(self) -> None:
         """Leave the uploads to other members if this one would record wrong revisions or hashes."""
@@ -482,8 +454,7 @@ class Archiver:
             if position is None:
                 raise ArchiveError("the database was copied within a batch of entries")
             snapshot = FullSnapshot(position, self._surroundings.random_hex(4))
-            await self._begin_upload(position.mark.entry - 1, position.mark.entry)
-            await self._record_steps()
+            await self._until_durable(position.mark.entry)
             size = await snapshots.upload(files, exported, snapshot, self._beside, self._file_bytes())
         self._bytes_total += size
         self._log.info("archived a full snapshot", revision=position.revision, size_bytes=size)
@@ -497,14 +468,14 @@ class Archiver:
             self.planner.hashed(self._node.timers.time(), found.position.mark.entry, found.steps)
 
     async def _record_step(self, files: TimelineFiles, step: ClockStep) -> None:
-        await self._beside(partial(files.write, step.name, [b"%d " % ms for ms in step.error_ms or ()]))
-        self.own_times.recorded(step)
+        await self._beside(partial(files.write, step.name, []))
+        if step in self.clock_steps:
+            self.clock_steps.remove(step)
 
     async def _record_steps(self) -> None:
         self._read_clock()
-        await self._save_clock()
-        while (timeline := self._own_timeline()) and (step := self.own_times.unrecorded):
-            await self._record_step(self._files(timeline), step)
+        while (timeline := self._own_timeline()) and self.clock_steps:
+            await self._record_step(self._files(timeline), self.clock_steps[0])
 
     async def _remove_before(self, files: TimelineFiles, kept: FullSnapshot) -> None:
         listed = self.planner.listing.snapshots if self.planner.listing else []

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from itertools import accumulate, pairwise
 from typing import Final, NamedTuple
 
-from kvorum.archive.names import ClockStep, Mark, mark_of
+from kvorum.archive.names import Mark, mark_of
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 
 _BATCH_HEAD: Final = struct.Struct("<QIQQQ")
@@ -48,15 +48,6 @@ class AppliedBatch(NamedTuple):
         """Return the mark of an entry; None if it is not in this batch."""
         at = index - self.entries[0].index
         return mark_of(index, self.entries[at].data) if 0 <= at < len(self.entries) else None
-
-
-def widened(batch: bytes, step: ClockStep) -> bytes:
-    """Return an encoded batch whose times cover those of a step, if the step concerns one of its entries."""
-    first, count, earliest_ms, time_ms, revision = _BATCH_HEAD.unpack_from(batch)
-    if first + count - 1 <= step.after or first > step.position.mark.entry:
-        return batch
-    times = step.widen(earliest_ms, time_ms)
-    return _BATCH_HEAD.pack(first, count, *times, revision) + batch[_BATCH_HEAD.size :]
 
 
 def batches_in(body: bytes) -> Iterator[AppliedBatch]:

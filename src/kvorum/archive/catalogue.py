@@ -1,9 +1,7 @@
 """What an archive can restore. It follows from the names of the files (``names.py``)."""
 
-import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
 from itertools import groupby
 from typing import Final, NamedTuple, final
 
@@ -99,13 +97,6 @@ class ArchivedTimeline:
         """Whether the last state can be restored."""
         return bool(self.spans and self.end and self.spans[-1].end.mark == self.end.mark)
 
-    def may_have_begun(self, time_ms: int) -> bool:
-        """Return whether the timeline had begun at a time, by its name or by a clock that was set back."""
-        steps = names.clock_steps_in(self.listed)
-        first = self.spans[0].start.mark.entry if self.spans else 0
-        is_doubtful = any(step.after < first and step.earliest_ms <= time_ms for step in steps)
-        return is_doubtful or names.has_begun(self.files.name, time_ms)
-
     def span_at(self, target: Target) -> Span | None:
         """Return the span that has a moment. If a gap divides a revision, the later span has its end."""
         if not any(target):
@@ -146,23 +137,6 @@ def _span_of(chain: Sequence[ChangesFile], snapshots: Sequence[FullSnapshot]) ->
 def changes_after(chain: Sequence[ChangesFile], snapshot: FullSnapshot) -> list[ChangesFile]:
     """Return the files that have entries after a snapshot."""
     return [each for each in chain if each.end.mark.entry > snapshot.position.mark.entry]
-
-
-def parse_time(text: str) -> int:
-    """Return the last millisecond whose changes ``--to-time`` selects. Raises ArchiveError.
-
-    Members record only the millisecond in which a change was made. So a more precise time leaves out its own
-    millisecond, whose changes may have followed it. A whole one, as Kvorum prints it, includes them.
-    """
-    example = "such as 2026-12-29T10:15:00Z or 2026-12-29T11:15:00+01:00"
-    try:
-        moment = datetime.fromisoformat(re.sub(r"\s*(?:UTC|GMT)$", "Z", text.strip().upper()))
-    except ValueError:
-        raise ArchiveError(f"--to-time takes a time {example}") from None
-    if moment.tzinfo is None:
-        raise ArchiveError(f"--to-time may be UTC or local time: give its zone, {example}")
-    time_ms, rest = divmod(moment - datetime.fromtimestamp(0, UTC), timedelta(milliseconds=1))
-    return max(1, time_ms - 1 if rest else time_ms)
 
 
 def split_url(url: str) -> tuple[str, str]:
@@ -216,7 +190,7 @@ def choose(timelines: Sequence[ArchivedTimeline], target: Target) -> ArchivedTim
         if len(timelines) == 1
         or not any(target)
         or timeline.span_at(target)
-        or (target.time_ms and timeline.may_have_begun(target.time_ms))
+        or (target.time_ms and names.has_begun(timeline.files.name, target.time_ms))
     ]
     if len(rivals) > 1:
         listed = "".join(f"\n  {timeline.files.url}  (up to {timeline.end})" for timeline in rivals)

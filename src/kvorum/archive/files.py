@@ -4,7 +4,7 @@
     encrypted    "kvorum-archive 2\\n" | the recipients, with spaces between them and "\\n" after them
                  | the zlib stream, as an age file | SHA-256 as above
     changes      batches of log entries (``batches.py``)
-    clock step   two decimal numbers (``ClockStep.error_ms``), or nothing
+    clock step   nothing; up to release 0.2.0, the milliseconds back and those forward, as decimal numbers
     description  JSON: the number of blocks, the size of the v2 tree, and the log position
     blocks       together: the v2 tree as etcd's JSON, then the database as etcd's bbolt file
 

@@ -2,8 +2,8 @@
 
     TIMELINE/blocks/SNAPSHOT/000000    the data of a snapshot
     TIMELINE/blocks/STATE-hash-TAG     the hash of a member's store, for a drill; it expires like a block
-    TIMELINE/blocks/STATE-clock-RANGE  a file that widens the times of some entries; it expires too
-    TIMELINE/blocks/STATE-boot-RANGE   the same for the entries of an earlier boot; it causes only a warning
+    TIMELINE/blocks/STATE-clock-STEP   a step of a member's clock, for a warning; it expires too
+    TIMELINE/blocks/STATE-boot-STEP    the same; only release 0.2.0 wrote it
     TIMELINE/changes/HOUR/CHANGES      log entries
     TIMELINE/snapshots/SNAPSHOT        the description of a snapshot, written after its blocks
 
@@ -22,7 +22,6 @@ import hashlib
 import re
 from typing import Final, NamedTuple
 
-from kvorum.base.limits import CLOCK_TOLERANCE_MS
 from kvorum.base.utc import time_text, utc_time
 
 BLOCKS: Final = "blocks"
@@ -37,7 +36,7 @@ _POSITION: Final = rf"(\d{{13}})-r(\d+)-{_MARK}"
 _CHANGES: Final = re.compile(rf"{CHANGES}/[-0-9T]+/{_POSITION}-after-{_MARK}-from-(\d+)")
 _SNAPSHOT: Final = re.compile(rf"{SNAPSHOTS}/{_POSITION}-([0-9a-f]{{8}})")
 _HASH: Final = re.compile(rf"{BLOCKS}/{_POSITION}-hash-([0-9a-f]{{8}})")
-_CLOCK_STEP: Final = re.compile(rf"{BLOCKS}/{_POSITION}-(?:clock|boot)-(\d+)-(\d+)-(\d+)")
+_CLOCK_STEP: Final = re.compile(rf"{BLOCKS}/{_POSITION}-(?:clock|boot)-\d+-(\d+)-(\d+)")
 _ANY_FILE: Final = re.compile(rf"(?:{BLOCKS}|{CHANGES}/[-0-9T]+|{SNAPSHOTS})/{_POSITION}-")
 
 
@@ -110,38 +109,21 @@ class HashFile(NamedTuple):
 
 
 class ClockStep(NamedTuple):
-    """Says that the entries after ``after``, up to a state, may have any time in a range.
+    """Says that a member's clock has stepped after an entry. Of the state, only the index matters.
 
-    A member writes it when its clock steps, because the files that it has uploaded by then cannot be changed
-    (``own_times.py``). Of the state, only the index matters. If ``after`` is 0, the first entry may be
-    unknown, so the record concerns only the entries whose times fit its range.
+    The name has that index twice. Up to release 0.2.0, it had a range of entries and one of times instead,
+    and the file had the size of the step. Both times are 0 for such a record.
     """
 
     position: Position
-    after: int
-    earliest_ms: int
-    latest_ms: int
-    error_ms: tuple[int, int] | None = None
-    """How much earlier and later than recorded each entry may be. This is the file's body, and is more exact
-    than the range in its name, which is all that earlier releases write and read."""
-    is_hint: bool = False
-    """The step came after a reboot, and nothing tells whether the clock was already wrong before that."""
-
-    def widen(self, earliest_ms: int, latest_ms: int) -> tuple[int, int]:
-        """Return the times of one of the entries. An unknown time stays 0."""
-        if self.error_ms is None:
-            return min(earliest_ms, self.earliest_ms), max(latest_ms, self.latest_ms)
-        is_before = max(1, latest_ms - self.error_ms[0]) < self.earliest_ms - CLOCK_TOLERANCE_MS
-        is_after = earliest_ms + self.error_ms[1] > self.latest_ms + CLOCK_TOLERANCE_MS
-        if not self.after and not self.is_hint and (is_before or is_after):
-            return earliest_ms, latest_ms
-        return max(min(earliest_ms, 1), earliest_ms - self.error_ms[0]), latest_ms + self.error_ms[1]
+    from_ms: int
+    to_ms: int
 
     @property
     def name(self) -> str:
         """The name within the timeline."""
-        numbers = f"{'boot' if self.is_hint else 'clock'}-{self.after}-{self.earliest_ms}-{self.latest_ms}"
-        return f"{BLOCKS}/{self.position.time_ms:013}-{_rest(self.position)}-{numbers}"
+        numbers = f"{self.position.mark.entry}-{self.from_ms}-{self.to_ms}"
+        return f"{BLOCKS}/{self.position.time_ms:013}-{_rest(self.position)}-clock-{numbers}"
 
 
 def _rest(position: Position) -> str:
@@ -179,12 +161,13 @@ def hashes_in(names: list[str]) -> list[HashFile]:
     return sorted(hashes, key=lambda each: each.position.mark.entry)
 
 
-def clock_steps_in(names: list[str], *, hints: bool = False) -> list[ClockStep]:
-    """Return the steps of clocks among some names: either the hints, or the others."""
-    found = filter(None, map(_CLOCK_STEP.fullmatch, (name for name in names if ("-boot-" in name) == hints)))
-    return [
-        ClockStep(_position(each), int(each[5]), int(each[6]), int(each[7]), None, hints) for each in found
-    ]
+def clock_steps_in(names: list[str]) -> dict[str, ClockStep]:
+    """Return the steps of clocks among some names, by name."""
+    steps = {}
+    for found in filter(None, map(_CLOCK_STEP.fullmatch, names)):
+        step = ClockStep(_position(found), int(found[5]), int(found[6]))
+        steps[found[0]] = step if step.name == found[0] else ClockStep(step.position, 0, 0)
+    return steps
 
 
 def ending_before(names: list[str], index: int) -> list[str]:

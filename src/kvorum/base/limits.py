@@ -43,7 +43,9 @@ UNREAD_SLOW_CALLS: Final = 64
 CLOCK_TOLERANCE_MS: Final = 2500
 """A smaller step of a clock, or difference between two clocks, counts as the inaccuracy of recorded times."""
 CLOCK_SETTLE_SECONDS: Final = 600.0
-"""How long after a step of the wall clock the recorded times cover both the old and the new time."""
+"""How long a large step forward of the wall clock must last before the names in the archive follow it."""
+KEPT_CLOCK_STEPS: Final = 16
+"""The steps of its clock that a member remembers for warnings, or until the archive has them."""
 REVISION_TIME_ROWS: Final = 1 << 19
 """Seconds with changes whose revisions have a time, in 17 MB. Then the older half is merged in pairs."""
 TIMED_REVISIONS: Final = 1000

@@ -4,12 +4,13 @@ All members are asked, because one of them may have been down or behind at that 
 """
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, final
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.base.limits import TIMED_REVISIONS
+from kvorum.base.time_search import choice_text, step_text
 from kvorum.base.utc import time_text
 from kvorum.client import AsyncClient, EtcdError
 from kvorum.diagnosis import inspect, limits
@@ -69,37 +70,49 @@ def _length(span: TimeRange) -> int:
 
 
 class UncertainTimeError(Exception):
-    """Several revisions may be the one at a time. The message names them."""
+    """The recorded times give two answers. The message names them."""
 
     def __init__(self, first: int, last: int, reason: str) -> None:
         super().__init__(f"the candidates are revision {max(first, 1)} to {last}, because {reason}")
+        self.first, self.last = first, last
 
 
 async def revision_at(client: AsyncClient, endpoints: Sequence[str], time_ms: int) -> RevisionAtResponse:
     """Return the newest revision that a member had at a time, or 0 and the beginning of the records.
 
-    If a member has several candidates, a majority that has no such doubt may choose one of them.
-
     Raises:
         EtcdError: No member answers.
         UncertainTimeError: The members' clocks contradict each other, or themselves.
     """
-    answers = await _answers(client, endpoints, time_ms)
-    sure = {endpoint: answer for endpoint, answer in answers.items() if not answer.rival_revision}
-    newest = max((sure or answers).values(), key=lambda answer: (answer.revision, -answer.time_ms))
-    oldest = min(answer.revision for answer in answers.values())
-    last = max(max(answer.revision, answer.rival_revision) for answer in answers.values())
-    agreeing = sum(0 < answer.revision == newest.revision for answer in sure.values())
-    for endpoint, answer in sure.items():
-        if endpoint is not None and answer.revision < newest.revision:
-            span = (await spans_of(client, [endpoint], [newest.revision]))[newest.revision]
-            if span.earliest_ms > time_ms + limits.SHORT_SPAN_MS:
-                raise UncertainTimeError(oldest, last, "the members' clocks disagree")
-            agreeing += 0 < span.latest_ms <= time_ms + limits.SHORT_SPAN_MS
-    for answer in (answer for answer in answers.values() if answer.rival_revision):
-        if 2 * agreeing <= len(endpoints) or not answer.revision <= newest.revision <= answer.rival_revision:
-            raise UncertainTimeError(oldest, last, "a member's clock has stepped or gone back")
-    return newest
+    return (await _vote(client, await _answers(client, endpoints, time_ms), time_ms))[0]
+
+
+async def _vote(
+    client: AsyncClient, answers: dict[str | None, RevisionAtResponse], time_ms: int
+) -> tuple[RevisionAtResponse, list[str]]:
+    """Return the newest answer that most members date before a time, and the members that do not contradict.
+
+    A member whose own times give two answers has no vote.
+    """
+    sure = {endpoint: one for endpoint, one in answers.items() if one.revision and not one.rival_revision}
+    if not sure and (split := [one for one in answers.values() if one.rival_revision]):
+        first, last = min(one.revision for one in split), max(one.rival_revision for one in split)
+        raise UncertainTimeError(first, last, "the recorded times go back")
+    ranked = sorted((sure or answers).values(), key=lambda one: (-one.revision, one.time_ms))
+    voters, limit_ms = [endpoint for endpoint in sure if endpoint], time_ms + limits.SHORT_SPAN_MS
+    for answer in ranked:
+        if (revision := answer.revision) == ranked[-1].revision:
+            break
+        spans = {one: (await spans_of(client, [one], [revision]))[revision] for one in voters}
+        against = [one for one, span in spans.items() if span.earliest_ms > limit_ms]
+        in_favour = sum(
+            sure[one].revision >= revision or 0 < spans[one].latest_ms <= limit_ms for one in voters
+        )
+        if in_favour > len(against):
+            return answer, [one for one in voters if one not in against]
+        if in_favour == len(against):
+            raise UncertainTimeError(ranked[-1].revision, revision, "the members' clocks disagree")
+    return answer, voters
 
 
 async def _answers(
@@ -120,24 +133,39 @@ async def _answers(
     return answers
 
 
-async def certain_revision_at(client: AsyncClient, endpoints: list[str], time_ms: int) -> int:
+async def certain_revision_at(
+    client: AsyncClient, endpoints: list[str], time_ms: int, warn: Callable[[str], None]
+) -> int:
     """Return a revision from before a time, if it lacks only changes of the last moments.
 
     Returns 0 if no member has recorded that time. Raises as ``revision_at`` does.
     """
-
-    async def newest_at(at_ms: int) -> int:
-        return max(answer.revision for answer in (await _answers(client, endpoints, at_ms)).values())
-
     try:
-        revision = (await revision_at(client, endpoints, time_ms)).revision
+        answers = await _answers(client, endpoints, time_ms)
     except inspect.NeedsKvorumError:
         return 0
-    following = (await spans_of(client, endpoints, [revision + 1]))[revision + 1]
-    if not revision or following.earliest_ms >= time_ms - limits.SHORT_SPAN_MS:
+    for endpoint, answer in answers.items():
+        for step in answer.clock_steps:
+            text = step_text(step.revision, step.to_ms, step.to_ms - step.from_ms)
+            warn(f"{endpoint}: {text}" if endpoint else text)
+    answer, voters = await _vote(client, answers, time_ms)
+    if not (revision := answer.revision):
+        return 0
+    voters = voters or endpoints
+    following = [(await spans_of(client, [one], [revision + 1]))[revision + 1] for one in voters]
+    if any(span.earliest_ms >= time_ms - limits.SHORT_SPAN_MS for span in following):
         return revision
-    last = await newest_at(MAX_INT64)
-    if last != revision:
-        reason = "the members were down or behind, or their clocks had stepped"
-        raise UncertainTimeError(revision, last, reason)
+    known_ms = min((span.latest_ms for span in following if span.latest_ms > time_ms), default=MAX_INT64)
+    last = max(one.revision for one in (await _answers(client, voters, known_ms)).values())
+    if last > revision:
+        raise UncertainTimeError(revision, last, "the members were down or behind")
     return revision
+
+
+async def choice_of(client: AsyncClient, endpoints: list[str], time_ms: int, revision: int) -> str:
+    """Return the lines that show the revision that a time has selected, and the next one."""
+    chosen, following = (await spans_of(client, endpoints, [revision, revision + 1])).values()
+    has_next = any(one.revision > revision for one in (await _answers(client, endpoints, MAX_INT64)).values())
+    return choice_text(
+        time_ms, (revision, chosen.latest_ms), (revision + 1, following.latest_ms) if has_next else None
+    )

@@ -61,14 +61,26 @@ class RevisionAtRequest(_message.Message):
     def __init__(self, time_ms: _Optional[int] = ...) -> None: ...
 
 class RevisionAtResponse(_message.Message):
-    __slots__ = ("revision", "time_ms", "rival_revision")
+    __slots__ = ("revision", "time_ms", "rival_revision", "clock_steps")
     REVISION_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     RIVAL_REVISION_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_STEPS_FIELD_NUMBER: _ClassVar[int]
     revision: int
     time_ms: int
     rival_revision: int
-    def __init__(self, revision: _Optional[int] = ..., time_ms: _Optional[int] = ..., rival_revision: _Optional[int] = ...) -> None: ...
+    clock_steps: _containers.RepeatedCompositeFieldContainer[ClockStep]
+    def __init__(self, revision: _Optional[int] = ..., time_ms: _Optional[int] = ..., rival_revision: _Optional[int] = ..., clock_steps: _Optional[_Iterable[_Union[ClockStep, _Mapping]]] = ...) -> None: ...
+
+class ClockStep(_message.Message):
+    __slots__ = ("revision", "from_ms", "to_ms")
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    FROM_MS_FIELD_NUMBER: _ClassVar[int]
+    TO_MS_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    from_ms: int
+    to_ms: int
+    def __init__(self, revision: _Optional[int] = ..., from_ms: _Optional[int] = ..., to_ms: _Optional[int] = ...) -> None: ...
 
 class TraceRaftRequest(_message.Message):
     __slots__ = ()

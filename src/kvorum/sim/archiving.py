@@ -2,14 +2,13 @@
 
 The checks are these. No removal takes a moment that should still be retained. After the storm, one lasting
 fault of the store shows as a problem of a member, and a full store loses its expired files. Once the store is
-repaired, all problems end and the archive restores the members' state. A search for a time finds the state of
-that time, or refuses with candidates that include it.
+repaired, all problems end and the archive restores the members' state. A search for a time, which reads only
+a few files, selects what the times of all files give.
 """
 
 import asyncio
 import os
 import random
-import re
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext, suppress
@@ -25,7 +24,7 @@ from kvorum.archive.files import TimelineFiles
 from kvorum.archive.planner import Schedule, Work
 from kvorum.archive.restore import moments, replay
 from kvorum.archive.surroundings import Surroundings
-from kvorum.base.limits import CLOCK_TOLERANCE_MS
+from kvorum.base.time_search import answers_at
 from kvorum.errors import EtcdError
 from kvorum.server.observe.wall_clock import ClockReading, WallClock
 from kvorum.sim.parts import silent_log
@@ -46,8 +45,6 @@ _FAULT_SECONDS: Final = 2.0
 _PATIENCE_SECONDS: Final = 90.0
 """The time within which the members must react to a lasting fault, and to its end."""
 _SEARCHES: Final = 20
-_TOLERANCE_SECONDS: Final = 1.1 * CLOCK_TOLERANCE_MS / 1000
-"""Monotonic clocks run up to a twentieth too slow."""
 
 
 @final
@@ -61,9 +58,6 @@ class SimulatedArchive:
         self._archivers: Final[dict[str, Archiver]] = {}
         self._clock_errors: Final[dict[str, float]] = {}
         self._written_ms: Final[dict[str, int]] = {}
-        self._in_flight: Final[list[tuple[float, int]]] = []
-        """When each member ended, and its last entry, which may count from then though applied later."""
-        self._wrong_at_start: Final[set[str]] = set()
         self._calm: Final = asyncio.Event()
         self._times: Final = [0.0]
         self._revisions: Final = [1]
@@ -77,9 +71,7 @@ class SimulatedArchive:
     def attach(self, member: "SimulatedMember", running: "Running") -> None:
         """Give a member its archiver, before its node starts."""
         loop = self._cluster.loop
-        if self._wall_seconds(member) != START_OF_TIME + loop.now:
-            self._wrong_at_start.add(member.name)
-        clock = WallClock(silent_log(), lambda: self._wall_seconds(member), lambda: loop.now, member.name)
+        clock = WallClock(silent_log(), lambda: self._wall_seconds(member), lambda: loop.now)
         confirmed: list[ClockReading | None] = [None]
         note = Path(member.machine.directory, "archive-history")
         archiver = self._archivers[member.name] = Archiver(
@@ -111,10 +103,9 @@ class SimulatedArchive:
         """Stop a member's archiver in order."""
         await self._archivers[member.name].stop()
 
-    def wrote_log(self, member: "SimulatedMember", last_index: int) -> None:
+    def wrote_log(self, member: "SimulatedMember") -> None:
         """Record the time of a member's log file. The member has ended, and may have written to the last."""
         self._written_ms[member.name] = max(1, int(1000 * self._wall_seconds(member)))
-        self._in_flight.append((self._cluster.loop.now, last_index))
 
     def applied(self, index: int) -> None:
         """Record the true time of an entry that the model has just applied."""
@@ -213,7 +204,7 @@ class SimulatedArchive:
         return not self._problems() and min(lags, default=1) == 0
 
     def _has_recorded_steps(self) -> bool:
-        return not any(self._archivers[member.name].own_times.unrecorded for member in self._cluster.up)
+        return not any(self._archivers[member.name].clock_steps for member in self._cluster.up)
 
     def _timeline(self) -> ArchivedTimeline:
         archivers = (self._archivers[member.name] for member in self._cluster.up)
@@ -242,38 +233,22 @@ class SimulatedArchive:
             store.backend.abandon()
 
     def _check_times(self, timeline: ArchivedTimeline) -> None:
-        gone = self._wrong_at_start - {member.name for member in self._cluster.up}
-        if any(self._archivers[name].own_times.uploads for name in gone):
-            return  # a member that was removed cannot record the correction of its clock
-        first, answered = self._times[timeline.spans[0].start.mark.entry], 0
-        for _ in range(_SEARCHES):
-            now = self._dice.uniform(first - 5, self._cluster.loop.now)
-            time_ms = int(1000 * (START_OF_TIME + now))
-            try:
-                _, target = moments.find(timeline, Target(time_ms=time_ms))
-                found = [self._revisions[target.entry]]
-                answered += 1
-            except ArchiveError as error:
-                if not (named := re.search(r"is one from revision (\d+) to (\d+)", str(error))):
-                    continue
-                found = [int(each) for each in named.groups()]
-            low, high = (
-                self._revisions[max(0, bisect_right(self._times, now + margin) - 1)]
-                for margin in (-_TOLERANCE_SECONDS, _TOLERANCE_SECONDS)
-            )
-            logged = max(
-                (index for at, index in self._in_flight if at <= now + _TOLERANCE_SECONDS), default=0
-            )
-            high = max(high, self._revisions[min(logged, len(self._revisions) - 1)])
-            if (found[-1] < low or found[0] > high) and found != _revisions_listed_at(timeline, time_ms)[-1:]:
-                raise ViolationError(CHECKER, f"{now:.1f} s gives revision {found}, not {low} to {high}")
-        self._cluster.trace.note(f"archive: {answered} of {_SEARCHES} times were found")
-
-
-def _revisions_listed_at(timeline: ArchivedTimeline, time_ms: int) -> list[int]:
-    """Return the revisions of unknown age that end a file at exactly this time, which selects them."""
-    ends = (end for each in timeline.changes for end in [*batches_in(timeline.files.read(each.name))][-1:])
-    return sorted(end.revision for end in ends if end.time_ms == time_ms and not end.earliest_ms)
+        if len(timeline.spans) > 1:
+            return
+        span, steps = timeline.spans[0], names.clock_steps_in(timeline.listed).values()
+        entries, times = [span.start.mark.entry], [span.start.time_ms]
+        for batch in (one for each in span.changes for one in batches_in(timeline.files.read(each.name))):
+            if (mark := batch.last_mark()) and mark.entry > entries[-1]:
+                entries.append(mark.entry)
+                times.append(batch.time_ms)
+        for time_ms in self._dice.choices(times, k=_SEARCHES):
+            with suppress(ArchiveError):
+                entry = moments.find(timeline, Target(time_ms=time_ms)).target.entry
+                jumps = [one.position.mark.entry for one in steps if one.from_ms <= time_ms < one.to_ms]
+                places = answers_at(times, time_ms, {bisect_right(entries, one) - 1 for one in jumps})
+                revisions = {self._revisions[entries[at]] for at in places if at >= 0}
+                if revisions - {self._revisions[entry]}:
+                    raise ViolationError(CHECKER, f"{time_ms} ms gives entry {entry}, not one of {revisions}")
 
 
 class _NoProgress:

@@ -578,7 +578,7 @@ class SimulatedMember:
     def _release_resources(self, running: Running, *, power: bool) -> None:
         """Release what the kernel would release for a dead process: its connections and its databases."""
         if self._cluster.archive is not None:
-            self._cluster.archive.wrote_log(self, running.parts.raft.last_index)
+            self._cluster.archive.wrote_log(self)
         self._cluster.wires.process_ended(self, power=power)
         for store in running.databases:
             store.backend.abandon()

@@ -70,7 +70,7 @@ def test_merged_rows_are_bounded_and_stay_true():
         (501_000, 502_000),
         (0, 0),
     ]
-    assert [times.find(one) for one in (2999, 3000, 600_500)] == [(3000, 0), (3000, 3), (600_000, 600)]
+    assert [times.find(one)[:2] for one in (2999, 3000, 600_500)] == [(3000, 0), (3000, 3), (600_000, 600)]
     times = table(2 * COMPACTED_ROWS)
     assert times.thin_out(COMPACTED_ROWS + 2)
     assert times[COMPACTED_ROWS // 2] == table(2 * COMPACTED_ROWS)[COMPACTED_ROWS]

@@ -195,7 +195,7 @@ def test_a_revision_that_cannot_be_read_is_explained(ctl, client):
         (["a", "--to-revision=-1"], 128, "1 or more"),
         (["a"], 128, "either --to-revision or --to-time"),
         (["a", "--to-time=2026-01-01T00:00:00Z"], 1, "no member knows the revision at that time"),
-        (["a", "--to-time=2026-01-01T00:00:00"], 128, "give its zone"),
+        (["a", "--to-time=2999-01-01T00:00:00"], 128, "future"),
         ([then], 128, "one prefix"),
     ]:
         done = ctl("revert", *words, "--yes")

@@ -38,9 +38,10 @@ class InspectService:
 
     def _revision_at(self, call: UnaryCall, body: bytes) -> None:
         asked_ms = parse_small(pb.RevisionAtRequest, body).time_ms
-        time_ms, revision = self._revisions.revision_at(asked_ms)
-        rival = self._revisions.rival_of(asked_ms)
+        time_ms, revision, rival = self._revisions.revision_at(asked_ms)
         found = pb.RevisionAtResponse(revision=revision, time_ms=time_ms, rival_revision=rival)
+        for step in self._revisions.steps():
+            found.clock_steps.add(revision=step.revision, from_ms=step.from_ms, to_ms=step.to_ms)
         call.reply(found.SerializeToString())
 
     async def _trace_raft(self, call: StreamCall) -> None:

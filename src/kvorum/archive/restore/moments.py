@@ -1,12 +1,11 @@
-"""Finds the log entry that a cluster had reached at a time, or refuses with the candidates.
+"""Finds the log entry that a cluster had reached at a time, by the rule of ``base/time_search.py``.
 
 The times in names only say where to look, because members raise them so that they never go back. The times
-of the batches decide (``base/time_search.py``), widened by the recorded steps of clocks.
-The search reads the files around the time, and all files
-whose names were raised, because only those can show that a clock has gone back.
+of the batches decide. The search reads the files around the time, and those in which the times may go back:
+the files whose names were raised, and those at the recorded steps of clocks.
 """
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from typing import Final, NamedTuple, final
@@ -14,15 +13,35 @@ from typing import Final, NamedTuple, final
 from kvorum.archive.batches import batches_in
 from kvorum.archive.catalogue import ArchivedTimeline, Span, Target
 from kvorum.archive.errors import ArchiveError, DamagedError, EncryptedError
-from kvorum.archive.names import ChangesFile, ClockStep, clock_steps_in
+from kvorum.archive.names import ChangesFile, clock_steps_in
 from kvorum.archive.restore.replay import read_ahead
-from kvorum.base.limits import CLOCK_SETTLE_SECONDS
-from kvorum.base.time_search import candidates_at
-from kvorum.base.utc import time_text
+from kvorum.base.time_search import answers_at, choice_text, step_text
+from kvorum.base.utc import both_zones, time_text
 from kvorum.server import requests
 
 _FILES_AROUND: Final = 8
 """Files that are read on each side of one that the search needs. The number doubles with each round."""
+_SHOWN_STEPS: Final = 10
+
+
+class Moment(NamedTuple):
+    """What to restore. For a time, the target has its entry."""
+
+    span: Span
+    target: Target
+    choice: str = ""
+    """The revision that the time has selected, and the next one."""
+    ends_revision: bool = True
+    """Whether ``--to-revision`` certainly gives the same state. Not every change makes a revision."""
+
+
+@final
+class TwoAnswersError(ArchiveError):
+    """The recorded times do not decide between several moments."""
+
+    def __init__(self, text: str, answers: list[Moment]) -> None:
+        super().__init__(text)
+        self.answers: Final = answers
 
 
 class _State(NamedTuple):
@@ -32,7 +51,8 @@ class _State(NamedTuple):
     latest_ms: int
     entry: int
     revision: int
-    is_change: bool = True
+    changes: int = -1
+    """The entries of the batch that may change data; -1 if that is unknown."""
     file: int = -1
     """The number of its file in the search; -1 for a snapshot."""
 
@@ -40,64 +60,86 @@ class _State(NamedTuple):
         return f"revision {self.revision} at {time_text(self.latest_ms)}"
 
 
-def find(
-    timeline: ArchivedTimeline, target: Target, warn: Callable[[str], None] | None = None
-) -> tuple[Span, Target]:
-    """Return the span that has a moment, and the target, with its entry for a time. Raises ArchiveError."""
+def find(timeline: ArchivedTimeline, target: Target, warn: Callable[[str], None] = lambda _: None) -> Moment:
+    """Return the moment of a target. Raises ArchiveError."""
     by_names = timeline.span_at(target)
     if not target.time_ms or not timeline.spans:
         if by_names is None:
             raise ArchiveError(timeline.why_not(target))
-        return by_names, target
-    search = _Search(timeline)
-    states, first, last = search.around(target.time_ms)
-    later = [state for state in states[first + 1 : last + 1] if state.is_change]
-    is_outside = first < 0 or any(state.file < 0 for state in later)
-    is_after_end = not later and last == len(states) - 1 and target.time_ms > states[last].latest_ms
-    is_doubtful = any(0 < state.earliest_ms < target.time_ms for state in later) or any(
-        step.after < states[0].entry and step.earliest_ms <= target.time_ms < states[0].latest_ms
-        for step in search.steps
-    )
-    if by_names is None and ((is_outside and not is_doubtful) or is_after_end):
-        raise ArchiveError(timeline.why_not(target))
-    refusal = f"cannot restore {target} from {timeline.files.url}"
+        return Moment(by_names, target)
+    search = _Search(timeline, target.time_ms)
+    states, (first, *again) = search.run()
+    for text in search.warnings(states, first):
+        warn(text)
+
+    def outside(reason: str) -> ArchiveError:
+        text = f"cannot restore {target} from {timeline.files.url}: {reason}"
+        return ArchiveError(text if by_names or again else timeline.why_not(target))
+
     if first < 0:
-        raise ArchiveError(
-            f"{refusal}: a clock was wrong, so the state at that time is older than the archive, or one from"
-            f" revision {states[0].revision} to {states[max(last, 0)].revision}. Choose one with"
-            " --to-revision"
-        )
-    found = states[first]
-    for state in (found, *later[:1]):
-        if damage := search.damaged.get(state.file):
+        rest = f", but the times go back, and {states[again[-1]]} fits as well" if again else ""
+        raise outside(f"the first moment after it is {states[0]}{rest}")
+    found, late = states[first], _late_after(states, first, target.time_ms)
+    for at in (first, *late[:1]):
+        if damage := search.damaged.get(states[at].file):
             before = next(one for one in reversed(states[: first + 1]) if one.file not in search.damaged)
             raise ArchiveError(f"{damage}; the last moment before it that can be restored is {before}")
-    rivals = search.with_hints(target.time_ms, found)
-    if later:
-        revisions = [state.revision for state in (found, *later, *rivals)]
-        raise ArchiveError(
-            f"the state at {target} is one from revision {min(revisions)} to {max(revisions)}: the member"
-            " that stored these changes had restarted or was behind, or a clock was wrong. Choose one with"
-            " --to-revision"
-        )
-    if is_after_end:
-        raise ArchiveError(f"{refusal}: its last change is {found}; without a target, that is restored")
-    if warn and rivals:
-        warn(
-            "a member's clock stepped after a later reboot of its host. If it was already wrong before that"
-            f" reboot, the state at {target} is one from revision {rivals[0].revision} to"
-            f" {rivals[-1].revision}. Check the data, or choose one with --to-revision"
-        )
-    span = next(span for span in reversed(timeline.spans) if span.start.mark.entry <= found.entry)
-    return span, target._replace(entry=found.entry)
+    if any(states[at].file < 0 for at in late):
+        raise outside(f"the last moment before it that can be restored is {found}")
+    if first == len(states) - 1 and target.time_ms > found.latest_ms:
+        raise outside(f"its last change is {found}; without a target, that is restored")
+    again = [at for at in again if any(one.changes for one in states[first + 1 : at + 1])]
+    places = sorted({first, *late[-1:], *again})
+    answers = [_moment(timeline, target, states, at) for at in places]
+    if len(answers) == 1:
+        return answers[0]
+    other = states[places[-1]]
+    reason = "the recorded times go back" if again else "a member had restarted or was behind"
+    raise TwoAnswersError(
+        f"the state at {target} is one from revision {found.revision} to {other.revision}: {reason}, so it"
+        f" may be revision {found.revision} at {both_zones(found.latest_ms)}, or revision {other.revision} at"
+        f" {both_zones(other.latest_ms)}. Choose one with --to-revision",
+        answers,
+    )
+
+
+def _late_after(states: list[_State], at: int, time_ms: int) -> list[int]:
+    """Return the changes after a place that were recorded late, and may have been made before a time."""
+    if states[at].latest_ms == time_ms and all(
+        one.file != states[at].file for one in states[at + 1 : at + 2]
+    ):
+        return []  # the time was copied from a list of the archive, or from an error
+    end = next((one for one in range(at + 1, len(states)) if states[one].earliest_ms > time_ms), len(states))
+    return [one for one in range(at + 1, end) if states[one].changes]
+
+
+def _ends_of_revision(states: list[_State], at: int) -> tuple[int, int]:
+    """Return the place that made the revision of another place, and the one that made the next revision."""
+    revisions = [one.revision for one in states]
+    return bisect_left(revisions, revisions[at]), bisect_right(revisions, revisions[at])
+
+
+def _moment(timeline: ArchivedTimeline, target: Target, states: list[_State], at: int) -> Moment:
+    found, (made, end) = states[at], _ends_of_revision(states, at)
+    following, revisions = None, 0
+    if end < len(states):
+        after, revisions = states[end], states[end].revision - found.revision
+        following = after.revision if after.file < 0 else found.revision + 1, after.latest_ms
+    return Moment(
+        next(span for span in reversed(timeline.spans) if span.start.mark.entry <= found.entry),
+        target._replace(entry=found.entry),
+        choice_text(target.time_ms, (found.revision, states[made].latest_ms), following),
+        [one.changes for one in states[at + 1 : end + 1] if one.changes] == [revisions] * bool(revisions),
+    )
 
 
 @final
 class _Search:
     """The files of all spans in the order of the log, and the states of those that were read."""
 
-    def __init__(self, timeline: ArchivedTimeline) -> None:
+    def __init__(self, timeline: ArchivedTimeline, time_ms: int) -> None:
         self._timeline: Final = timeline
+        self._time_ms: Final = time_ms
         self._files: Final[list[ChangesFile]] = []
         self._numbers: Final[list[range]] = []
         """The files of each span. The first may end at the snapshot, and then only gives its time."""
@@ -106,61 +148,55 @@ class _Search:
             start = len(self._files)
             self._files.extend([*filter(None, [ends.get(span.start.mark)]), *span.changes])
             self._numbers.append(range(start, len(self._files)))
-        self.steps: Final = list(_steps_of(timeline))
+        self._steps: Final = clock_steps_in(timeline.listed)
         self._read: Final[dict[int, list[_State]]] = {}
+        self._without_key: Final[dict[int, EncryptedError]] = {}
         self.damaged: Final[dict[int, str]] = {}
 
-    def around(self, time_ms: int, *, needs_keys: bool = True) -> tuple[list[_State], int, int]:
-        """Return all states, and the first and the last candidate, whose files have been read."""
+    def run(self) -> tuple[list[_State], list[int]]:
+        """Return all states, and the places of the answers, whose files have been read."""
         times = [each.end.time_ms for each in self._files]
-        raised = [at for at in range(1, len(times)) if times[at] <= times[at - 1] + 1]
-        self._load({*raised, *(at - 1 for at in raised)})
+        raised = {
+            one for at in range(1, len(times)) if times[at] <= times[at - 1] + 1 for one in (at - 1, at)
+        }
+        ends = [each.end.mark.entry for each in self._files]
+        self._load(raised)
+        self._load({bisect_right(ends, step.position.mark.entry) for step in self._steps.values()}, 1)
+        jumps = [step for step in self._steps.values() if step.from_ms <= self._time_ms < step.to_ms]
         reach = _FILES_AROUND
         while True:
-            states = self._widened(list(self._states()))
-            first, last = _candidates(states, time_ms)
-            if self.steps and not all(self._numbers):
-                # The doubted name of a snapshot may be right, and the only sign that the times went back.
-                others = _candidates(self._widened(list(self._states(doubts_names=False))), time_ms)
-                first, last = min(first, others[0]), max(last, others[1])
-            needed = {state.file for state in states[max(first, 0) : first + 2]}
-            needed |= {state.file for state in states[max(last, 0) : last + 2]}
-            needed |= {self._numbers[at].start for at in self._spans_at(states[max(first, 0)])}
-            unread = {at for at in needed if 0 <= at < len(times) and at not in self._read}
-            if not unread:
-                return states, first, last
-            try:
-                self._load(unread, reach)
-            except EncryptedError:
-                if needs_keys:
-                    raise
-                return states, first, last
+            states = list(self._states())
+            places = {_place_of(step.position.mark.entry, states) for step in jumps}
+            answers = answers_at([one.latest_ms for one in states], self._time_ms, places)
+            around = [states[max(at, 0) : at + 2] for at in answers]
+            needed = {one.file for pair in around for one in pair} - {-1}
+            shown = {
+                at for one in answers for at in _ends_of_revision(states, max(one, 0)) if at < len(states)
+            }
+            wanted = needed | {states[at].file for at in shown} - {-1}
+            if any(pair[0].file < 0 for pair in around):  # a batch has the exact time of a snapshot
+                wanted |= {numbers.start for numbers in self._numbers if numbers}
+            if not (unread := wanted - self._read.keys()):
+                break
+            self._load(unread, reach)
             reach *= 2
+        for at in sorted((needed | raised) & self._without_key.keys()):
+            raise self._without_key[at]
+        return states, answers
 
-    def with_hints(self, time_ms: int, found: _State) -> list[_State]:
-        """Return the candidates if clocks were wrong before their reboots, unless that changes nothing."""
-        if not (hints := list(_steps_of(self._timeline, hints=True))):
-            return []
-        self.steps.extend(hints)
-        states, first, last = self.around(time_ms, needs_keys=False)
-        at = bisect_right([state.entry for state in states], found.entry) - 1
-        rivals = states[max(0, min(first, at)) : max(last, at) + 1]
-        return rivals if any(state.is_change for state in rivals[1:]) else []
-
-    def _widened(self, recorded: list[_State]) -> list[_State]:
-        states, entries = list(recorded), [state.entry for state in recorded]
-        for step in self.steps:
-            for at in range(
-                bisect_right(entries, step.after), bisect_right(entries, step.position.mark.entry)
-            ):
-                (low, high), state = step.widen(*recorded[at][:2]), states[at]
-                states[at] = _State(min(low, state.earliest_ms), max(high, state.latest_ms), *state[2:])
-        return states
-
-    def _spans_at(self, state: _State) -> list[int]:
-        """Return the number of the span that begins with a state, if there is one."""
-        spans = enumerate(self._timeline.spans)
-        return [at for at, span in spans if state.file < 0 and span.start.mark.entry == state.entry]
+    def warnings(self, states: list[_State], near: int) -> list[str]:
+        """Return a sentence for each recorded step of a clock, or for those nearest to a place."""
+        steps = {}
+        for name, step in self._steps.items():
+            step_ms, at = step.to_ms - step.from_ms, max(0, _place_of(step.position.mark.entry, states))
+            if not step_ms:
+                with suppress(DamagedError, EncryptedError, ValueError):
+                    earlier_ms, later_ms = map(int, self._timeline.files.read(name).split())
+                    step_ms = max(later_ms, -earlier_ms, key=abs)
+            steps[step_text(states[at].revision, step.to_ms or states[at].latest_ms, step_ms)] = at
+        shown = sorted(steps, key=lambda text: abs(steps[text] - near))[:_SHOWN_STEPS]
+        rest = [f"{len(steps) - len(shown)} more steps of clocks are recorded"] * (len(steps) > len(shown))
+        return [*sorted(shown, key=steps.__getitem__), *rest]
 
     def _load(self, needed: set[int], reach: int = 0) -> None:
         every = range(len(self._files))
@@ -176,28 +212,19 @@ class _Search:
                 except DamagedError as error:
                     self.damaged[at] = str(error)
                     self._read[at] = [self._named(at)._replace(earliest_ms=0)]
-                except EncryptedError:
-                    if at in needed:  # a file that is only read ahead may have another key
-                        raise
+                except EncryptedError as error:  # a file that is only read ahead may have another key
+                    self._without_key[at], self._read[at] = error, []
 
     def _named(self, at: int) -> _State:
         end = self._files[at].end
         return _State(end.time_ms, end.time_ms, end.mark.entry, end.revision, file=at)
 
-    def _ends_of_doubt(self, entry: int) -> list[int]:
-        """Return the times from which names are reliable again, for each step before an entry."""
-        before = (step for step in self.steps if step.position.mark.entry <= entry)
-        return [step.latest_ms + int(1000 * CLOCK_SETTLE_SECONDS) for step in before]
-
-    def _states(self, *, doubts_names: bool = True) -> Iterator[_State]:
+    def _states(self) -> Iterator[_State]:
         for span, numbers in zip(self._timeline.spans, self._numbers, strict=True):
             time_ms, revision, (entry, _) = span.start
             own = [one for at in numbers[:1] for one in self._read.get(at, ()) if one.entry >= entry]
             # Soon after a step, the time in a snapshot's name may be too early, but not that of a batch.
-            own = [one for one in own[:1] if one.entry == entry or self.steps]
-            bounds = [one.latest_ms for one in own]
-            if doubts_names and not numbers:
-                bounds = self._ends_of_doubt(entry)
+            bounds = [one.latest_ms for one in own[:1] if one.entry == entry or self._steps]
             yield _State(0, max([time_ms, *bounds]), entry, revision)
             for at in numbers:
                 for state in self._read.get(at) or [self._named(at)]:
@@ -206,31 +233,12 @@ class _Search:
                         yield state
 
 
-def _candidates(states: list[_State], time_ms: int) -> tuple[int, int]:
-    earliest, latest = [one.earliest_ms for one in states], [one.latest_ms for one in states]
-    return candidates_at(earliest, latest, time_ms, is_listed=_is_listed(states, time_ms))
-
-
-def _is_listed(states: list[_State], time_ms: int) -> bool:
-    """Return whether a snapshot or the end of a file has this time. Lists and errors show only those."""
-    ends = {state.file: state for state in states}
-    return any(one.latest_ms == time_ms and (one.file < 0 or ends[one.file] is one) for one in states)
-
-
-def _steps_of(timeline: ArchivedTimeline, *, hints: bool = False) -> Iterator[ClockStep]:
-    """Yield the recorded steps. For an empty or damaged file, the range in its name applies."""
-    steps = clock_steps_in(timeline.listed, hints=hints)
-    with closing(read_ahead(timeline.files.read, [step.name for step in steps])) as bodies:
-        for step, body in zip(steps, bodies, strict=True):
-            error_ms = None
-            with suppress(DamagedError, EncryptedError, ValueError):
-                earlier_ms, later_ms = map(int, body.result().split())
-                error_ms = earlier_ms, later_ms
-            yield step._replace(error_ms=error_ms)
+def _place_of(entry: int, states: list[_State]) -> int:
+    return bisect_right(states, entry, key=lambda state: state.entry) - 1
 
 
 def _states_in(body: bytes, file: int) -> Iterator[_State]:
     for batch in batches_in(body):
         if mark := batch.last_mark():
-            is_change = any(map(requests.changes_data, batch.entries))
-            yield _State(batch.earliest_ms, batch.time_ms, mark.entry, batch.revision, is_change, file)
+            changes = sum(map(requests.changes_data, batch.entries))
+            yield _State(batch.earliest_ms, batch.time_ms, mark.entry, batch.revision, changes, file)

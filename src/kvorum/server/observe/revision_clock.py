@@ -12,13 +12,20 @@ from functools import partial
 from pathlib import Path
 from typing import Final, final
 
+from kvorum.base.limits import KEPT_CLOCK_STEPS
 from kvorum.errors import EtcdError
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.runtime.timers import until_next_period
 from kvorum.server.node import Node
-from kvorum.server.observe.clock_periods import ClockNote, ClockPeriods, read_note, write_note
-from kvorum.server.observe.revision_times import RevisionTimes, TimeRow, TimesFile
-from kvorum.server.observe.wall_clock import ClockReading, WallClock, timesyncd_status
+from kvorum.server.observe.revision_times import (
+    RevisionTimes,
+    SeenStep,
+    TimeRow,
+    TimesFile,
+    read_steps,
+    write_steps,
+)
+from kvorum.server.observe.wall_clock import ClockReading, WallClock
 from kvorum.server.reads.linearizable import RoutineRead
 from kvorum.storage.damage import DamageError
 from kvorum.storage.layout import REVISION_CLOCK_FILE
@@ -40,17 +47,17 @@ class RevisionClock:
 
     def __init__(self, node: Node, path: Path, log: Logger) -> None:
         self._node: Final = node
-        self.wall: Final = WallClock(log, is_synchronized=timesyncd_status)
-        self._last_reading = self.wall.read()
-        self._periods = ClockPeriods(self.wall, {})
-        self._note_path: Final = path.with_name(REVISION_CLOCK_FILE)
+        self.wall: Final = WallClock(log)
+        self._offset = self.wall.read().offset
+        self._steps: list[SeenStep] = []
+        self._steps_path: Final = path.with_name(REVISION_CLOCK_FILE)
         self._file: Final = TimesFile(path, node.cluster.id, node.position.member_id)
         self._log: Final = log
         self._times = RevisionTimes()
         self._revision = 0
         """The revision of the last row."""
-        self._current_ms = 0
-        """Newer revisions than that are made after this time."""
+        self._stopped_ms = 0
+        """Newer revisions than those of the previous run are made after this time."""
         self.confirmed: ClockReading | None = None
         """When the last confirmed read began. The member has applied all that was committed by then."""
         self._saved = 0
@@ -63,15 +70,8 @@ class RevisionClock:
         """Read the file, and begin to record. The member must have applied its log."""
         times = await in_own_thread(self._file.read, _THREAD, daemon=True)
         if self._is_of_store(times):
-            note = await in_own_thread(partial(read_note, self._note_path), _THREAD, daemon=True)
-            self._times, self._revision = times, times[-1].revision
-            self._periods = ClockPeriods(self.wall, note, times[-1].latest_ms)
-            if not note and times[-1].earliest_ms <= (now := self.wall.read()).latest_ms:
-                self._periods.begin_at_boot(now, times.find(now.offset)[1])
-            self._read_clock()
-            self._current_ms = times[-1].earliest_ms
-            if self._periods.doubtful:
-                times.doubt()
+            self._steps = await in_own_thread(partial(read_steps, self._steps_path), _THREAD, daemon=True)
+            self._times, self._revision, self._stopped_ms = times, times[-1].revision, times[-1].earliest_ms
         self._is_running = True
         self._note()
         self._tick()
@@ -94,23 +94,25 @@ class RevisionClock:
         """Return the earliest and the latest time of a revision. 0 means that a time is unknown."""
         now = self._read_clock()
         if self._revision < revision <= self._node.store.revision:
-            return min(self._current_ms, now.earliest_ms), now.latest_ms
+            return min(
+                now.time_of(self.confirmed) if self.confirmed else self._stopped_ms, now.time_ms
+            ), now.time_ms
         return self._times.span_of(revision)
 
     def history_seconds(self) -> float:
         """Return the least age of the first change after the last compaction, or 0 if it is unknown."""
         _, latest_ms = self.span_of(max(self._node.store.compact_revision, 1) + 1)
-        return max(0, self.wall.read().earliest_ms - latest_ms) / 1000 if latest_ms else 0.0
+        return max(0, self.wall.read().time_ms - latest_ms) / 1000 if latest_ms else 0.0
 
-    def revision_at(self, time_ms: int) -> tuple[int, int]:
+    def revision_at(self, time_ms: int) -> tuple[int, int, int]:
         """Return what ``RevisionTimes.find`` does. The present and the future have the current revision."""
-        now_ms, found = self._read_clock().latest_ms, self._times.find(time_ms)
+        now_ms, found = self._read_clock().time_ms, self._times.find(time_ms, self._steps)
         is_present = time_ms >= now_ms and found[1] == self._revision
-        return (now_ms, self._node.store.revision) if is_present else found
+        return (now_ms, self._node.store.revision, 0) if is_present else found
 
-    def rival_of(self, time_ms: int) -> int:
-        """Return what ``RevisionTimes.rival_of`` does."""
-        return self._times.rival_of(time_ms)
+    def steps(self) -> list[SeenStep]:
+        """Return the last steps of the clock, except those before the last compaction."""
+        return [one for one in self._steps if one.revision >= self._node.store.compact_revision]
 
     def _is_of_store(self, times: RevisionTimes) -> bool:
         """Return whether the rows are about the store's history, and not from before a restore."""
@@ -142,17 +144,15 @@ class RevisionClock:
         if self._is_running:
             self._note()
             if error is None:
-                self._current_ms, self.confirmed = self._last_reading.earliest_of(asked), asked
+                self.confirmed = asked
 
     def _read_clock(self) -> ClockReading:
-        """Return the present, and widen the times that a step of the clock puts in doubt."""
+        """Return the present, and notice a step of the clock."""
         now = self.wall.read()
-        for period in self._periods.follow(now, self._revision):
-            self._times.widen(period.after, period.last, period.earlier_ms, period.later_ms)
-            self._saved = 0
-        if self._current_ms and now.lowest < self._last_reading.lowest:
-            self._current_ms = max(1, self._current_ms + now.lowest - self._last_reading.lowest)
-        self._last_reading = now
+        step_ms, self._offset = now.offset - self._offset, now.offset
+        if step_ms:
+            step = SeenStep(self._revision, max(1, now.time_ms - step_ms), now.time_ms)
+            self._steps, self._saved = [*self._steps, step][-KEPT_CLOCK_STEPS:], 0
         return now
 
     def _note(self) -> None:
@@ -168,22 +168,20 @@ class RevisionClock:
 
     def _save(self) -> None:
         is_due = self._node.timers.time() >= self._retry_at or not self._is_running
-        if not self._periods.is_saved:
-            self._saved = 0
         if is_due and self._writing is None and self._saved < len(self._times):
             with suppress(RuntimeError):  # the system has no thread now; the next second tries again
-                rows, note = self._times.copy(self._saved), None if self._saved else self._periods.note()
-                self._writing = in_own_thread(partial(self._write, rows, note), _THREAD, daemon=True)
+                rows, steps = self._times.copy(self._saved), None if self._saved else self._steps
+                self._writing = in_own_thread(partial(self._write, rows, steps), _THREAD, daemon=True)
                 self._writing.add_done_callback(self._written)
                 self._saved = len(self._times)
 
-    def _write(self, rows: RevisionTimes, note: ClockNote | None) -> None:
-        """Append rows, or replace both files. A kill between the two only widens the rows once more."""
-        if note is None:
+    def _write(self, rows: RevisionTimes, steps: list[SeenStep] | None) -> None:
+        """Append rows, or replace both files."""
+        if steps is None:
             self._file.append(rows)
         else:
             self._file.replace(rows)
-            write_note(self._note_path, note)
+            write_steps(self._steps_path, steps)
 
     def _written(self, writing: asyncio.Future[None]) -> None:
         self._writing = None

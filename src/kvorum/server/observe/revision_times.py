@@ -5,21 +5,28 @@ row that is lost or merged only makes a span longer. It never makes one wrong.
 
 The file has a header with the IDs of the cluster and the member, and then the rows. Each row has a checksum
 of the file up to it. So the rows before a torn or damaged one stay valid.
+
+A second file has the last steps of the member's clock: a checksum, and JSON with a row for each step.
 """
 
+import json
 import os
 import struct
 import zlib
 from array import array
 from bisect import bisect_left, bisect_right
+from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple, final
 
 from kvorum.base import limits
-from kvorum.base.time_search import candidates_at
+from kvorum.base.time_search import answers_at
 from kvorum.runtime.system.file_sync import sync_file
 from kvorum.runtime.system.regular_files import check_regular
+from kvorum.storage import small_files
 from kvorum.storage.own_directory import check_not_replaced
+from kvorum.storage.wal.disk import OsDisk
 
 COMPACTED_ROWS: Final = 4096
 """Rows of compacted revisions. Keys that have not changed for long still have these revisions."""
@@ -38,6 +45,14 @@ class TimeRow(NamedTuple):
     latest_ms: int
     revision: int
     content: int
+
+
+class SeenStep(NamedTuple):
+    """A step of the member's clock after the row of a revision."""
+
+    revision: int
+    from_ms: int
+    to_ms: int
 
 
 @final
@@ -79,40 +94,20 @@ class RevisionTimes:
         at = bisect_left(self._revisions, revision)
         return (self._earliest[at], self._latest[at]) if at < len(self) and revision > 0 else (0, 0)
 
-    def find(self, time_ms: int) -> tuple[int, int]:
-        """Return the latest time and the revision of the newest row that is certainly not after a time.
+    def find(self, time_ms: int, steps: Iterable[SeenStep] = ()) -> tuple[int, int, int]:
+        """Return the latest time and the revision of the row before the first that was recorded after a time.
 
-        Without such a row, return the time of the first row and 0.
+        Without such a row, they are the time of the first row and 0. The third result is the revision of the
+        last further answer (``base/time_search.py``), or 0.
         """
         if self._is_ordered:
-            at = bisect_right(self._latest, time_ms) - 1
+            at = last = bisect_right(self._latest, time_ms) - 1
         else:
-            at = candidates_at(self._earliest, self._latest, time_ms).first
-        return (self._latest[at], self._revisions[at]) if at >= 0 else (self._latest[0] if self else 0, 0)
-
-    def widen(self, after: int, last: int, earlier_ms: int, later_ms: int) -> None:
-        """Extend the times of the revisions after ``after``, up to ``last``, in both directions."""
-        rows = slice(self.rows_up_to(after), bisect_left(self._revisions, last) + 1)
-        if earlier_ms:
-            moved = (ms - earlier_ms if ms > earlier_ms else min(ms, 1) for ms in self._earliest[rows])
-            self._earliest[rows] = array("q", moved)
-        if later_ms:
-            self._latest[rows] = array("q", (ms + later_ms for ms in self._latest[rows]))
-        self.doubt()
-
-    def doubt(self) -> None:
-        """Look for rivals from now on, because a clock has stepped."""
-        self._is_ordered = False
-
-    def rival_of(self, time_ms: int) -> int:
-        """Return the newest revision that may also be the one at a time because a clock stepped, or 0."""
-        if self._is_ordered:
-            return 0
-        first, last = candidates_at(self._earliest, self._latest, time_ms, limits.CLOCK_TOLERANCE_MS)
-        if last <= first:
-            return 0
-        # The tolerance only decides whether there is a doubt. The candidates include the last seconds.
-        return self._revisions[max(last, candidates_at(self._earliest, self._latest, time_ms).last)]
+            jumps = {self.rows_up_to(one.revision) - 1 for one in steps if one.from_ms <= time_ms < one.to_ms}
+            answers = answers_at(self._latest, time_ms, jumps)
+            at, last = answers[0], answers[-1]
+        rival = self._revisions[last] if last > at else 0
+        return self._latest[max(at, 0)] if self else 0, self._revisions[at] if at >= 0 else 0, rival
 
     def thin_out(self, compact_revision: int) -> bool:
         """Merge old rows in pairs if there are too many. Returns whether it did."""
@@ -179,3 +174,20 @@ class TimesFile:
             self._checksum = zlib.crc32(row, self._checksum)
             data += row + _CHECKSUM.pack(self._checksum)
         return data
+
+
+def read_steps(path: Path) -> list[SeenStep]:
+    """Return the steps in a file. A missing or damaged one has none, like that of release 0.2.0."""
+    with suppress(OSError, ValueError):
+        check_regular(str(path))
+        checksum, text = path.read_bytes().split(b" ", 1)
+        if int(checksum) == zlib.crc32(text):
+            return [SeenStep(*row) for row in json.loads(text).get("steps", [])]
+    return []
+
+
+def write_steps(path: Path, steps: list[SeenStep]) -> None:
+    """Replace the file of steps. It blocks, and raises OSError."""
+    text = json.dumps({"steps": steps}).encode()
+    check_not_replaced(path)
+    small_files.replace(OsDisk(), path, lambda _: b"%d %b" % (zlib.crc32(text), text), is_durable=False)

@@ -690,8 +690,8 @@ BUGS: Final[dict[str, Bug]] = {
         ("archive",), 20, {**_ARCHIVE, "clock_steps": True},
     ),
     "archive-trusts-the-clock": Bug(
-        "a restore to a time stops at the first batch that claims to be later",
-        ((moments, "candidates_at", storage_patches.stop_at_the_first_later_time), _TRUST_CLOCK),
+        "a restore to a time ignores that the recorded times give a second answer",
+        ((moments, "answers_at", storage_patches.stop_at_the_first_later_time),),
         ("archive",), 20, _ARCHIVE,
     ),
     **REPAIR_BUGS,

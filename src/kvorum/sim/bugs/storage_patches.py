@@ -167,8 +167,7 @@ def trust_the_times_of_snapshots(original: Function) -> Function:
 def stop_at_the_first_later_time(_original: Function) -> Function:
     """Search for a time as if recorded times never went back."""
 
-    def candidates_at(_earliest: Any, latest: Any, time_ms: int, **_options: Any) -> tuple[int, int]:
-        first = next((at for at, each in enumerate(latest) if each > time_ms), len(latest)) - 1
-        return first, first
+    def answers_at(times: Any, time_ms: int, _jumps: Any) -> list[int]:
+        return [next((at for at, each in enumerate(times) if each > time_ms), len(times)) - 1]
 
-    return candidates_at
+    return answers_at

@@ -11,7 +11,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple, final
 
-from kvorum.archive.catalogue import ArchivedTimeline, Target, choose, parse_time, read_timelines
+from kvorum.archive.catalogue import ArchivedTimeline, Target, choose, read_timelines
 from kvorum.archive.encryption import Identities
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.names import Position, cluster_of
@@ -136,27 +136,30 @@ def timeline_json(timeline: ArchivedTimeline, problems: list[str]) -> dict[str, 
 class PastMoment:
     """A moment that an archive has. Its methods raise ArchiveError, and the errors of the disk."""
 
-    def __init__(
-        self,
-        url: str,
-        revision: int,
-        time_flag: str | None,
-        cluster_id: int = 0,
-        identity_files: Sequence[str] = (),
-    ) -> None:
-        if revision and time_flag is not None:
-            raise ArchiveError("give either --to-revision or --to-time")
-        target = Target(revision, 0 if time_flag is None else parse_time(time_flag))
-        self._timeline = choose(open_timelines(url, identity_files, cluster_id), target)
-        self._span, self._target = moments.find(self._timeline, target, warn)
+    def __init__(self, timeline: ArchivedTimeline, moment: moments.Moment) -> None:
+        self._timeline = timeline
+        self._span, self._target, self._choice, self._ends_revision = moment
         self.description = ""
         """What was restored."""
+        self.for_other_hosts = ""
+        """How to restore the same state elsewhere, where a time may mean another one."""
+
+    def show_choice(self) -> None:
+        """Print the revision that a time has selected."""
+        if self._choice:
+            print(self._choice, file=sys.stderr)
 
     def rebuild(self, path: Path) -> replay.Restored:
         """Create the database as the old members had it."""
         files = self._timeline.files
         done = replay.restore(files, self._span, self._target, path, ProgressLine, warn)
         self.description = f"revision {done.revision} at {time_text(done.time_ms)} of {files.url}"
+        self.for_other_hosts = f"on the other hosts, give --to-revision {done.revision} for the same state"
+        if not self._ends_revision:
+            self.for_other_hosts = (
+                f"on the other hosts, give --to-time {self._target} for the same state. --to-revision"
+                f" {done.revision} may add later changes of users, leases or v2 keys, or a compaction"
+            )
         return done
 
     def make_database(self, path: Path) -> str:
@@ -208,6 +211,14 @@ class PastMoment:
         sync_path(path.parent)
 
 
+def find_moment(url: str, target: Target, identity_files: Sequence[str] = ()) -> PastMoment:
+    """Return the moment of a target, and print what a time selects. Raises ArchiveError."""
+    timeline = choose(open_timelines(url, identity_files), target)
+    moment = PastMoment(timeline, moments.find(timeline, target, warn))
+    moment.show_choice()
+    return moment
+
+
 class PastKeys(NamedTuple):
     """The keys of a range at a past revision, in order."""
 
@@ -217,17 +228,38 @@ class PastKeys(NamedTuple):
 
 @contextmanager
 def keys_in_archive(
-    url: str,
-    key: bytes,
-    end: bytes,
-    *,
-    revision: int = 0,
-    time: str = "",
-    cluster_id: int = 0,
-    identity_files: Sequence[str] = (),
+    url: str, key: bytes, end: bytes, target: Target, cluster_id: int, identity_files: Sequence[str]
 ) -> Iterator[PastKeys]:
-    """Restore a moment into ``TMPDIR``, and give the keys of a range. Raises ArchiveError."""
-    moment = PastMoment(url, revision, time or None, cluster_id, identity_files)
+    """Give the keys of a range at a moment. Several answers for a time will do if they agree on these keys.
+
+    Raises:
+        ArchiveError: the moment cannot be restored.
+    """
+    timeline = choose(open_timelines(url, identity_files, cluster_id), target)
+    try:
+        moment = PastMoment(timeline, moments.find(timeline, target, warn))
+    except moments.TwoAnswersError as error:
+        moment, *others = (PastMoment(timeline, answer) for answer in error.answers)
+        digest = _digest(moment, key, end)
+        if any(_digest(other, key, end) != digest for other in others):
+            raise
+        warn("the recorded times give several revisions, but they have the same keys with this prefix")
+    moment.show_choice()
+    with _keys_at(moment, key, end) as past:
+        yield past
+
+
+def _digest(moment: PastMoment, key: bytes, end: bytes) -> bytes:
+    digest = hashlib.sha256()
+    with _keys_at(moment, key, end) as past:
+        for one in past.keys:
+            digest.update(b"%d %d %d %b%b" % (len(one.key), len(one.value), one.lease, one.key, one.value))
+    return digest.digest()
+
+
+@contextmanager
+def _keys_at(moment: PastMoment, key: bytes, end: bytes) -> Iterator[PastKeys]:
+    """Restore a moment into ``TMPDIR``, and give the keys of a range."""
     with tempfile.TemporaryDirectory(prefix="kvorumctl-") as folder:
         try:
             store = _opened(moment, Path(folder, "db"))

@@ -7,9 +7,11 @@ from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import asdict
 from pathlib import Path
+from time import time_ns
 from typing import Any, Final
 
 from kvorum import ETCD_VERSION, __version__
+from kvorum.archive.catalogue import Target
 from kvorum.archive.errors import ArchiveError
 from kvorum.base.golang import human_bytes, json_text
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
@@ -28,6 +30,7 @@ from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_E
 from kvorum.tools.cli.terminal import ProgressLine, coloured
 from kvorum.tools.cli.text_table import render
 from kvorum.tools.cli.tool import Command, Group, Tool, program_name
+from kvorum.tools.cli.typed_time import parse_time
 from kvorum.tools.utl import archive, prune
 from kvorum.tools.utl.backup import BackupError, MakeDatabase, Restore, read_backup
 from kvorum.tools.utl.cert.commands import CERT_COMMANDS
@@ -509,7 +512,7 @@ def _archive_prune(words: Words, params: Params) -> int:
 def _archive_restore_options() -> list[Flag]:
     return [
         Flag("to-revision", UINT, "", "restore the last state with this revision  [the last change]"),
-        Flag("to-time", STRING, _LATEST, "stop at this time, with its zone: 2026-12-29T10:15:00Z"),
+        Flag("to-time", STRING, _LATEST, "stop at this time, such as '2026-12-29 10:15' or '10 minutes ago'"),
         Flag("snapshot-file", STRING, "", "write a file as snapshot save does, in place of a directory"),
         *_identity_options(),
         *_restore_options(),
@@ -523,13 +526,14 @@ def _archive_restore(words: Words, params: Params) -> None:
         raise CtlError(EXIT_BAD_ARGUMENTS, "--to-revision must be at least 1")
     if file and (params["data_dir"] or params["bump_revision"]):
         raise CtlError(EXIT_BAD_ARGUMENTS, "give --data-dir and --bump-revision when you restore the file")
-    moment = archive.PastMoment(
-        _url(words),
-        params["to_revision"] or 0,
-        None if time == _LATEST else time,
-        0,
-        params["archive_identity"],
-    )
+    if params["to_revision"] and time != _LATEST:
+        raise CtlError(EXIT_ERROR, "give either --to-revision or --to-time")
+    try:
+        time_ms = 0 if time == _LATEST else parse_time(time, time_ns() // 1_000_000)
+    except ValueError as error:
+        raise CtlError(EXIT_ERROR, str(error)) from None
+    wanted = Target(params["to_revision"] or 0, time_ms)
+    moment = archive.find_moment(_url(words), wanted, params["archive_identity"])
     if file:
         moment.write_backup(Path(file))
         print(f"wrote {moment.description} to {file}")
@@ -537,6 +541,8 @@ def _archive_restore(words: Words, params: Params) -> None:
         target = _restored_dir(params)
         member = _restoration(moment.make_database, target, params).run()
         print(f"restored {moment.description} to {target} for member {member.id:x}")
+        if not wanted.revision and "," in params["initial_cluster"]:
+            print(moment.for_other_hosts, file=sys.stderr)
 
 
 def _version(words: Words, params: Params) -> None:

@@ -5,9 +5,10 @@ The old values are written as new changes, so watches see them, and a revert can
 """
 
 import sys
+import time
 from base64 import b64encode
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from kvorum.base.golang import json_text, quote
@@ -17,9 +18,10 @@ from kvorum.config.flags import BOOL, INT, LIST, STRING, Flag
 from kvorum.diagnosis import times
 from kvorum.errors import ERR_COMPACTED, ERR_FUTURE_REV
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, AddressSpaceError
+from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
+from kvorum.tools.cli.typed_time import parse_time
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.commands.revert_plan import (
     CHANGED,
@@ -55,7 +57,7 @@ def revert_options() -> list[Flag]:
     """Return the flags of ``revert``."""
     return [
         Flag("to-revision", INT, "0", "revert to this revision"),
-        Flag("to-time", STRING, "", "revert to this time, such as 2026-12-29T10:15:00Z"),
+        Flag("to-time", STRING, "", "revert to this time, such as '2026-12-29 10:15' or '10 minutes ago'"),
         Flag("archive-url", STRING, "", "read the old keys from this archive, also past a compaction"),
         Flag("archive-identity", LIST, "", "files with age secret keys, for an encrypted archive"),
         Flag("yes", BOOL, "false", "write the changes without confirmation", short="y"),
@@ -67,8 +69,7 @@ def revert_options() -> list[Flag]:
 def run_revert(session: Session, words: Words, params: Params) -> None:
     """Show what differs, and write the old keys once that is confirmed."""
     _check(words, params)
-    if params["to_time"] and not params["archive_url"]:
-        params = {**params, "to_revision": _revision_at(session, params["to_time"])}
+    params = {**params, "time_ms": _parsed(params["to_time"]) if params["to_time"] else 0}
     form = session.printer.format
     if form not in ("simple", "json"):
         raise CtlError(EXIT_BAD_FEATURE, f"{form} not supported as output format")
@@ -83,6 +84,8 @@ def run_revert(session: Session, words: Words, params: Params) -> None:
     with temporary_differences() as planned, temporary_differences() as skipped:
         own_limit = session.settings.max_request_bytes
         revert = Revert(session.client, planned, skipped, own_limit, params["restore_expired"])
+        if params["time_ms"] and not params["archive_url"]:
+            params["to_revision"] = _revision_at(session, revert, prefix(words[0]), params["time_ms"])
         old, present = _compare(session, revert, prefix(words[0]), params)
         say(f"Prefix {quote(words[0])} at revision {present}, compared with revision {old}.")
         _show_preview(revert, say)
@@ -109,25 +112,41 @@ def _check(words: Words, params: Params) -> None:
         raise CtlError(EXIT_BAD_ARGUMENTS, problem)
 
 
-def _revision_at(session: Session, text: str) -> int:
-    """Return the revision at a time, if the members know it to about a second."""
-    from kvorum.archive.catalogue import parse_time  # imported late, because few calls need it
-    from kvorum.archive.errors import ArchiveError
-
+def _parsed(text: str) -> int:
     try:
-        time_ms = parse_time(text)
-    except (AddressSpaceError, ArchiveError) as error:
+        return parse_time(text, time.time_ns() // 1_000_000)
+    except ValueError as error:
         raise CtlError(EXIT_BAD_ARGUMENTS, str(error)) from None
-    client = session.client
+
+
+def _revision_at(session: Session, revert: Revert, keys: KeyRange, time_ms: int) -> int:
+    """Return and show the revision at a time, if the members know it to about a second."""
+
+    def warn(text: str) -> None:
+        session.streams.error(f"warning: {text}\n")
+
+    client, revision, candidates = session.client, 0, ""
     endpoints = [one.endpoint for one in client.locate() if one.endpoint]
-    candidates = ""
     try:
-        if revision := client.run(times.certain_revision_at(client.for_recipes(), endpoints, time_ms)):
-            return revision
+        revision = client.run(times.certain_revision_at(client.for_recipes(), endpoints, time_ms, warn))
     except times.UncertainTimeError as error:
         candidates = f"{error}; "
-    advice = "use --to-revision (history --times shows the known times), or --archive-url"
-    raise CtlError(EXIT_ERROR, f"no member knows the revision at that time; {candidates}{advice}")
+        if error.first and _have_same_keys(revert, keys, error.first, error.last):
+            revision = error.first
+            warn(f"{error}, but both have the same keys with this prefix")
+    if not revision:
+        advice = "use --to-revision (history --times shows the known times), or --archive-url"
+        raise CtlError(EXIT_ERROR, f"no member knows the revision at that time; {candidates}{advice}")
+    choice = client.run(times.choice_of(client.for_recipes(), endpoints, time_ms, revision))
+    session.streams.error(choice + "\n")
+    return revision
+
+
+def _have_same_keys(revert: Revert, keys: KeyRange, first: int, last: int) -> bool:
+    """Return whether two revisions agree on some keys. A compacted revision agrees with none."""
+    with suppress(CallError), ProgressLine("Comparing the candidates") as progress:
+        return next(differences(*(revert.read(keys, one, progress) for one in (first, last))), None) is None
+    return False
 
 
 def _compare(session: Session, revert: Revert, keys: KeyRange, params: Params) -> tuple[int, int]:
@@ -169,6 +188,7 @@ def _from_archive(
 ) -> Iterator[tuple[int, Iterator[KeyValue]]]:
     """Yield the old revision and its keys."""
     if sys.platform != "win32":
+        from kvorum.archive.catalogue import Target
         from kvorum.archive.errors import ArchiveError
         from kvorum.tools.utl.archive import keys_in_archive  # imported late, because it loads the storage
 
@@ -177,10 +197,9 @@ def _from_archive(
                 params["archive_url"],
                 keys.start,
                 keys.end,
-                revision=params["to_revision"],
-                time=params["to_time"],
-                cluster_id=_header(session, keys).cluster_id,
-                identity_files=params["archive_identity"],
+                Target(params["to_revision"], params["time_ms"]),
+                _header(session, keys).cluster_id,
+                params["archive_identity"],
             ) as past:
                 yield past.revision, map(key_value, past.keys)
         except ArchiveError as error:
