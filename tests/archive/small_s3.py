@@ -28,6 +28,21 @@ def error(status, code, message="Refused"):
     return status, f"<Error>{fields}</Error>"
 
 
+def list_as_aws(keys, start):
+    """Return the keys that follow ``start``. They are given in the order of their uploads."""
+    return [key for key in sorted(keys) if key > start]
+
+
+def list_as_seaweedfs(keys, start):
+    """SeaweedFS 4.18 skips the folder that ``start`` names."""
+    return [key for key in list_as_aws(keys, start) if not key.startswith(f"{start.rstrip('/')}/")]
+
+
+def list_as_rclone(keys, start):
+    """rclone 1.73 keeps the order of the uploads, and ignores a ``start`` that is not a key."""
+    return keys[keys.index(start) + 1 :] if start in keys else keys
+
+
 class SmallS3(ThreadingHTTPServer):
     """One bucket. ``refuse(request)`` may return another response, as a status and a body, or ``"drop"``."""
 
@@ -38,6 +53,7 @@ class SmallS3(ThreadingHTTPServer):
         self.objects = {}
         self.pauses = [0]  # a body passes in as many parts, each after its pause in seconds
         self.refuse = lambda request: None
+        self.list_keys = list_as_aws
         self.endpoint = f"{'https' if pair else 'http'}://127.0.0.1:{self.server_port}"
         if pair:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -96,7 +112,7 @@ class _Request(BaseHTTPRequestHandler):
         if self.key:
             return (200, objects[self.key]) if self.key in objects else error(404, "NoSuchKey")
         prefix, start = self.query.get("prefix", ""), self.query.get("start-after", "")
-        keys = [key for key in sorted(objects) if key.startswith(prefix) and key > start]
+        keys = self.server.list_keys([key for key in list(objects) if key.startswith(prefix)], start)
         details = "<Size>1</Size><LastModified>2020-01-01T00:00:00Z</LastModified>"
         form = "<Contents><Key>{}</Key>" + details + "</Contents>"
         if "delimiter" in self.query:

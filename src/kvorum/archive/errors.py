@@ -21,3 +21,8 @@ class DamagedError(ArchiveError):
 
 class EncryptedError(ArchiveError):
     """A file is intact, but the secret key that decrypts it was not given."""
+
+
+def is_panic(error: BaseException) -> bool:
+    """Return whether a library in Rust has panicked. Each has its own class, which is not an Exception."""
+    return type(error).__name__ == "PanicException"

@@ -13,14 +13,19 @@ from typing import Final, final
 from kvorum.archive.surroundings import replace_text
 from kvorum.storage.own_directory import check_not_replaced
 
+_RETRY_MS: Final = 10_000
+
 
 @final
 class LagNote:
     """The file. A lag of up to ``usual_seconds`` is not noted, nor is a change by that much."""
 
     def __init__(self, path: Path, usual_seconds: float) -> None:
-        self._path: Final = path
+        self.path: Final = path
         self._usual_ms: Final = 1000 * usual_seconds
+        self._tried_ms = 0
+        self.has_failed = False
+        """Whether the last call from ``update`` has failed, so that it must be repeated."""
         self.since_ms = 0
         """The time in the file; 0 without one."""
         with suppress(OSError, ValueError):
@@ -30,13 +35,14 @@ class LagNote:
         """Return the blocking call that brings the file up to date, if one is needed."""
         lag_ms = int(1000 * lag_seconds)
         since_ms = max(1, now_ms - lag_ms) if lag_ms > self._usual_ms else 0
-        if bool(since_ms) == bool(self.since_ms) and abs(since_ms - self.since_ms) <= self._usual_ms:
+        is_same = bool(since_ms) == bool(self.since_ms) and abs(since_ms - self.since_ms) <= self._usual_ms
+        if is_same and not (self.has_failed and abs(now_ms - self._tried_ms) >= _RETRY_MS):
             return None
-        self.since_ms = since_ms
+        self.since_ms, self._tried_ms = since_ms, now_ms
         if since_ms:
-            return partial(replace_text, self._path, f"{since_ms}\n")
+            return partial(replace_text, self.path, f"{since_ms}\n")
         return self._remove
 
     def _remove(self) -> None:
-        check_not_replaced(self._path)
-        self._path.unlink(missing_ok=True)
+        check_not_replaced(self.path)
+        self.path.unlink(missing_ok=True)

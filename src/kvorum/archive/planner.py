@@ -24,7 +24,7 @@ from enum import Enum, StrEnum
 from math import inf
 from typing import Final, NamedTuple, TypeAlias, final
 
-from kvorum.archive.names import ChangesFile, ClockStep, FullSnapshot, Mark
+from kvorum.archive.names import NO_DIGEST, ChangesFile, ClockStep, FullSnapshot, Mark
 from kvorum.archive.retention import Retention
 from kvorum.base import limits
 from kvorum.runtime.backoff import backoff
@@ -43,6 +43,8 @@ _PATIENCE: Final = 12.0
 """After this time, a round that has not ended or a snapshot that is long overdue counts as a failure."""
 _HASH_WAIT: Final = 12.0
 """The least time between two hashes of the store, unless a snapshot needs one."""
+_IDLE_WAIT: Final = 60.0
+"""How often an idle member checks that the archive is still there."""
 
 _PAUSE_PER_HASH_STEP_SECONDS: Final = 0.2
 """A large store is hashed less often. A step takes 1 to 2 ms, so hashing takes at most 1% of a CPU."""
@@ -50,8 +52,8 @@ _TAKEOVER_SHARE: Final = 1 / 12
 """A member's turn for a snapshot while changes do arrive, as a share of ``--archive-snapshot-interval``."""
 _LONGEST_PAUSE_SECONDS: Final = 600.0
 """Background jobs are retried with a growing pause, because each attempt is costly."""
-_IDLE_SECONDS: Final = 300.0
-"""How often an idle member checks that the archive is still there."""
+_LONGEST_IDLE_SECONDS: Final = 300.0
+"""The limit of ``_IDLE_WAIT``, which the default lag reaches."""
 _FUTURE_MS: Final = 60_000
 """A snapshot whose time is further in the future has an unknown age, so the next one is due."""
 
@@ -217,6 +219,7 @@ class Planner:
         """Since when the newest changes lack a snapshot, so that they cannot be restored."""
         self._schedule: Final = schedule
         self._retention: Final = Retention(schedule.retention_seconds, schedule.snapshot_seconds)
+        self._idle_seconds: Final = min(_IDLE_WAIT * schedule.max_lag_seconds, _LONGEST_IDLE_SECONDS)
         self._jobs: Final = {job: _Attempts() for job in Work}
         self._step = _Step.LIST
         self._listed_at = -inf
@@ -225,6 +228,8 @@ class Planner:
         """When this member uploaded changes, unless a listing has followed."""
         self._quiet_since = inf
         """Since when rounds have worked, and have shown no upload of another member."""
+        self._unlisted_at: float | None = None
+        """When a listing lacked even the first file of the timeline that this member had just begun."""
         self._snapshot: FullSnapshot | None = None
         """The newest snapshot after the last gap."""
         self._snapshot_seen_at = now
@@ -277,7 +282,7 @@ class Planner:
             inf if self._hash_due_at <= at.now else self._hash_due_at,
             self._snapshot_due_at,
             self._retention.next_expiry(at.now),
-            self._listed_at + _IDLE_SECONDS,
+            self._listed_at + self._idle_seconds,
         )
 
     def _needs_round(self, at: Situation) -> bool:
@@ -289,7 +294,7 @@ class Planner:
             return self._has_waited(at, self._listed_at, _LEADER_WAIT)
         # One more listing after the last upload shows whether a copy of this member has written beside it.
         is_unconfirmed = self._has_waited(at, self._unconfirmed_since, 1)
-        return is_unconfirmed or at.now - self._listed_at >= _IDLE_SECONDS
+        return is_unconfirmed or at.now - self._listed_at >= self._idle_seconds
 
     def _has_waited(self, at: Situation, since: float | None, lags: float) -> bool:
         return since is not None and at.now - since >= lags * self._schedule.max_lag_seconds
@@ -305,6 +310,8 @@ class Planner:
             )
             return [UploadChanges(self.listing)] if is_turn and self._has_due_changes(at) else []
         is_gap = self.state is State.AFTER_GAP
+        if self._unlisted_at is not None and not self._has_waited(at, self._unlisted_at, _PATIENCE):
+            return []  # a store that lists nothing would get a timeline in each round
         # A new timeline beside an old one comes last, after each member's turn for a gap.
         turn = 1 + at.rank + (at.members if self.listing and not is_gap else 0)
         if at.members == 1 or self._has_waited(at, self._quiet_since, turn * _GAP_WAIT):
@@ -380,6 +387,9 @@ class Planner:
             )
         tip = listing.tip if listing else None
         is_unchanged = self.is_attached and self.listing is not None and tip == self.listing.tip
+        former = self.listing.tip if self.listing and self._unconfirmed_since is not None else None
+        if tip is None and former is not None and former.after.digest == NO_DIGEST:
+            self._unlisted_at = at.now
         self.listing, began = listing, self._jobs[Work.LISTING].began
         self._listed_at, self._unconfirmed_since = at.now if began is None else began, None
         if is_own:

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Final, final
 
 from kvorum.archive import names
-from kvorum.archive.errors import ArchiveError
 from kvorum.archive.stores import ArchiveStore, FolderStore
 from kvorum.archive.surroundings import beside_loop, replace_text
 from kvorum.telemetry.problem_kinds import KINDS
@@ -49,13 +48,13 @@ class Precautions:
         """Check again and again. ``own`` gives the member's timeline, once it has one."""
         pause = _SHORTEST_SECONDS
         while True:
-            with suppress(ArchiveError, OSError):  # the archiver reports a store that fails
+            with suppress(Exception):  # the archiver reports a store that fails
                 found = await beside_loop(partial(self._earlier_timelines, timeline := own()))
                 if timeline is None:  # one of them may be the timeline that another founding member has begun
                     pause = min(pause, _UNDECIDED_SECONDS)
                 else:
                     self._show_empty_start(problems, found, cluster_id)
-            with suppress(OSError):
+            with suppress(Exception):
                 problems.update("archive-disk", await beside_loop(self._shared_disk))
             await asyncio.sleep(pause)
             pause = min(2 * pause, _LONGEST_SECONDS)
@@ -84,7 +83,8 @@ class Precautions:
         found = [name for name in timelines_in(self._store, candidates) if name != own]
         lines = found or (["=", own] if own else [])
         if lines != recorded:
-            replace_text(self._marker, "".join(f"{line}\n" for line in lines))
+            with suppress(OSError):  # the warning matters more than its record, which the next check writes
+                replace_text(self._marker, "".join(f"{line}\n" for line in lines))
         return found
 
     def _show_empty_start(self, problems: Problems, timelines: list[str], cluster_id: int) -> None:

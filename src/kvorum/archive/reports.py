@@ -1,6 +1,7 @@
 """What the log, the metrics and ``doctor`` say when the archive fails."""
 
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Final, final
 
 from kvorum.archive.names import Position
@@ -19,6 +20,7 @@ class FailureReports:
         self._problems: Final = problems
         self._ends: Final[dict[str, float]] = {}
         self._is_clear = False
+        self._unsaved: Final[dict[Path, str]] = {}
 
     def show(self, failures: Mapping[Work, str], now: float) -> None:
         """Report these failures, and clear all others."""
@@ -31,9 +33,27 @@ class FailureReports:
                 self._problems.report(kind, failures[job], line=line, work=work)
             else:
                 self._problems.clear(kind, line="the archive works again", work=work)
-        for kind, end in self._ends.items():
-            if now >= end:
-                self._problems.clear(kind)
+        for kind in [kind for kind, end in self._ends.items() if now >= end]:
+            del self._ends[kind]
+            self._problems.clear(kind)
+
+    def missing_changes(self, cause: str) -> None:
+        """Report that a listing lacks changes that were in the archive. An empty cause ends the report."""
+        if cause or "archive-missing" not in self._ends:
+            self._problems.update("archive-missing", cause)
+
+    def missing_snapshot(self, cause: str, now: float) -> None:
+        """Report that a listing lacks the snapshot that the member has just uploaded."""
+        self._report_loss("archive-missing", cause, now)
+
+    def note(self, path: Path, error: Exception | None) -> None:
+        """Report that one of the member's own files cannot be written, or that it has been."""
+        if error is None:
+            self._unsaved.pop(path, None)
+        else:
+            reason = error.strerror if isinstance(error, OSError) else None
+            self._unsaved[path] = f"cannot write {path}: {reason.lower() if reason else error}"
+        self._problems.update("archive-note", "; ".join(self._unsaved.values()))
 
     def gap(self, after: Position, now: float) -> None:
         """Report that the member has continued its timeline after a gap."""

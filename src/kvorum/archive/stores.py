@@ -16,19 +16,17 @@ from datetime import timedelta
 from functools import cache, partial
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar, final
-from urllib.parse import unquote, urlsplit
+from typing import Final, Protocol, TypeVar, final
+from urllib.parse import unquote
 
-from kvorum.archive.errors import ArchiveError, StoreUnavailableError
+from kvorum.archive import s3_settings
+from kvorum.archive.errors import ArchiveError, StoreUnavailableError, is_panic
 from kvorum.archive.s3_causes import Cause, cause_of
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
 from kvorum.runtime.backoff import backoff
 from kvorum.runtime.system.disk_space import disk_space
 from kvorum.runtime.system.file_sync import sync_file, sync_path
-
-if TYPE_CHECKING:
-    from obstore.store import ClientConfig
 
 T = TypeVar("T")
 
@@ -42,8 +40,6 @@ _NO_TIMEOUT: Final = timedelta(days=365)
 _FIRST_PAUSE_SECONDS: Final = 0.25
 _LONGEST_PAUSE_SECONDS: Final = 5.0
 _NETWORK_DISK_ERRORS: Final = (errno.EAGAIN, errno.EHOSTDOWN, errno.ENOTCONN, errno.ESTALE, errno.ETIMEDOUT)
-_ENDPOINTS: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
-_IN_HEADERS: Final = ("AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION")
 
 
 class ArchiveStore(Protocol):
@@ -73,6 +69,7 @@ class ArchiveStore(Protocol):
 def open_store(url: str) -> ArchiveStore:
     """Return the store at a URL or a path, without accessing it. Raises ArchiveError."""
     url = url.strip()
+    s3_settings.refuse_quotes("the archive's URL", url)
     found = _URL.fullmatch(url)
     if found is None:
         if not url or url.startswith("~"):
@@ -210,13 +207,11 @@ class ObjectStore:
 
     def __init__(self, bucket: str, prefix: str, stall_seconds: float = limits.ARCHIVE_STALL_SECONDS) -> None:
         try:
-            from obstore.exceptions import BaseError
             from obstore.store import S3Store
         except ImportError:
             raise ArchiveError("s3:// needs the extra s3: pip install '.[s3]' in a clone") from None
         self.url = f"s3://{bucket}/{prefix}".rstrip("/")
-        self._failures: Final = (BaseError, OSError, ValueError)
-        stall, options = timedelta(seconds=stall_seconds), _client_options()
+        stall, options = timedelta(seconds=stall_seconds), s3_settings.client_options()
         algorithm = os.environ.get("AWS_CHECKSUM_ALGORITHM", "SHA256")
 
         @cache
@@ -231,6 +226,11 @@ class ObjectStore:
 
         self._client: Final = client
         with self._errors(""):
+            try:
+                client(False, 1)
+            except Exception as error:
+                if s3_settings.lacks_authorities(str(error)) and s3_settings.needs_no_tls():
+                    options["allow_invalid_certificates"] = True  # so that it loads none
             self._store: Final = client(False, 1)
             client(True, 1)  # refuses an unknown algorithm now
         self._sends_checksum = True
@@ -255,8 +255,8 @@ class ObjectStore:
         patience = 1 << (len(data) // limits.ARCHIVE_UPLOAD_BYTES).bit_length()
         try:
             self._client(with_checksum, patience).put(name, data, use_multipart=False)
-        except self._failures as error:
-            return cause_of(str(error), "s3:PutObject")
+        except BaseException as error:
+            return _cause(error, "s3:PutObject")
         return None
 
     def get(self, name: str) -> bytes | None:
@@ -270,15 +270,20 @@ class ObjectStore:
         return None
 
     def folders(self) -> list[str]:
-        """Return the folders at the top."""
+        """Return the folders at the top. SeaweedFS includes those whose files have all been deleted."""
         with self._errors("s3:ListBucket"):
             return list(self._store.list_with_delimiter()["common_prefixes"])
 
     def names(self, folder: str, start: str) -> list[str]:
         """Return the files below a folder, by their names within it, if these sort after ``start``."""
+        # SeaweedFS skips a folder whose name equals start-after. rclone lists in the order of the uploads,
+        # and ignores start-after unless it is the name of a file. So the request has a bound that names
+        # neither, and that serves only to shorten the response.
+        bound = start.rstrip("/")[:-1]
         with self._errors("s3:ListBucket"):
-            pages = self._store.list(folder, offset=f"{folder}/{start}" if start else None, chunk_size=1000)
-            return [found["path"][len(folder) + 1 :] for page in pages for found in page]
+            pages = self._store.list(folder, offset=f"{folder}/{bound}" if bound else None, chunk_size=1000)
+            listed = {found["path"][len(folder) + 1 :] for page in pages for found in page}
+        return sorted(name for name in listed if name > start)
 
     def delete(self, names: Sequence[str]) -> None:
         """Delete files, also if they do not exist. A versioned bucket keeps them as noncurrent versions."""
@@ -290,8 +295,8 @@ class ObjectStore:
     def _errors(self, permission: str) -> Iterator[None]:
         try:
             yield
-        except self._failures as error:
-            raise self._error(cause_of(str(error), permission)) from error
+        except BaseException as error:
+            raise self._error(_cause(error, permission)) from error
 
     def _error(self, cause: Cause) -> ArchiveError:
         return (StoreUnavailableError if cause.may_pass else ArchiveError)(
@@ -299,30 +304,18 @@ class ObjectStore:
         )
 
 
-def _client_options() -> "ClientConfig":
-    """Return the options that obstore does not read itself, and refuse the values at which it would panic."""
-    for name in (*_ENDPOINTS, *_IN_HEADERS):
-        if re.search(r"[^!-~]", os.environ.get(name, "")):
-            raise ArchiveError(f"{name} contains a space, a line break or a character that is not ASCII")
-    name = next(filter(os.environ.get, _ENDPOINTS), "")
-    endpoint = os.environ[name].lower() if name else ""
-    if endpoint and not endpoint.startswith(("http://", "https://")):
-        raise ArchiveError(f"{name} must begin with http:// or https://")
-    try:
-        is_valid = urlsplit(endpoint).hostname and urlsplit(endpoint).port != 0
-    except ValueError:
-        is_valid = False
-    if endpoint and (not is_valid or re.search(r'["<>`{}\\^|]', endpoint)):
-        raise ArchiveError(f"{name} must be a URL such as https://HOST:PORT")
-    options: ClientConfig = {"allow_http": endpoint.startswith("http:")}
-    if bundle := os.environ.get("AWS_CA_BUNDLE"):
-        try:
-            options["root_certificate"] = certificates = Path(bundle).read_bytes()
-        except OSError as error:
-            raise ArchiveError(f"cannot read AWS_CA_BUNDLE {bundle}: {str(error.strerror).lower()}") from None
-        if b"-----BEGIN CERTIFICATE-----" not in certificates:
-            raise ArchiveError(f"AWS_CA_BUNDLE {bundle} has no certificate in PEM format")
-    return options
+def _cause(error: BaseException, permission: str) -> Cause:
+    """Return the cause of whatever obstore has raised, or raise an interruption again.
+
+    ``permission`` is the one that the request needs, and is empty for the creation of a client.
+    """
+    if is_panic(error):
+        return Cause(f"the library obstore has panicked: {cause_of(str(error), permission).text}")
+    if not isinstance(error, Exception):
+        raise error
+    if not permission and (refusal := s3_settings.refusal_of(str(error))):
+        return Cause(refusal)
+    return cause_of(str(error) or repr(error), permission)
 
 
 @final

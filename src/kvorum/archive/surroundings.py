@@ -3,9 +3,11 @@
 import os
 import secrets
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple, Protocol, TypeVar
 
+from kvorum.archive.errors import ArchiveError, is_panic
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.storage import small_files
 from kvorum.storage.wal.disk import OsDisk
@@ -22,7 +24,17 @@ class BesideLoop(Protocol):
 
 async def beside_loop(call: Callable[[], T]) -> T:
     """Run a call to the store. A store that hangs holds only this thread, and not the end of the program."""
-    return await in_own_thread(call, "kvorum-archive", daemon=True)
+    return await in_own_thread(partial(_without_panic, call), "kvorum-archive", daemon=True)
+
+
+def _without_panic(call: Callable[[], T]) -> T:
+    """Turn a library's panic into an error, because it would pass all handlers and end the calling task."""
+    try:
+        return call()
+    except BaseException as error:
+        if is_panic(error):
+            raise ArchiveError(f"a library has panicked: {' '.join(str(error).split())}") from error
+        raise
 
 
 def replace_text(path: Path, text: str) -> None:

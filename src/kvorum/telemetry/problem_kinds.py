@@ -67,7 +67,7 @@ KINDS: Final = {
     ),
     "archive-clock": Kind(
         "A step of the clock cannot be recorded in the archive",
-        f"Until it is, a restore to a time before the step may be wrong. {_RETRIES}",
+        f"Until it is, a restore to a time does not warn of that step. {_RETRIES}",
     ),
     "archive-damage": Kind(
         "A full snapshot in the archive is damaged",
@@ -104,6 +104,17 @@ KINDS: Final = {
     "archive-listing": Kind(
         "The archive cannot be reached",
         f"Check the archive's storage, its address and the credentials. {_RETRIES}",
+    ),
+    "archive-missing": Kind(
+        "The archive lacks files that were uploaded to it",
+        "Check that its disk is mounted, that no person or lifecycle rule deletes files, and that the storage"
+        " lists all files that it has accepted. kvorumutl archive list shows what can still be restored. If"
+        " the files are lost, the cluster begins a new timeline by itself.",
+    ),
+    "archive-note": Kind(
+        "The member cannot save its notes on the archive in its data directory",
+        "Check the member's own disk and the file that the cause names. Uploads continue, but after a restart"
+        f" the member may report a wrong lag or begin a new timeline. {_RETRIES}",
     ),
     "archive-retention": Kind(
         "Expired files cannot be removed from the archive",
