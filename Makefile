@@ -273,6 +273,7 @@ mutations: dist/mutations-tools $(VENV)/.dev ## plant 100 bugs in a copy of the 
 
 slow: dist/examples $(VENV)/.run $(VENV)/.dev ## the slow tests, and property tests with all their examples
 	scripts/peers.sh bench
+	scripts/peers.sh stores
 	KVORUM_TEST_ALL_EXAMPLES=1 $(PYTEST) -n 3 \
 		$(call marked,(slow or hypothesis) and not (arm64 or guide or helm or kubernetes or network or sanitized))
 

@@ -2,6 +2,7 @@
 # Install programs that tests and benchmarks need and that PyPI does not have: etcd 3.4, to compare the v2 API with,
 # load generators, a browser, MinIO, Helm, common tools, and, where Go is installed, etcd 3.6 and 3.7 in .peers/, with the tools of 3.7.
 # `peers.sh bench` installs no packages. It builds the Go programs that only `make bench` and its tests need, and etcd 3.7.
+# `peers.sh stores` installs only SeaweedFS and rclone, on which `make slow` tests the archive.
 # `peers.sh guides` installs only the packages that `make test-guides` needs in addition.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -58,6 +59,16 @@ if [ "${1:-}" = guides ]; then
 dig bind9-dnsutils
 pg_ctlcluster postgresql
 END
+  exit
+fi
+
+if [ "${1:-}" = stores ]; then
+  if [ -x .peers/stores/bin/weed ] && [ -x .peers/stores/bin/rclone ]; then exit; fi
+  if command -v micromamba >/dev/null; then
+    micromamba create -q -y -p "$PWD/.peers/stores" --override-channels -c conda-forge seaweedfs rclone
+  else
+    echo "peers: without micromamba, the tests that need SeaweedFS or rclone are left out" >&2
+  fi
   exit
 fi
 

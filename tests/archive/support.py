@@ -91,3 +91,16 @@ def unpack_sample(version, folder):
         ["tar", "xf", Path(__file__).with_name(f"format-{version}.tar.gz")], cwd=folder, check=True
     )
     return folder
+
+
+def check_listings(store):
+    """Check that a listing may begin at a folder, at a file, or between files, whatever their ages are."""
+    names = ["blocks/1-ab/0", "blocks/1-hash", "changes/h1/10-a", "changes/h1/20-a", "changes/h3/30-a"]
+    names.append("snapshots/1")
+    for name in reversed(names):
+        store.put(f"timeline/{name}", b"x")
+    store.put("timeline2/snapshots/2", b"x")
+    assert sorted(store.folders()) == ["timeline", "timeline2"]
+    folders = ["blocks", "changes", "changes/", "changes/h1", "snapshots"]
+    for start in ("", *folders, *names, "changes/h1/20", "changes/h2/25", "changes/h4/50"):
+        assert store.names("timeline", start) == [name for name in names if name > start], start

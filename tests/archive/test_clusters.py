@@ -8,12 +8,21 @@ import pytest
 
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.stores import open_store
-from tests.archive.support import archiving, metric, restore_member, restored_hash, wait_archived
+from tests.archive.small_s3 import use_store
+from tests.archive.support import (
+    archiving,
+    check_listings,
+    metric,
+    restore_member,
+    restored_hash,
+    wait_archived,
+)
 from tests.support import process
 from tests.support.clients.load import Load
 from tests.support.clients.v2_keys import v2_get, v2_set
 from tests.support.cluster import Cluster, forming
 from tests.support.minio import BUCKET, Minio
+from tests.support.other_stores import Rclone, SeaweedFs
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -21,11 +30,10 @@ pytestmark = pytest.mark.long
 QUICK_ELECTIONS = ["--heartbeat-interval=50", "--election-timeout=500"]
 
 
-@pytest.fixture(scope="module")
-def minio(tmp_path_factory):
-    with Minio(tmp_path_factory.mktemp("minio")) as server, pytest.MonkeyPatch.context() as patch:
-        for name, value in server.env.items():
-            patch.setenv(name, value)
+@pytest.fixture(scope="module", params=[Minio, SeaweedFs, Rclone])
+def s3(request, tmp_path_factory):
+    with request.param(tmp_path_factory.mktemp("s3")) as server, pytest.MonkeyPatch.context() as patch:
+        use_store(patch, **server.env)
         yield server
 
 
@@ -38,11 +46,11 @@ def kill_the_leader(cluster, load):
 
 @pytest.mark.slow
 def test_each_revision_survives_killed_leaders_a_stopped_store_and_the_loss_of_all_disks(
-    minio, tmp_path, kvorumutl
+    s3, tmp_path, kvorumutl
 ):
     url = f"s3://{BUCKET}/prod"
     flags = archiving(url, "--archive-max-lag=500ms", "--archive-snapshot-interval=3s", *QUICK_ELECTIONS)
-    with forming(tmp_path, [process.kvorum()] * 3, flags, env=minio.env) as cluster:
+    with forming(tmp_path, [process.kvorum()] * 3, flags, env=s3.env) as cluster:
         first = wait_archived(url, 1).spans[0].start.revision
         v2_set(cluster.members[0], "/colour", value="green")
         client = cluster.client(cluster.members[0])
@@ -54,11 +62,11 @@ def test_each_revision_survives_killed_leaders_a_stopped_store_and_the_loss_of_a
             former.pause()  # it still believes that it leads when it continues
             load.wait_acknowledged(10)
             former.resume()
-            minio.stop()
+            s3.stop()
             kill_the_leader(cluster, load)
             wait_until(lambda: all(metric(member, "failures_total") for member in cluster.members))
             wait_until(lambda: min(metric(member, "lag_seconds") for member in cluster.members) > 1)
-            minio.start()
+            s3.start()
             load.wait_acknowledged(30)
         last = cluster.check_equal()
         (span,) = wait_archived(url, last).spans
@@ -90,7 +98,32 @@ def test_each_revision_survives_killed_leaders_a_stopped_store_and_the_loss_of_a
 
 
 @pytest.mark.slow
-def test_a_listing_has_all_pages_and_wrong_settings_are_named(minio, monkeypatch):
+def test_a_listing_may_begin_anywhere(s3):
+    check_listings(open_store(f"s3://{BUCKET}/starts"))
+
+
+@pytest.mark.slow
+def test_a_restart_continues_the_timeline_files_expire_and_an_empty_member_waits(s3, start_member, connect):
+    url = f"s3://{BUCKET}/alone"
+    flags = archiving(url, "--auto-repair", "--archive-snapshot-interval=1s", "--archive-retention=1s")
+    member = start_member(process.kvorum(), flags=flags)
+    client, first = connect(member), wait_archived(url, 1)
+    member.restart()
+
+    def has_expired():
+        timeline = wait_archived(url, client.put(b"key", b"").header.revision)
+        assert timeline.files.name == first.files.name
+        return first.snapshots[0] not in timeline.snapshots
+
+    wait_until(has_expired)
+    member.kill()
+    shutil.rmtree(member.data_dir)
+    member.start(wait=False)
+    member.wait_log("no member has data, but the archive")
+
+
+@pytest.mark.slow
+def test_a_listing_has_all_pages_and_wrong_settings_are_named(s3, monkeypatch):
     store = open_store(f"s3://{BUCKET}/pages/")
     names = [f"changes/{number:04}" for number in range(1010)]
     with ThreadPoolExecutor(4) as pool:

@@ -56,7 +56,7 @@ STAGES = (
     Stage(
         "ecosystem", needs=(*_CONDA, "go", "npm", "mvn", "cargo", "postgres", "nginx", "cc", "uwsgi_python3")
     ),
-    Stage("slow", needs=_PEERS),
+    Stage("slow", needs=_CONDA),
     Stage(
         "test-hosts",
         needs=(*_CONDA, "root", "buildah", "debootstrap", "qemu-img", "qemu-system-x86_64", "ssh"),

@@ -25,6 +25,8 @@ ETCD_3_7: Final = str(_BUILT / "etcd-3.7")
 ETCDCTL_3_7: Final = str(_BUILT / "etcdctl-3.7")
 ETCDUTL_3_7: Final = str(_BUILT / "etcdutl-3.7")
 MINIO: Final = str(_BUILT / "minio" / "bin" / "minio")
+SEAWEEDFS: Final = str(_BUILT / "stores" / "bin" / "weed")
+RCLONE: Final = str(_BUILT / "stores" / "bin" / "rclone")
 HELM: Final = str(_BUILT / "helm" / "bin" / "helm")
 
 _VERSIONS: Final = {"etcd": "3.4"}
