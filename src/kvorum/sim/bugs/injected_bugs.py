@@ -33,7 +33,6 @@ from kvorum.server.driver import Driver
 from kvorum.server.leases.backlog import LeaseBacklog
 from kvorum.server.leases.keeper import Leases
 from kvorum.server.maintenance.background_jobs import BackgroundJobs, Hashes
-from kvorum.server.observe.wall_clock import WallClock
 from kvorum.server.propose import Proposals
 from kvorum.server.proposer import Proposer
 from kvorum.server.reads import linearizable as reads
@@ -91,7 +90,6 @@ _ARCHIVE: Final = {
     "archive": True, "members": 1, "seconds": 15.0, "clients": 1, "readers": 0, "leases": 0, "watchers": 0,
     "think_seconds": 0.2,
 }  # fmt: skip
-_TRUST_CLOCK: Final = (WallClock, "_step", bug_patches.do_nothing)
 _NO_ASSERTIONS: Final = (
     (LogOnDisk, "check_response", bug_patches.do_nothing),
     (LogOnDisk, "check_covers", bug_patches.do_nothing),
@@ -686,7 +684,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "expire-by-the-wall-clock": Bug(
         "the archive expires snapshots by their names and the wall clock alone",
-        ((Retention, "listed", storage_patches.trust_the_times_of_snapshots), _TRUST_CLOCK),
+        ((Retention, "listed", storage_patches.trust_the_times_of_snapshots),),
         ("archive",), 20, {**_ARCHIVE, "clock_steps": True},
     ),
     "archive-trusts-the-clock": Bug(
