@@ -113,6 +113,7 @@ class Archiver:
         self._backlog: Final = Backlog(node.memory.archive)
         self._last_old_entry: Final = raft.last_index
         self._saved_note = self._read_note()
+        self._logged_timeline = self._saved_note.timeline if self._saved_note else ""
         self._created: Final = clock.read()
         self._offset = self._created.offset
         self.clock_steps: Final[list[ClockStep]] = []
@@ -195,12 +196,18 @@ class Archiver:
         return now - min(self._backlog.missing_since, now if unprotected is None else unprotected)
 
     async def _note_lag(self, write: Callable[[], None]) -> None:
+        self._lag_note.has_failed = not await self._write_note(self._lag_note.path, write)
+        self._is_noting_lag = False
+
+    async def _write_note(self, path: Path, write: Callable[[], None]) -> bool:
+        """Write a file on the member's own disk. A failure is a problem of its own, and stops no upload."""
         try:
             await self._beside(write)
-        except (ArchiveError, OSError, RuntimeError) as error:
-            self._log.warn("failed to save the archive's lag; it may be wrong after a restart", error=error)
-        finally:
-            self._is_noting_lag = False
+        except Exception as error:
+            self._reports.note(path, error)
+            return False
+        self._reports.note(path, None)
+        return True
 
     def bind(self, metrics: Metrics) -> None:
         """Connect the metrics to their sources."""
@@ -229,13 +236,12 @@ class Archiver:
         planner = self.planner
         try:
             async with asyncio.timeout(limits.ARCHIVE_STOP_SECONDS):
-                await self._record_steps()
                 while planner.is_attached and self._backlog.waiting_since is not None:
                     is_attached = await self._list(planner.listing)
                     if not is_attached or not await self._upload_changes(planner.listing):
                         break
-                    await self._record_steps()
-        except (ArchiveError, EtcdError, OSError) as error:
+                await self._record_steps()  # last, so that its failure costs no changes
+        except Exception as error:
             reason = str(error) or "the archive's storage, or this member's disk, is too slow"
             self._log.warn("stopping before the last changes are in the archive", error=reason)
 
@@ -347,28 +353,37 @@ class Archiver:
     async def _list(self, known: TimelineListing | None) -> bool:
         """Learn what the archive has, and release those entries. Returns whether the member can continue."""
         if known is None:
-            listing, is_own = await self._find_timeline()
+            listing, is_own, has_noted = await self._find_timeline()
         else:
             listing = await self._beside(partial(listings.list_from, self._files(known.timeline), known.tip))
             is_own = listing.tip != known.tip and await self._is_own(listing.tip)
+            has_noted = listings.reaches(listing, self.planner.note)
+        note, cause = self.planner.note, ""
+        if note is not None and not has_noted:
+            cause = f"{self._files(note.timeline).url} does not list the newest changes that it has had"
+        self._reports.missing_changes(cause)
         if is_own and listing and listing.tip:
             self._backlog.release(listing.tip.end.mark.entry)
         self.planner.listed(self._situation(), listing, is_own)
         await self._save_note()
         return self.planner.is_attached
 
-    async def _find_timeline(self) -> tuple[TimelineListing | None, bool]:
-        """Return the timeline that has this member's entries and True, or else one that ends before them."""
+    async def _find_timeline(self) -> tuple[TimelineListing | None, bool, bool]:
+        """Return the timeline that has this member's entries and True, or else one that ends before them.
+
+        The third result says whether the archive still goes as far as the member has noted.
+        """
         timelines = sorted(await self._beside(self._store.folders), reverse=True)
-        last, note = None, self.planner.note
+        last, note, has_noted = None, self.planner.note, False
         for name in [name for name in timelines if names.cluster_of(name) == self._node.cluster.id]:
             listing = await self._beside(partial(listings.list_from, self._files(name), None))
+            has_noted = has_noted or listings.reaches(listing, note)
             if await self._is_own(listing.tip):
-                return listing, True
+                return listing, True, True
             may_be_own = listing.tip is not None and listing.tip.end.mark.entry < self._backlog.first
             if may_be_own and (last is None or (note is not None and note.timeline == name)):
                 last = listing
-        return last, False
+        return last, False, has_noted
 
     async def _is_own(self, tip: ChangesFile | None) -> bool:
         """Return whether the member has kept the entry at which some changes end."""
@@ -385,13 +400,14 @@ class Archiver:
         return None
 
     async def _save_note(self) -> None:
-        note, saved = self.planner.note, self._saved_note
-        if note is not None and note != saved:
+        note, path = self.planner.note, self._options.timeline_file
+        if note is not None and note != self._saved_note:
             url = self._files(note.timeline).url
             text = f"{url} {note.mark.entry} {note.mark.digest}\n"
-            await self._beside(partial(replace_text, self._options.timeline_file, text))
-            self._saved_note = note
-            if saved is None or saved.timeline != note.timeline:
+            is_saved = await self._write_note(path, partial(replace_text, path, text))
+            self._saved_note = note if is_saved else None
+            if note.timeline != self._logged_timeline:
+                self._logged_timeline = note.timeline
                 self._log.info("archiving", history=url)
 
     # --- writing it --------------------------------------------------------------------------------------
@@ -458,6 +474,10 @@ class Archiver:
             size = await snapshots.upload(files, exported, snapshot, self._beside, self._file_bytes())
         self._bytes_total += size
         self._log.info("archived a full snapshot", revision=position.revision, size_bytes=size)
+        if not await self._beside(partial(listings.shows_snapshot, self._store, files.name, snapshot)):
+            cause = f"{files.url} does not list the snapshot that this member has just uploaded"
+            self._reports.missing_snapshot(cause, self._node.timers.time())
+            raise ArchiveError(cause)
 
     async def _record_hash(self, files: TimelineFiles) -> None:
         self._check_own_data()
