@@ -8,6 +8,7 @@ import pytest
 
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.stores import open_store
+from tests.archive.real_stores import Rclone, SeaweedFs
 from tests.archive.small_s3 import use_store
 from tests.archive.support import (
     archiving,
@@ -22,7 +23,6 @@ from tests.support.clients.load import Load
 from tests.support.clients.v2_keys import v2_get, v2_set
 from tests.support.cluster import Cluster, forming
 from tests.support.minio import BUCKET, Minio
-from tests.support.other_stores import Rclone, SeaweedFs
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long

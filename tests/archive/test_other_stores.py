@@ -165,7 +165,6 @@ def test_check_config_refuses_a_quoted_url_which_would_be_a_relative_path(tmp_pa
     assert "--archive-url: the archive's URL is enclosed in quotes" in done.stderr
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="other systems do not keep their CAs in files")
 def test_a_host_without_ca_certificates_needs_them_only_for_https(s3, monkeypatch, tmp_path):
     monkeypatch.setenv("SSL_CERT_FILE", os.devnull)
     monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path / "none"))
