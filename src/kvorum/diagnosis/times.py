@@ -17,6 +17,9 @@ from kvorum.diagnosis import inspect, limits
 from kvorum.proto.inspect_pb2 import RevisionAtRequest, RevisionAtResponse
 from kvorum.proto.timing_pb2 import RevisionTimesRequest, RevisionTimesResponse
 
+_Answers = dict[str | None, RevisionAtResponse]
+"""By endpoint. None is any endpoint of the client."""
+
 
 @final
 class TimeRange(NamedTuple):
@@ -78,53 +81,61 @@ class UncertainTimeError(Exception):
 
 
 async def revision_at(client: AsyncClient, endpoints: Sequence[str], time_ms: int) -> RevisionAtResponse:
-    """Return the newest revision that a member had at a time, or 0 and the beginning of the records.
+    """Return the revision that the members had at a time, or 0 and the beginning of the records.
 
     Raises:
         EtcdError: No member answers.
         UncertainTimeError: The members' clocks contradict each other, or themselves.
     """
-    return (await _vote(client, await _answers(client, endpoints, time_ms), time_ms))[0]
+    answers = _without_rivals(await _answers(client, endpoints, time_ms))
+    newest = max(answers.values(), key=lambda one: (one.revision, -one.time_ms))
+    return await _median(client, endpoints, answers, time_ms) or newest
 
 
-async def _vote(
-    client: AsyncClient, answers: dict[str | None, RevisionAtResponse], time_ms: int
-) -> tuple[RevisionAtResponse, list[str]]:
-    """Return the newest answer that most members date before a time, and the members that do not contradict.
-
-    A member whose own times give two answers has no vote.
-    """
+def _without_rivals(answers: _Answers) -> _Answers:
+    """Return the answers of the members whose own times give only one. Raises UncertainTimeError."""
     sure = {endpoint: one for endpoint, one in answers.items() if one.revision and not one.rival_revision}
     if not sure and (split := [one for one in answers.values() if one.rival_revision]):
         first, last = min(one.revision for one in split), max(one.rival_revision for one in split)
         raise UncertainTimeError(first, last, "the recorded times go back")
-    ranked = sorted((sure or answers).values(), key=lambda one: (-one.revision, one.time_ms))
-    voters, limit_ms = [endpoint for endpoint in sure if endpoint], time_ms + limits.SHORT_SPAN_MS
-    for answer in ranked:
-        if (revision := answer.revision) == ranked[-1].revision:
-            break
-        spans = {one: (await spans_of(client, [one], [revision]))[revision] for one in voters}
-        against = [one for one, span in spans.items() if span.earliest_ms > limit_ms]
-        in_favour = sum(
-            sure[one].revision >= revision or 0 < spans[one].latest_ms <= limit_ms for one in voters
-        )
-        if in_favour > len(against):
-            return answer, [one for one in voters if one not in against]
-        if in_favour == len(against):
-            raise UncertainTimeError(ranked[-1].revision, revision, "the members' clocks disagree")
-    return answer, voters
+    return sure or answers
 
 
-async def _answers(
-    client: AsyncClient, endpoints: Sequence[str], time_ms: int
-) -> dict[str | None, RevisionAtResponse]:
+async def _median(
+    client: AsyncClient, endpoints: Sequence[str], answers: _Answers, time_ms: int
+) -> RevisionAtResponse | None:
+    """Return the median answer of the members that were up to date at a time, if there are any."""
+
+    async def earliest_ms(endpoint: str | None, revision: int) -> int:
+        return (await spans_of(client, [endpoint] if endpoint else [], [revision]))[revision].earliest_ms
+
+    last = await _newest_at(client, endpoints, MAX_INT64)
+    votes = [
+        (endpoint, one)
+        for endpoint, one in sorted(answers.items(), key=lambda each: each[1].revision)
+        if one.revision == last
+        or await earliest_ms(endpoint, one.revision + 1) >= time_ms - limits.SHORT_SPAN_MS
+    ]
+    if not votes or not votes[0][1].revision:
+        return None
+    (endpoint, lower), (_, upper) = votes[(len(votes) - 1) // 2], votes[len(votes) // 2]
+    if await earliest_ms(endpoint, upper.revision) > time_ms + limits.SHORT_SPAN_MS:
+        raise UncertainTimeError(lower.revision, upper.revision, "the members' clocks disagree")
+    return lower
+
+
+async def _newest_at(client: AsyncClient, endpoints: Sequence[str], time_ms: int) -> int:
+    return max(one.revision for one in (await _answers(client, endpoints, time_ms)).values())
+
+
+async def _answers(client: AsyncClient, endpoints: Sequence[str], time_ms: int) -> _Answers:
     async def ask(endpoint: str | None) -> None:
         request = RevisionAtRequest(time_ms=time_ms)
         answers[endpoint] = await inspect.ask(
             client, endpoint, "Inspect/RevisionAt", request, RevisionAtResponse
         )
 
-    answers: dict[str | None, RevisionAtResponse] = {}
+    answers: _Answers = {}
     for endpoint in endpoints:
         with suppress(EtcdError):
             await ask(endpoint)
@@ -138,34 +149,32 @@ async def certain_revision_at(
 ) -> int:
     """Return a revision from before a time, if it lacks only changes of the last moments.
 
-    Returns 0 if no member has recorded that time. Raises as ``revision_at`` does.
+    Returns 0 if no member has recorded that time. Raises as ``revision_at`` does. A member that does not
+    answer is removed from ``endpoints``, so that it delays only one call.
     """
     try:
         answers = await _answers(client, endpoints, time_ms)
     except inspect.NeedsKvorumError:
         return 0
+    endpoints[:] = [endpoint for endpoint in answers if endpoint]
     for endpoint, answer in answers.items():
         for step in answer.clock_steps:
             text = step_text(step.revision, step.to_ms, step.to_ms - step.from_ms)
             warn(f"{endpoint}: {text}" if endpoint else text)
-    answer, voters = await _vote(client, answers, time_ms)
-    if not (revision := answer.revision):
+    answers = _without_rivals(answers)
+    if found := await _median(client, endpoints, answers, time_ms):
+        return found.revision
+    if not (revision := max(one.revision for one in answers.values())):
         return 0
-    voters = voters or endpoints
-    following = [(await spans_of(client, [one], [revision + 1]))[revision + 1] for one in voters]
-    if any(span.earliest_ms >= time_ms - limits.SHORT_SPAN_MS for span in following):
-        return revision
-    known_ms = min((span.latest_ms for span in following if span.latest_ms > time_ms), default=MAX_INT64)
-    last = max(one.revision for one in (await _answers(client, voters, known_ms)).values())
-    if last > revision:
-        raise UncertainTimeError(revision, last, "the members were down or behind")
-    return revision
+    following = (await spans_of(client, endpoints, [revision + 1]))[revision + 1]
+    last = await _newest_at(client, endpoints, following.latest_ms or MAX_INT64)
+    raise UncertainTimeError(revision, max(last, revision + 1), "the members were down or behind")
 
 
 async def choice_of(client: AsyncClient, endpoints: list[str], time_ms: int, revision: int) -> str:
     """Return the lines that show the revision that a time has selected, and the next one."""
     chosen, following = (await spans_of(client, endpoints, [revision, revision + 1])).values()
-    has_next = any(one.revision > revision for one in (await _answers(client, endpoints, MAX_INT64)).values())
+    has_next = await _newest_at(client, endpoints, MAX_INT64) > revision
     return choice_text(
         time_ms, (revision, chosen.latest_ms), (revision + 1, following.latest_ms) if has_next else None
     )
