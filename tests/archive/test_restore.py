@@ -106,6 +106,25 @@ def test_a_time_within_the_millisecond_of_a_change_does_not_select_it(archive):
     assert archive.restores(3, "--to-time", listed.replace("Z", "000Z"))
 
 
+@pytest.mark.parametrize(("revision", "flag"), [(3, "--to-revision"), (6, "--to-time")])
+def test_a_restore_of_several_members_prints_the_target_for_the_others(
+    archive, kvorumutl, tmp_path, revision, flag
+):
+    """The last state of revision 6 has a later compaction and a user, so only a time selects its first."""
+    cluster = "--name=default", "--initial-cluster=default=http://localhost:2380,b=http://localhost:2381"
+    moment = time_text(archive.first_with(revision).end.time_ms)
+    first = kvorumutl(
+        "archive", "restore", archive.folder, *cluster, "--data-dir", tmp_path / "a", "--to-time", moment
+    )
+    assert f"selected: revision {revision}, recorded at {moment} (" in first.stderr
+    advice = first.stderr.partition("on the other hosts, give ")[2].split()[:2]
+    assert advice[0] == flag
+    assert restored_hash(kvorumutl, archive.folder, tmp_path / "b", *advice) == (
+        revision,
+        archive.original.hashes[revision],
+    )
+
+
 @pytest.mark.parametrize(
     ("target", "text"),
     [
