@@ -42,8 +42,10 @@ UNREAD_SLOW_CALLS: Final = 64
 """Answers that wait for their clients, and whose time of sending is measured."""
 CLOCK_TOLERANCE_MS: Final = 2500
 """A smaller step of a clock, or difference between two clocks, counts as the inaccuracy of recorded times."""
+CLOCK_LEAP_MS: Final = 3_600_000
+"""Names in the archive can never go back, so they follow a larger step forward only once it has lasted."""
 CLOCK_SETTLE_SECONDS: Final = 600.0
-"""How long a large step forward of the wall clock must last before the names in the archive follow it."""
+"""How long such a step must last."""
 KEPT_CLOCK_STEPS: Final = 16
 """The steps of its clock that a member remembers for warnings, or until the archive has them."""
 REVISION_TIME_ROWS: Final = 1 << 19

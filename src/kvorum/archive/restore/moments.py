@@ -15,6 +15,7 @@ from kvorum.archive.catalogue import ArchivedTimeline, Span, Target
 from kvorum.archive.errors import ArchiveError, DamagedError, EncryptedError
 from kvorum.archive.names import ChangesFile, clock_steps_in
 from kvorum.archive.restore.replay import read_ahead
+from kvorum.base.limits import CLOCK_LEAP_MS, CLOCK_SETTLE_SECONDS
 from kvorum.base.time_search import answers_at, choice_text, step_text
 from kvorum.base.utc import both_zones, time_text
 from kvorum.server import requests
@@ -161,7 +162,11 @@ class _Search:
         }
         ends = [each.end.mark.entry for each in self._files]
         self._load(raised)
-        self._load({bisect_right(ends, step.position.mark.entry) for step in self._steps.values()}, 1)
+        for step in self._steps.values():
+            start = stop = bisect_right(ends, step.position.mark.entry)
+            if step.to_ms - step.from_ms > CLOCK_LEAP_MS:  # the names do not show the new time yet
+                stop = bisect_right(times, step.from_ms + 1000 * CLOCK_SETTLE_SECONDS)
+            self._load({start, *range(start, stop)}, 1)
         jumps = [step for step in self._steps.values() if step.from_ms <= self._time_ms < step.to_ms]
         reach = _FILES_AROUND
         while True:

@@ -8,9 +8,6 @@ from typing import Final, NamedTuple, final
 from kvorum.base import limits
 from kvorum.telemetry.logging import Logger
 
-_LEAP_MS: Final = 3_600_000
-"""Names in the archive can never go back, so they follow a larger step forward only once it has lasted."""
-
 
 class ClockReading(NamedTuple):
     """A moment, and its time since 1970."""
@@ -63,7 +60,7 @@ class WallClock:
         if now >= self._settles_at:
             self._settled = self._offset
         ahead_ms = self._offset - self._settled
-        steady_ms = wall_ms - ahead_ms if ahead_ms > _LEAP_MS else wall_ms
+        steady_ms = wall_ms - ahead_ms if ahead_ms > limits.CLOCK_LEAP_MS else wall_ms
         return ClockReading(now, max(1, wall_ms), max(1, steady_ms), self._offset)
 
     def may_have_stepped(self, since: ClockReading) -> bool:
