@@ -24,6 +24,8 @@ _OTHERS = (
 )  # fmt: skip
 """With a question mark, strace accepts a call that the architecture lacks."""
 _LINE = re.compile(r"^(\d+) +(\w+)\((.*)\) += (.*)\n", re.MULTILINE)
+_SIGNAL_NUMBER = re.compile(r', "\\(2|17)", 1$')
+"""Python's handler of SIGINT and SIGTERM writes this to the event loop, on whichever thread it interrupts."""
 _DESCRIPTOR = re.compile(r"(\d+)<([^>]*)>(\(deleted\))?")
 _NAME = re.compile(r'(?:<([^>]*)>, )?"([^"]*)"')
 
@@ -102,7 +104,8 @@ class Replay:
         elif descriptors := _DESCRIPTOR.findall(arguments):
             number, path, is_deleted = descriptors[-1 if call == "copy_file_range" else 0]
             if not path.startswith("/") or path.startswith("/dev/"):
-                self._report(thread)
+                if not _SIGNAL_NUMBER.search(arguments):
+                    self._report(thread)
             elif not is_deleted and (inode := self._find(Path(path))):
                 if call in ("fsync", "fdatasync", "io_submit"):  # Kvorum submits nothing but syncs
                     inode.is_synced, inode.synced_names = True, dict(inode.names)
@@ -149,5 +152,7 @@ class Replay:
 
     def _report(self, thread: str) -> None:
         for path, directory, inode in self._unreported.pop(thread, ()):
+            if self._find(path.parent) is not directory:
+                continue  # it has been moved meanwhile, so the path now means another file
             if directory.names.get(path.name) is inode is not directory.synced_names.get(path.name):
                 self._faults.add((path, "its thread reports before its name is synced"))
