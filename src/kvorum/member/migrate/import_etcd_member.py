@@ -38,7 +38,6 @@ from kvorum.member.migrate.member_folders import (
     replacing_database,
 )
 from kvorum.member.migrate.old_layout import upgrade_layout
-from kvorum.member.migrate.v2_replay import ReplayError, replay
 from kvorum.raft.types import Snapshot
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage import layout
@@ -268,6 +267,8 @@ class _Conversion:
 
     def _catch_up(self, log: MemberLog) -> tuple[int, int]:
         """Bring v2 tree, members and configuration to the database's index. Returns index and revision."""
+        from kvorum.member.migrate.v2_replay import ReplayError, replay  # few starts need it
+
         metadata, _, snapshot, entries = log
         path = str(self._target)
         store = Store.open(path, clock=time.monotonic)

@@ -21,7 +21,6 @@ from kvorum.cluster import request_ids
 from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.cluster.peer.gate import PeerGate
 from kvorum.config.settings import Config
-from kvorum.member.migrate import force_new_cluster
 from kvorum.member.migrate.member_folders import MemberFolders
 from kvorum.member.start import lost_end
 from kvorum.member.start.catch_up_check import expect_members, is_joining
@@ -490,6 +489,8 @@ class Bootstrap:
         self, recovered: Recovered, store: Store, conf_state: ConfState, cluster: Cluster
     ) -> Recovered:
         """Carry out ``--force-new-cluster``, by which the operator also accepts a loss of entries."""
+        from kvorum.member.migrate import force_new_cluster  # few starts need it
+
         config = self._config
         lost_end.forget(config, self._machine.disk)
         return force_new_cluster.remove_other_members(
