@@ -35,6 +35,7 @@ _UNITS: Final = {
 _DECORATION: Final = (
     r"^since "  # systemctl status
     r"|;[\w .]+ ago$"
+    r"|(?<=Z) \([-+\d:. ]+\)$"  # the local time that our tools add
     r"| m=[+-][\d.]+$"  # Go's monotonic clock
     r"|(?<=GMT[+-]\d{4}) \([^()]+\)$"  # JavaScript's name of the zone
 )
