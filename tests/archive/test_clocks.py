@@ -74,21 +74,24 @@ def test_times_that_go_back_give_two_answers_unless_these_agree_on_the_prefix(tm
         client.put("other", "")
         put("key")
         moment = a_later_moment()
+        client.put("brief", "")
+        client.delete("brief")
         put("key")
         member.step_clock(-HOUR)
         put("key")
         wait_until(lambda: any(folder.glob("*/blocks/*-clock-*[0-9]")), "the step is recorded")
         for source in ([], [f"--archive-url={folder}"]):
             status, text = revert(member, "key", moment, *source)
-            assert (status, candidates(text)) == (1, range(3, 6))
-            assert re.search(r"stepped back by 3(600|599)\.\d s after revision 4", text)
+            assert (status, candidates(text)) == (1, range(3, 8))
+            assert re.search(r"stepped back by 3(600|599)\.\d s after revision 6", text)
+            assert candidates(revert(member, "brief", moment, *source)[1]) == range(3, 8)
             status, text = revert(member, "other", moment, *source)
-            assert status == 0
+            assert status == 0, text
             assert re.search(
                 r"selected: revision 3, recorded at 20.*\n *next: *revision 4, recorded at 20", text
             )
     refused = kvorumutl("archive", "restore", folder, "--data-dir", tmp_path / "new", "--to-time", moment)
-    assert candidates(refused.stderr) == range(3, 6)
+    assert candidates(refused.stderr) == range(3, 8)
 
 
 @pytest.mark.slow

@@ -62,7 +62,7 @@ class Life:
         try:
             return [self.find(second).target.entry]
         except moments.TwoAnswersError as error:
-            return [one.target.entry for one in error.answers]
+            return [error.first.target.entry, error.last.target.entry]
 
 
 def test_the_choice_shows_both_revisions_in_both_zones(monkeypatch, request):
@@ -98,7 +98,15 @@ def test_a_clock_that_has_jumped_over_a_time_gives_no_second_answer():
     assert "stepped forward by 335.0 s after revision 6, near 2023-11-14T22:20:00.000Z" in life.warnings[0]
 
 
+def test_a_clock_that_was_briefly_ahead_leaves_the_later_times():
+    life = Life(0, 100)
+    life.step(105, HOUR)
+    life.write(HOUR + 1, 110, 200, 300)
+    assert [life.answers(one) for one in (107, 250)] == [[2], [5]]
+
+
 def test_a_clock_that_was_never_set_gives_no_second_answer():
+    assert Life(0, 100, 400 * 24 * HOUR, 200, 300).answers(250) == [4]
     assert Life(0, 100, 200, 20 - START, 30 - START, 400).answers(150) == [2]
 
 
@@ -108,7 +116,7 @@ def test_a_record_of_release_0_2_only_causes_a_warning(kind, body):
     life.files.write(f"blocks/{ms(0)}-r0-8-{names.NO_DIGEST}-{kind}-0-{ms(0)}-{ms(13)}", [body])
     assert life.answers(3.5) == [4]
     (warning,) = life.warnings
-    assert f"stepped {'forward by 5.0 s ' * bool(body)}after revision 8" in warning
+    assert f"stepped {'forward by up to 5.0 s ' * bool(body)}after revision 8" in warning
 
 
 def test_a_revision_stands_for_a_time_only_if_no_other_change_follows():

@@ -109,7 +109,7 @@ async def _median(
     async def earliest_ms(endpoint: str | None, revision: int) -> int:
         return (await spans_of(client, [endpoint] if endpoint else [], [revision]))[revision].earliest_ms
 
-    last = await _newest_at(client, endpoints, MAX_INT64)
+    last = await _newest(client, endpoints)
     votes = [
         (endpoint, one)
         for endpoint, one in sorted(answers.items(), key=lambda each: each[1].revision)
@@ -124,8 +124,8 @@ async def _median(
     return lower
 
 
-async def _newest_at(client: AsyncClient, endpoints: Sequence[str], time_ms: int) -> int:
-    return max(one.revision for one in (await _answers(client, endpoints, time_ms)).values())
+async def _newest(client: AsyncClient, endpoints: Sequence[str]) -> int:
+    return max(one.revision for one in (await _answers(client, endpoints, MAX_INT64)).values())
 
 
 async def _answers(client: AsyncClient, endpoints: Sequence[str], time_ms: int) -> _Answers:
@@ -166,15 +166,18 @@ async def certain_revision_at(
         return found.revision
     if not (revision := max(one.revision for one in answers.values())):
         return 0
-    following = (await spans_of(client, endpoints, [revision + 1]))[revision + 1]
-    last = await _newest_at(client, endpoints, following.latest_ms or MAX_INT64)
-    raise UncertainTimeError(revision, max(last, revision + 1), "the members were down or behind")
+    last, end = revision + 1, await _newest(client, endpoints)
+    while last < end:  # find the last revision that may have been made by then
+        middle = (last + end + 1) // 2
+        is_later = (await spans_of(client, endpoints, [middle]))[middle].earliest_ms > time_ms
+        last, end = (last, middle - 1) if is_later else (middle, end)
+    raise UncertainTimeError(revision, last, "the members were down or behind")
 
 
 async def choice_of(client: AsyncClient, endpoints: list[str], time_ms: int, revision: int) -> str:
     """Return the lines that show the revision that a time has selected, and the next one."""
     chosen, following = (await spans_of(client, endpoints, [revision, revision + 1])).values()
-    has_next = await _newest_at(client, endpoints, MAX_INT64) > revision
+    has_next = await _newest(client, endpoints) > revision
     return choice_text(
         time_ms, (revision, chosen.latest_ms), (revision + 1, following.latest_ms) if has_next else None
     )

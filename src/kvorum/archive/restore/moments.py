@@ -40,9 +40,9 @@ class Moment(NamedTuple):
 class TwoAnswersError(ArchiveError):
     """The recorded times do not decide between several moments."""
 
-    def __init__(self, text: str, answers: list[Moment]) -> None:
+    def __init__(self, text: str, first: Moment, last: Moment, first_revision: int) -> None:
         super().__init__(text)
-        self.answers: Final = answers
+        self.first, self.last, self.first_revision = first, last, first_revision
 
 
 class _State(NamedTuple):
@@ -90,17 +90,18 @@ def find(timeline: ArchivedTimeline, target: Target, warn: Callable[[str], None]
     if first == len(states) - 1 and target.time_ms > found.latest_ms:
         raise outside(f"its last change is {found}; without a target, that is restored")
     again = [at for at in again if any(one.changes for one in states[first + 1 : at + 1])]
-    places = sorted({first, *late[-1:], *again})
-    answers = [_moment(timeline, target, states, at) for at in places]
-    if len(answers) == 1:
-        return answers[0]
-    other = states[places[-1]]
+    moment, last = _moment(timeline, target, states, first), max([first, *late, *again])
+    if last == first:
+        return moment
+    other = states[last]
     reason = "the recorded times go back" if again else "a member had restarted or was behind"
     raise TwoAnswersError(
         f"the state at {target} is one from revision {found.revision} to {other.revision}: {reason}, so it"
         f" may be revision {found.revision} at {both_zones(found.latest_ms)}, or revision {other.revision} at"
         f" {both_zones(other.latest_ms)}. Choose one with --to-revision",
-        answers,
+        moment,
+        _moment(timeline, target, states, last),
+        found.revision,
     )
 
 
@@ -198,7 +199,8 @@ class _Search:
                 with suppress(DamagedError, EncryptedError, ValueError):
                     earlier_ms, later_ms = map(int, self._timeline.files.read(name).split())
                     step_ms = max(later_ms, -earlier_ms, key=abs)
-            steps[step_text(states[at].revision, step.to_ms or states[at].latest_ms, step_ms)] = at
+            by = "by" if step.to_ms else "by up to"  # release 0.2.0 added up the steps since a boot
+            steps[step_text(states[at].revision, step.to_ms or states[at].latest_ms, step_ms, by)] = at
         shown = sorted(steps, key=lambda text: abs(steps[text] - near))[:_SHOWN_STEPS]
         rest = [f"{len(steps) - len(shown)} more steps of clocks are recorded"] * (len(steps) > len(shown))
         return [*sorted(shown, key=steps.__getitem__), *rest]

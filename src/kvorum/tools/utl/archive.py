@@ -26,7 +26,9 @@ from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.runtime.system.file_sync import sync_file, sync_path
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.errors import BackendError
+from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
+from kvorum.storage.mvcc.revision import after_main
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.export_bbolt import export
 from kvorum.tools.cli.terminal import ProgressLine, coloured
@@ -230,45 +232,36 @@ class PastKeys(NamedTuple):
 def keys_in_archive(
     url: str, key: bytes, end: bytes, target: Target, cluster_id: int, identity_files: Sequence[str]
 ) -> Iterator[PastKeys]:
-    """Give the keys of a range at a moment. Several answers for a time will do if they agree on these keys.
+    """Restore a moment into ``TMPDIR``, and give the keys of a range. Raises ArchiveError.
 
-    Raises:
-        ArchiveError: the moment cannot be restored.
+    Two answers for a time will do if none of these keys has changed between them.
     """
-    timeline = choose(open_timelines(url, identity_files, cluster_id), target)
+    timeline, doubt = choose(open_timelines(url, identity_files, cluster_id), target), None
     try:
         moment = PastMoment(timeline, moments.find(timeline, target, warn))
     except moments.TwoAnswersError as error:
-        moment, *others = (PastMoment(timeline, answer) for answer in error.answers)
-        digest = _digest(moment, key, end)
-        if any(_digest(other, key, end) != digest for other in others):
-            raise
-        warn("the recorded times give several revisions, but they have the same keys with this prefix")
-    moment.show_choice()
-    with _keys_at(moment, key, end) as past:
-        yield past
-
-
-def _digest(moment: PastMoment, key: bytes, end: bytes) -> bytes:
-    digest = hashlib.sha256()
-    with _keys_at(moment, key, end) as past:
-        for one in past.keys:
-            digest.update(b"%d %d %d %b%b" % (len(one.key), len(one.value), one.lease, one.key, one.value))
-    return digest.digest()
-
-
-@contextmanager
-def _keys_at(moment: PastMoment, key: bytes, end: bytes) -> Iterator[PastKeys]:
-    """Restore a moment into ``TMPDIR``, and give the keys of a range."""
+        moment, doubt = PastMoment(timeline, error.last._replace(choice=error.first.choice)), error
     with tempfile.TemporaryDirectory(prefix="kvorumctl-") as folder:
         try:
             store = _opened(moment, Path(folder, "db"))
         except (BackendError, OSError) as error:
             raise ArchiveError(f"cannot restore into {folder}, which TMPDIR chooses: {error}") from None
         try:
-            yield PastKeys(store.revision, _keys(store, key, end))
+            if doubt is not None:
+                if _may_have_changed(store, key, end, doubt.first_revision):
+                    raise doubt
+                warn("the time has two answers, but no key with this prefix has changed between them")
+            moment.show_choice()
+            yield PastKeys(doubt.first_revision if doubt else store.revision, _keys(store, key, end))
         finally:
             store.close()
+
+
+def _may_have_changed(store: Store, key: bytes, end: bytes, since: int) -> bool:
+    changed = (key_of(kv) for _, kv in store.records(after_main(since)))
+    return store.compact_revision > since or any(
+        key <= one and (end == b"\0" or one < end) for one in changed
+    )
 
 
 def _opened(moment: PastMoment, path: Path) -> Store:

@@ -8,14 +8,14 @@ import sys
 import time
 from base64 import b64encode
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import aclosing, contextmanager, suppress
 from typing import Final
 
 from kvorum.base.golang import json_text, quote
-from kvorum.client import KeyRange, KeyValue, prefix
+from kvorum.client import AsyncClient, EtcdError, KeyRange, KeyValue, prefix
 from kvorum.client.results import key_value
 from kvorum.config.flags import BOOL, INT, LIST, STRING, Flag
-from kvorum.diagnosis import times
+from kvorum.diagnosis import replay, times
 from kvorum.errors import ERR_COMPACTED, ERR_FUTURE_REV
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
@@ -85,7 +85,7 @@ def run_revert(session: Session, words: Words, params: Params) -> None:
         own_limit = session.settings.max_request_bytes
         revert = Revert(session.client, planned, skipped, own_limit, params["restore_expired"])
         if params["time_ms"] and not params["archive_url"]:
-            params["to_revision"] = _revision_at(session, revert, prefix(words[0]), params["time_ms"])
+            params["to_revision"] = _revision_at(session, prefix(words[0]), params["time_ms"])
         old, present = _compare(session, revert, prefix(words[0]), params)
         say(f"Prefix {quote(words[0])} at revision {present}, compared with revision {old}.")
         _show_preview(revert, say)
@@ -119,7 +119,7 @@ def _parsed(text: str) -> int:
         raise CtlError(EXIT_BAD_ARGUMENTS, str(error)) from None
 
 
-def _revision_at(session: Session, revert: Revert, keys: KeyRange, time_ms: int) -> int:
+def _revision_at(session: Session, keys: KeyRange, time_ms: int) -> int:
     """Return and show the revision at a time, if the members know it to about a second."""
 
     def warn(text: str) -> None:
@@ -131,9 +131,11 @@ def _revision_at(session: Session, revert: Revert, keys: KeyRange, time_ms: int)
         revision = client.run(times.certain_revision_at(client.for_recipes(), endpoints, time_ms, warn))
     except times.UncertainTimeError as error:
         candidates = f"{error}; "
-        if error.first and _have_same_keys(revert, keys, error.first, error.last):
+        if error.first and not client.run(
+            _may_have_changed(client.for_recipes(), keys, error.first, error.last)
+        ):
             revision = error.first
-            warn(f"{error}, but both have the same keys with this prefix")
+            warn(f"{error}, but no key with this prefix has changed between them")
     if not revision:
         advice = "use --to-revision (history --times shows the known times), or --archive-url"
         raise CtlError(EXIT_ERROR, f"no member knows the revision at that time; {candidates}{advice}")
@@ -142,11 +144,12 @@ def _revision_at(session: Session, revert: Revert, keys: KeyRange, time_ms: int)
     return revision
 
 
-def _have_same_keys(revert: Revert, keys: KeyRange, first: int, last: int) -> bool:
-    """Return whether two revisions agree on some keys. A compacted revision agrees with none."""
-    with suppress(CallError), ProgressLine("Comparing the candidates") as progress:
-        return next(differences(*(revert.read(keys, one, progress) for one in (first, last))), None) is None
-    return False
+async def _may_have_changed(client: AsyncClient, keys: KeyRange, first: int, last: int) -> bool:
+    """Return whether a key has changed between two revisions, or the history cannot tell."""
+    with suppress(EtcdError):
+        async with aclosing(replay.changes(client, keys, first + 1, last)) as changes:
+            return any(event.kv.mod_revision <= last for event in await anext(changes, None) or ())
+    return True
 
 
 def _compare(session: Session, revert: Revert, keys: KeyRange, params: Params) -> tuple[int, int]:
