@@ -43,7 +43,7 @@ def test_a_storm_with_automatic_maintenance() -> None:
 def test_a_storm_with_an_archive() -> None:
     """The store fails and the clocks step, while members restart. Every storm must pass its checks.
 
-    The steps of some storms rightly put all times in doubt, and each change of the uploads gives a seed
+    In some storms, no time has a single answer, and each change of the uploads gives a seed
     another storm. So the test continues until the search by time has answered despite a step.
     """
     profile = Profile(archive=True, think_seconds=0.4, watchers=0, faults=("kill", "stop"), fault_seconds=3.0)

@@ -241,6 +241,7 @@ class SimulatedArchive:
             if (mark := batch.last_mark()) and mark.entry > entries[-1]:
                 entries.append(mark.entry)
                 times.append(batch.time_ms)
+        answered = 0
         for time_ms in self._dice.choices(times, k=_SEARCHES):
             with suppress(ArchiveError):
                 entry = moments.find(timeline, Target(time_ms=time_ms)).target.entry
@@ -249,6 +250,8 @@ class SimulatedArchive:
                 revisions = {self._revisions[entries[at]] for at in places if at >= 0}
                 if revisions - {self._revisions[entry]}:
                     raise ViolationError(CHECKER, f"{time_ms} ms gives entry {entry}, not one of {revisions}")
+                answered += 1
+        self._cluster.trace.note(f"archive: {answered} of {_SEARCHES} times were found")
 
 
 class _NoProgress:
