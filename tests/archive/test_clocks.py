@@ -90,6 +90,11 @@ def test_times_that_go_back_give_two_answers_unless_these_agree_on_the_prefix(tm
             assert re.search(
                 r"selected: revision 3, recorded at 20.*\n *next: *revision 4, recorded at 20", text
             )
+        client.compact(6)
+        assert candidates(revert(member, "other", moment)[1]) == range(3, 8)
+        for words in ("user add root:pw", "user grant-role root root", "user add ada:pw", "auth enable"):
+            assert not kvorumctl("--endpoints", member.endpoint, *words.split()).returncode
+        assert "permission denied" in revert(member, "other", moment, "--user=ada:pw")[1]
     refused = kvorumutl("archive", "restore", folder, "--data-dir", tmp_path / "new", "--to-time", moment)
     assert candidates(refused.stderr) == range(3, 8)
 

@@ -12,7 +12,7 @@ from contextlib import aclosing, contextmanager, suppress
 from typing import Final
 
 from kvorum.base.golang import json_text, quote
-from kvorum.client import AsyncClient, EtcdError, KeyRange, KeyValue, prefix
+from kvorum.client import AsyncClient, CompactedError, KeyRange, KeyValue, prefix
 from kvorum.client.results import key_value
 from kvorum.config.flags import BOOL, INT, LIST, STRING, Flag
 from kvorum.diagnosis import replay, times
@@ -145,8 +145,8 @@ def _revision_at(session: Session, keys: KeyRange, time_ms: int) -> int:
 
 
 async def _may_have_changed(client: AsyncClient, keys: KeyRange, first: int, last: int) -> bool:
-    """Return whether a key has changed between two revisions, or the history cannot tell."""
-    with suppress(EtcdError):
+    """Return whether a key has changed between two revisions, or that history is compacted."""
+    with suppress(CompactedError):
         async with aclosing(replay.changes(client, keys, first + 1, last)) as changes:
             return any(event.kv.mod_revision <= last for event in await anext(changes, None) or ())
     return True
