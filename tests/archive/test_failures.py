@@ -15,7 +15,7 @@ from urllib.request import urlopen
 import pytest
 from pyrage.x25519 import Identity
 
-from tests.archive.small_s3 import URL, SmallS3, error, use_store
+from tests.archive.small_s3 import URL, error
 from tests.archive.support import archiving, metric, restored_hash, wait_archived
 from tests.support import process
 from tests.support.cluster import forming
@@ -24,13 +24,6 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.long
 
 HOUR = 3600
-
-
-@pytest.fixture
-def s3(monkeypatch):
-    with SmallS3() as server:
-        use_store(monkeypatch, AWS_ENDPOINT_URL=server.endpoint)
-        yield server
 
 
 def kvorumctl(*words):

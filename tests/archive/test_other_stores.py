@@ -12,20 +12,13 @@ import pytest
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.precautions import timelines_in
 from kvorum.archive.stores import open_store
-from tests.archive.small_s3 import URL, SmallS3, list_as_aws, list_as_rclone, list_as_seaweedfs, use_store
+from tests.archive.small_s3 import URL, SmallS3, list_as_aws, list_as_rclone, list_as_seaweedfs
 from tests.archive.support import archiving, check_listings, metric, wait_archived
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
-
-
-@pytest.fixture
-def s3(monkeypatch):
-    with SmallS3() as server:
-        use_store(monkeypatch, AWS_ENDPOINT_URL=server.endpoint)
-        yield server
 
 
 @pytest.fixture

@@ -19,13 +19,6 @@ pytestmark = pytest.mark.long
 
 
 @pytest.fixture
-def s3(monkeypatch):
-    with SmallS3() as server:
-        use_store(monkeypatch, AWS_ENDPOINT_URL=server.endpoint)
-        yield server
-
-
-@pytest.fixture
 def sample(s3, tmp_path):
     s3.load(unpack_sample(1, tmp_path / "sample"))
     return tmp_path / "sample"
