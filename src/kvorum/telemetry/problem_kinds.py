@@ -158,6 +158,13 @@ KINDS: Final = {
         " keep a copy of its data directory, and replace the member only while the others have a quorum. If"
         " it has no peers, run kvorumutl repair, which reports what is lost.",
     ),
+    "data-access": _urgent(
+        "The member cannot read or write its data directory",
+        "Do not restart it yet, because it would not start again. It serves from its open files, and stops"
+        " when it needs the next WAL segment. Give --data-dir and --wal-dir back to the member's user with"
+        " chown -R and chmod -R u+rwX. If the cause is an I/O error or a read-only file system, check the"
+        " disk and its mount.",
+    ),
     "defragment": Kind(
         "Automatic defragmentation fails",
         f"It needs free disk space for a copy of the data. {_RETRIES}",
