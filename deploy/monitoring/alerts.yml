@@ -16,6 +16,28 @@ groups:
         annotations:
           summary: "At least half of the members of {{ $labels.job }} are down."
 
+      - alert: KvorumMemberMissing
+        # Service discovery drops the target of a pod that is Pending, so "up" vanishes instead of becoming 0.
+        # The other members know how many there should be. The Helm chart compares with its replicas instead.
+        expr: |
+          count by (job) (up{job=~"kvorum.*"})
+          < max by (job) (sum by (job, instance) (etcd_network_known_peers{job=~"kvorum.*"}))
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus finds only {{ $value }} of the members of {{ $labels.job }}; look for pods that are Pending."
+
+      - alert: KvorumClusterMissing
+        # A job that has lost all targets is remembered for a day. To be alerted for longer, or about a
+        # cluster that has never started, add a line such as: or absent(up{job="kvorum-production"})
+        expr: |
+          group by (job) (last_over_time(up{job=~"kvorum.*"}[1d])) unless on (job) up{job=~"kvorum.*"}
+          or on () absent(up{job=~"kvorum.*"})
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Prometheus finds no member of {{ or $labels.job "any Kvorum cluster" }}; look for pods that are Pending.'
+
       - alert: KvorumNoLeader
         # A member that joins has no leader yet. That is normal while another member has one.
         expr: |

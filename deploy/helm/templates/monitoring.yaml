@@ -21,6 +21,14 @@ spec:
 {{- end }}
 {{- if .Values.monitoring.rules }}
 {{- $rules := .Files.Get "files/alerts.yml" | replace `job=~"kvorum.*"` (printf "job=%q" $job) | fromYaml }}
+{{- /* The members cannot tell that a pod is missing if it has never joined, or if the leader has removed it. */}}
+{{- range $group := $rules.groups }}
+  {{- range $rule := $group.rules }}
+    {{- if eq $rule.alert "KvorumMemberMissing" }}
+      {{- $_ := set $rule "expr" (printf "count by (job) (up{job=%q}) < %d" $job (int $.Values.replicas)) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

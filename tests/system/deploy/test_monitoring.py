@@ -24,6 +24,8 @@ TARGETS = [target for panel in PANELS for target in panel["targets"]]
 SERIES = {
     "up": ("1+0", "0+0"),
     "etcd_server_has_leader": ("1+0", "0+0"),
+    'etcd_network_known_peers Remote="a"': ("1+0", "1+0"),
+    'etcd_network_known_peers Remote="b"': ("0+0", "1+0"),
     "kvorum_peer_link_broken": ("0+0", "1+0"),
     "kvorum_fault_tolerance": ("1+0", "0+0"),
     "etcd_server_leader_changes_seen_total": ("9+0", "9+1"),
@@ -84,7 +86,9 @@ def test_each_alert_fires_only_for_the_faulty_cluster(tmp_path):
         "expr": 'count by (job, alertname) (ALERTS{alertstate="firing"})',
         "eval_time": "70m",
         "exp_samples": [
-            {"labels": f'{{job="kvorum",alertname="{rule["alert"]}"}}', "value": 1} for rule in RULES
+            {"labels": f'{{job="kvorum",alertname="{rule["alert"]}"}}', "value": 1}
+            for rule in RULES
+            if rule["alert"] != "KvorumClusterMissing"  # test_missing_targets.py has clusters without series
         ],
     }
     test = {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}
@@ -143,7 +147,7 @@ def test_each_story_fires_its_alerts_and_no_others(tmp_path):
     for member, peer, alerts in STORIES:
         series = []
         for instance, metrics in (("member", member), ("peer", peer)):
-            for selector, values in metrics.items():
+            for selector, values in ({"up": "1x15"} | metrics).items():
                 name, _, kind = selector.partition(" ")
                 labels = f'job="kvorum",instance="{instance}"' + (f',kind="{kind}"' if kind else "")
                 series.append({"series": f"{name}{{{labels}}}", "values": values})

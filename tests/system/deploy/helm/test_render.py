@@ -107,7 +107,10 @@ def test_a_packaged_chart_has_the_alerts_for_its_own_job(tmp_path):
     job = resources["PodMonitor", "kvorum"]["spec"]["podMetricsEndpoints"][0]["relabelings"][0]["replacement"]
     rules = resources["PrometheusRule", "kvorum"]["spec"]
     original = (DEPLOY / "monitoring" / "alerts.yml").read_text()
-    assert rules == yaml.safe_load(original.replace('job=~"kvorum.*"', f'job="{job}"'))
+    expected = yaml.safe_load(original.replace('job=~"kvorum.*"', f'job="{job}"'))
+    (missing,) = (rule for rule in expected["groups"][0]["rules"] if rule["alert"] == "KvorumMemberMissing")
+    missing["expr"] = f'count by (job) (up{{job="{job}"}}) < {EVERYTHING.get("replicas", 3)}'
+    assert rules == expected
     assert job.startswith("kvorum")
     assert all(job in rule["expr"] for group in rules["groups"] for rule in group["rules"])
     (tmp_path / "rules").write_text(json.dumps(rules))
