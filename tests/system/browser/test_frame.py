@@ -32,7 +32,7 @@ def test_a_browser_needs_the_printed_address(page: Page, console: Console, clien
     page.goto(f"http://{console.authority}")
     expect(page.get_by_text("Open the address that kvorum console has printed")).to_be_visible()
     page.goto(console.address)
-    expect(page.get_by_role("heading", name="All is well")).to_be_visible()
+    expect(page.get_by_role("heading", name="No problem found")).to_be_visible()
     open_page(page, "Keys")
     expect(rows(page)).to_have_text(["colour"])
 

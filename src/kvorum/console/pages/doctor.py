@@ -11,7 +11,10 @@ async def examine(call: PageCall) -> Answer:
 
     needs_action: whether a finding has the level "action".
     findings: ``level`` ("action" or "warning"), ``check``, ``member`` (a name or ""), ``summary``,
-        ``evidence``, ``advice`` and a list of ``commands``. The urgent ones come first.
+        ``evidence``, ``advice`` and a list of ``commands``. The urgent ones come first. ``symptoms``
+        lists the findings that this cause explains, or that are the same on other members. They have the
+        same fields, but the page shows only the advice and the commands of the cause.
+    shown: sentences that say what the doctor has verified.
     unchecked: the lists ``checks`` and ``members``, and the ``reason``.
     members: ``id``, ``name``, ``role`` (leader, follower, learner), ``state`` (up, down, unknown,
         or unreachable from the console only), ``used_bytes`` and ``quota_bytes``.

@@ -84,6 +84,7 @@ def _described(found: LocatedMember, reach: Reach, release: MemberRelease) -> An
     return described | {
         "status": {
             "is_leader": status.is_leader,
+            "has_leader": bool(status.leader_id),
             "version": status.version,
             "release": release.version,
             "commit": release.commit,

@@ -9,7 +9,7 @@ No call needs a leader. Once the members are found, the stream also outlasts the
 import asyncio
 import time
 from collections import deque
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Collection
 from contextlib import aclosing
 from typing import Final, final
 
@@ -20,6 +20,8 @@ from kvorum.console.clusters import PageCall
 from kvorum.console.pages.members import locate
 from kvorum.console.pages.raft_events import id_text, message_fields, state_fields
 from kvorum.diagnosis import inspect
+from kvorum.diagnosis.doctor.network import describe_links
+from kvorum.diagnosis.doctor.reach import reach_of
 from kvorum.diagnosis.members import LocatedMember, is_barred, problem_of
 from kvorum.errors import CANCELLED, RESOURCE_EXHAUSTED
 from kvorum.proto.inspect_pb2 import TraceRaftRequest, TraceRaftResponse
@@ -84,16 +86,19 @@ class MemberClock:
 
 
 async def _follow_members(call: PageCall, located: list[LocatedMember], order: EventOrder) -> None:
-    """Keep one feed for each member. Raises EtcdError if the user must log in."""
+    """Keep one feed for each member, and report broken links. Raises EtcdError if the user must log in."""
     client = call.client.with_timeout(limits.STATUS_SECONDS)
     feeds: dict[int, _Feed] = {}
     listed: list[Answer] = []
+    links: Answer = {"cuts": [], "broken_links": ""}
     try:
         while True:
             _update_feeds(feeds, located, client, order)
             before, listed = listed, [feed.listing for feed in feeds.values()]
             if listed != before:
                 order.add(order.now(), members=listed)
+            if links != (links := await _broken_links(call, feeds.values())):
+                order.add(order.now(), **links)
             await asyncio.sleep(limits.RAFT_MEMBERS_SECONDS)
             try:
                 located = await locate(call)
@@ -103,6 +108,21 @@ async def _follow_members(call: PageCall, located: list[LocatedMember], order: E
     finally:
         for feed in feeds.values():
             feed.task.cancel()
+
+
+async def _broken_links(call: PageCall, feeds: Collection["_Feed"]) -> Answer:
+    """Return the fields of the event ``cuts``, with the links that the doctor calls broken."""
+    reach = await reach_of(call.client, [feed.located for feed in feeds], call.cluster.tls)
+    located = [feed.located for feed in feeds]  # a member may have stopped in the meantime
+    links = reach.broken_links(located)
+    names = {
+        one.member.id: one.member.name[: limits.RAFT_NAME_CHARACTERS] or id_text(one.member.id)
+        for one in located
+    }
+    return {
+        "cuts": [[id_text(link.source), id_text(link.target)] for link in links],
+        "broken_links": describe_links(links, names),
+    }
 
 
 def _update_feeds(
@@ -143,6 +163,11 @@ class _Feed:
         member = self._found.member
         name = member.name[: limits.RAFT_NAME_CHARACTERS]
         return {"id": id_text(member.id), "name": name, "is_learner": member.is_learner}
+
+    @property
+    def located(self) -> LocatedMember:
+        """The member as it was last found, but without its status if it has stopped responding since."""
+        return self._found._replace(status=None) if self.condition == "silent" else self._found
 
     def update(self, found: LocatedMember) -> None:
         self._found = found._replace(endpoint=found.endpoint or self._found.endpoint)

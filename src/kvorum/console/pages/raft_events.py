@@ -8,10 +8,11 @@ Each event has the time ``at`` in seconds, and one of these groups of fields:
     member, condition, problem   "up", "silent", or "unknown" if the console cannot ask; in the simulator
                                  also "down", "paused" and "stalled"
     member, skipped, lost        how many events the member has left out
+    cuts, broken_links           the links that are cut now, each as sender and receiver; for real members
+                                 also the doctor's sentences about them
 
 Only the simulator has these:
 
-    cuts                         the links that are cut now, each as sender and receiver
     fault                        a line of the trace
     verdict                      the last event: ``digest``, and after a violation ``checker`` and ``what``
 """

@@ -32,7 +32,7 @@ export class MemberCard extends HTMLElement {
 
   show(member, cluster) {
     const { id, name, is_learner, status, problem } = (this.#member = member);
-    const role = is_learner ? "learner" : id === cluster.leader ? "leader" : status && "follower";
+    const role = is_learner ? "learner" : id === cluster.leader ? "leader" : status?.has_leader && "follower";
     const peers = cluster.members.map(({ id, name, peer_urls }) => ({ id, name, peer_urls }));
     fill(
       this,
@@ -55,11 +55,15 @@ export class MemberCard extends HTMLElement {
 customElements.define("member-card", MemberCard);
 
 /** Return a key of `texts.health`. */
-function healthOf({ id, status, is_barred, is_connected }, { alarms, voters, leader }) {
+function healthOf(member, { members, alarms, voters, leader }) {
+  const { id, status, is_barred, is_connected } = member;
   if (is_connected) return "unreachable";
   if (!status) return is_barred && is_connected === null ? "unknown" : "silent";
   const hasNoLeader = voters && leader === "0"; // a learner does not report that
-  return hasNoLeader || status.errors.length || alarms.some((alarm) => alarm.id === id) ? "bad" : "good";
+  if (hasNoLeader || status.errors.length || alarms.some((alarm) => alarm.id === id)) return "bad";
+  // The links to a member that is cut off count against that member alone.
+  const isApart = (peer) => peer.cannot_reach.includes(id) || member.cannot_reach.includes(peer.id);
+  return members.some((peer) => peer.status?.has_leader !== false && isApart(peer)) ? "warning" : "good";
 }
 
 function heading([name, role, health]) {
@@ -97,7 +101,7 @@ function possibleActions({ id, name, is_learner, status }, { leader, voters }) {
   if (!voters) return [];
   return [
     is_learner && name && "promote",
-    !is_learner && status && id !== leader && "moveLeader",
+    !is_learner && status?.has_leader && id !== leader && "moveLeader",
     !is_learner && status && "defragment",
     voters !== id && "remove",
   ].filter(Boolean);

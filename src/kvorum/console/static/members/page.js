@@ -87,8 +87,12 @@ function summary({ members, leader, voters, can_lose, broken_links }) {
   const leading = members.find(({ id }) => id === leader);
   if (leading && members.length === 1) return [texts.pages.members, texts.alone];
   const answering = texts.answering(members.filter(({ status }) => status).length, members.length);
+  const votes = { ...votesOf(members), canLose: can_lose };
+  let quorum = texts.quorum(votes);
+  if (!leading) quorum = texts.noQuorum(votes);
+  else if (votes.voters === 1) quorum = texts.oneVoter;
   return [
     leading ? texts.ledBy(nameOf(leading)) : texts.noLeader,
-    `${answering} ${texts.quorum({ ...votesOf(members), canLose: can_lose })} ${showText(broken_links)}`.trim(),
+    `${answering} ${quorum} ${showText(broken_links)}`.trim(),
   ];
 }

@@ -13,11 +13,12 @@ export default class OverviewPage extends Component {
   #status = new LiveStatus();
   #title = new Text(texts.pages.overview);
   #findings = h("div", { class: "stack findings" }, hint(texts.loading));
+  #coverage = h("div", { class: "stack coverage" });
   #members = h("section", { class: "card stack" });
   #space = new SpacePicture();
   #clients = h("div", { class: "stack" }, hint(texts.loading));
-  /** The findings as they are drawn. Drawing them again would end a selection in a command. */
-  #drawn = "";
+  /** By element: what it shows. Drawing that again would end a selection, for example in a command. */
+  #drawn = new Map();
 
   start() {
     this.className = "page";
@@ -31,12 +32,16 @@ export default class OverviewPage extends Component {
       this,
       pageHeading(this.#title, texts.sameAsDoctor, this.#status),
       this.#findings,
+      this.#coverage,
       h("div", { class: "columns" }, this.#members, this.#space),
       h("section", { class: "card stack busiest" }, busiest, this.#clients),
     );
     const showError = (error) => {
-      [this.#title.data, this.#drawn] = [texts.pages.overview, ""];
+      this.#title.data = texts.pages.overview;
+      this.#drawn.clear();
       fill(this.#findings, errorBox(error));
+      fill(this.#coverage);
+      fill(this.#members);
     };
     repeat("doctor", {}, REFRESH_MS, (report) => this.#draw(report), this.#status, this.signal, showError);
     repeat(
@@ -51,17 +56,25 @@ export default class OverviewPage extends Component {
     );
   }
 
+  #update(element, data, content) {
+    const text = JSON.stringify(data);
+    if (this.#drawn.get(element) !== text) fill(element, content);
+    this.#drawn.set(element, text);
+  }
+
   #draw(report) {
-    const { findings, unchecked, members, quota } = report;
+    const { findings, unchecked, shown = [], members, quota } = report;
     const actions = findings.filter(({ level }) => level === "action").length;
     this.#title.data = texts.verdict(actions, findings.length - actions);
-    if (this.#drawn !== (this.#drawn = JSON.stringify([findings, unchecked])))
-      fill(this.#findings, findings.map(finding), unchecked.map(texts.unchecked).map(hint));
+    this.#update(this.#findings, findings, findings.map(finding));
+    const isClear = !actions && shown.length > 0;
+    const coverage = [isClear && verified(shown), ...unchecked.map(texts.unchecked).map(hint)];
+    this.#update(this.#coverage, [isClear && shown, unchecked], coverage);
     redraw(
       this.#members,
       h("h3", {}, link({ page: "members" }, { name: "members" }, texts.pages.members)),
-      members.map(member),
-      hint(texts.canLose(report.can_lose)),
+      members.map((one) => member(one, report)),
+      hint(tolerance(report)),
       h("h3", {}, texts.quota),
       quota && h("progress", { value: quota.used_bytes, max: quota.bytes, "aria-label": texts.quota }),
       hint(quota ? texts.quotaUse(quota) : texts.noQuota),
@@ -72,7 +85,31 @@ export default class OverviewPage extends Component {
 
 customElements.define("overview-page", OverviewPage);
 
-function finding({ level, summary, evidence, advice, commands }) {
+function verified(sentences) {
+  const items = sentences.map((sentence) => h("li", {}, sentence));
+  return h("section", { class: "card stack" }, h("h3", {}, texts.shown), h("ul", {}, items));
+}
+
+/** Return the findings that need action, and their symptoms. */
+function urgent({ findings }) {
+  return findings
+    .filter(({ level }) => level === "action")
+    .flatMap((cause) => [cause, ...(cause.symptoms ?? [])]);
+}
+
+/** Return how many voters may fail. The number is also 0 without a quorum, which the findings report. */
+function tolerance(report) {
+  if (!report.leader || urgent(report).some(({ check }) => check === "quorum")) return "";
+  const voters = report.members.filter(({ role }) => role !== "learner");
+  return voters.length === 1 ? texts.oneVoter : texts.canLose(report.can_lose);
+}
+
+/** A symptom has no advice here, because only the remedy for its cause helps. */
+function symptom({ summary, evidence }) {
+  return h("li", {}, summary, h("p", { class: "evidence" }, evidence));
+}
+
+function finding({ level, summary, evidence, advice, commands, symptoms = [] }) {
   const isUrgent = level === "action";
   const command = (text) =>
     h("div", { class: "bar" }, h("code", { class: "code" }, text), copyButton(texts.copy, text));
@@ -83,16 +120,22 @@ function finding({ level, summary, evidence, advice, commands }) {
     h("p", {}, evidence),
     h("p", {}, advice),
     commands.map(command),
+    symptoms.length > 0 && [h("h4", {}, texts.symptoms), h("ul", {}, symptoms.map(symptom))],
   );
 }
 
-function member({ name, role, state }) {
+function member({ name, role, state }, report) {
+  const needsAction = state === "up" && urgent(report).some(({ member }) => member === name);
+  // The report calls each other voter a follower, also one that is cut off or has no leader.
+  const isInDoubt = state === "up" && role === "follower" && (needsAction || !report.leader);
   const absence = [state === "down" ? "silent" : "unknown", texts.memberStates[state]];
   const [kind, text] = state === "up" ? [role, texts.roles[role]] : absence;
   return h(
     "div",
     { class: "bar" },
     h("span", { class: "gap name" }, name),
-    h("span", { class: `badge ${kind}` }, text),
+    !isInDoubt && h("span", { class: `badge ${kind}` }, text),
+    needsAction && h("span", { class: "badge bad" }, texts.needsAction),
+    isInDoubt && !needsAction && h("span", { class: "badge bad" }, texts.leaderless),
   );
 }

@@ -29,6 +29,7 @@ export class RaftPicture extends Component {
   #ring = new Ring();
   #title = h("h3");
   #majority = h("p", { class: "hint" });
+  #brokenLinks = h("p", { class: "notice bad", hidden: true });
   #caption = h("p", { class: "caption" });
   #untraced = h("p", { class: "remark" });
   #sampled = h("p", { class: "remark", hidden: true }, texts.sampled);
@@ -59,6 +60,7 @@ export class RaftPicture extends Component {
         "stage",
         h("div", { class: "card-title" }, this.#title, this.#majority),
         this.#ring.element,
+        this.#brokenLinks,
         this.#caption,
         this.#untraced,
         ringLegend(),
@@ -156,6 +158,8 @@ export class RaftPicture extends Component {
   #drawWorld(world, width) {
     [this.#title.textContent, this.#majority.textContent] = summary(world);
     this.#ring.drawWorld(world);
+    this.#brokenLinks.hidden = !world.brokenLinks;
+    fill(this.#brokenLinks, world.brokenLinks);
     fill(this.#logs, logRows(world, width));
     const names = shownMembers(world)
       .filter(({ state }) => state?.needs_kvorum)

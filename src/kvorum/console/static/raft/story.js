@@ -14,6 +14,8 @@ export function notable(before, event) {
     event.gap && ["fault", says.gap],
     event.lost && ["fault", says.lost(name, event.lost)],
     event.fault && [texts.isRepair(event.fault) ? "repair" : "fault", texts.fault(event.fault)],
+    event.broken_links && ["fault", world.brokenLinks],
+    event.broken_links === "" && ["repair", says.noBrokenLink],
     event.verdict &&
       (event.verdict.what ? ["violation", says.failed(event.verdict.what)] : ["repair", says.passed]),
     event.condition === "silent" && old?.condition !== "silent" && ["fault", says.silent(name)],
@@ -94,9 +96,18 @@ export function summary(world) {
   else if (followed) title = texts.leaderAway(nameOf(world, followed.state.leader));
   const { voters, outgoing } = world.config;
   if (!voters.length) return [title, ""];
-  const count = running.filter(({ id }) => voters.includes(id)).length;
-  return [
-    title,
-    outgoing.length ? says.joint : texts.majority(count, voters.filter(isUnknown).length, voters.length),
-  ];
+  if (outgoing.length) return [title, says.joint];
+  const voting = running.filter(({ id }) => voters.includes(id));
+  const unknown = voters.filter(isUnknown).length;
+  return [title, texts.majority(voting.length, unknown, voters.length, obstacle(world, voting, leader))];
+}
+
+/** Return why voters that respond to the console do not all work together, or "". */
+function obstacle({ cuts, config }, voting, leader) {
+  const between = cuts.filter((ends) => ends.every((id) => config.voters.includes(id)));
+  const links = new Set(between.map((ends) => ends.toSorted().join()));
+  if (links.size) return texts.brokenLinks(links.size);
+  // This shows at once, whereas the members need some seconds to report a broken link.
+  const apart = leader ? voting.filter((one) => one !== leader && one.state.leader !== leader.id) : [];
+  return apart.length ? texts.notFollowing(apart.map(({ name }) => name)) : "";
 }

@@ -11,6 +11,8 @@ export const EMPTY_WORLD = {
   /** The newest membership that a member has applied. */
   config: { voters: [], outgoing: [], learners: [], applied: 0 },
   cuts: [],
+  /** What the doctor says about the cuts of real members. */
+  brokenLinks: "",
   /** When a member last left out messages. */
   sampledAt: -Infinity,
 };
@@ -18,11 +20,12 @@ export const EMPTY_WORLD = {
 /** Return the world after an event. */
 export function worldAfter(world, event) {
   if (event.members) return withRoster(world, event.members);
-  if (event.cuts) return { ...world, cuts: event.cuts };
+  if (event.cuts) return { ...world, cuts: event.cuts, brokenLinks: revealHidden(event.broken_links ?? "") };
   if (event.skipped) return { ...world, sampledAt: event.at };
   if (event.gap) {
     const members = [...world.members].map(([id, { name }]) => [id, { id, name, condition: "unknown" }]);
-    return { ...world, members: new Map(members), config: { ...world.config, applied: 0 } };
+    const config = { ...world.config, applied: 0 };
+    return { ...world, members: new Map(members), config, cuts: [], brokenLinks: "" };
   }
   const { member: id, state, condition, problem } = event;
   if (!world.members.has(id) || (!state && !condition)) return world;

@@ -22,17 +22,22 @@ export const texts = {
       ? `${counted(actions, "finding")} ${actions === 1 ? "needs" : "need"} action`
       : warnings
         ? counted(warnings, "warning")
-        : "All is well",
+        : "No problem found",
   sameAsDoctor: "The checks of kvorumctl doctor, every few seconds.",
   levels: { action: "Action", warning: "Warning" },
   unchecked: ({ checks, members, reason }) =>
-    `Not checked on ${members.join(", ")}: ${checks.join(", ")} (${reason}).`,
+    `Not checked${members.length ? ` on ${members.join(", ")}` : ""}: ${checks.join(", ")} (${reason}).`,
+  shown: "What the checks have shown",
+  symptoms: "Symptoms",
+  leaderless: "Has no leader",
+  needsAction: "Needs action",
+  oneVoter: "A single voter is enough to serve clients. It takes three to continue after a failure.",
   canLose: (count) =>
     count === null
       ? ""
       : count
         ? `The cluster tolerates the failure of ${counted(count, "more voter")}.`
-        : "The cluster needs each voter that is left.",
+        : "The next failure of a voter may stop all writes.",
   roles: { leader: "Leader", follower: "Follower", learner: "Learner" },
   memberStates: { down: "Disconnected", unreachable: "Running, but unreachable", unknown: "No response here" },
   quota: "Quota",

@@ -25,10 +25,20 @@ export const texts = {
   answering: (count, total) =>
     `${count} of ${counted(total, "member")} ${total === 1 ? "responds" : "respond"}.`,
   quorum: (votes) => `The quorum is ${needed(votes)}`,
+  noQuorum: ({ voters }) =>
+    `The quorum is ${quorum(voters)} of ${counted(voters, "voter")}. Without a leader, the members that respond accept no writes.`,
+  oneVoter: "The cluster has one voter, because learners do not vote. It needs three to continue after a failure.",
   alone: "The cluster has one member. It needs three to continue after a failure.",
   onlyLearners: "A learner does not list the other members. Connect the console to a voter to see them.",
   roles: { leader: "Leader", follower: "Follower", learner: "Learner" },
-  health: { good: "Healthy", bad: "Unhealthy", silent: "No status", unknown: "Health unknown", unreachable: "Running, but unreachable" },
+  health: {
+    good: "Healthy",
+    bad: "Unhealthy",
+    warning: "Broken link",
+    silent: "No status",
+    unknown: "Health unknown",
+    unreachable: "Running, but unreachable",
+  },
   unnamed: "New member",
   id: "ID",
   clientUrls: "Client URLs",

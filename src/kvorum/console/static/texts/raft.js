@@ -133,8 +133,11 @@ export const texts = {
   following: (name, leader, term) => `${name} follows ${leader} in term ${term}`,
   leaderAway: (name) => `The leader ${name} does not respond`,
   noLeader: "No leader",
-  majority: (count, unknown, total) =>
-    `${count} of ${counted(total, "voter")} ${count === 1 ? "responds" : "respond"}` +
+  brokenLinks: (count) => `${counted(count, "link")} ${count === 1 ? "is" : "are"} broken`,
+  notFollowing: (names) => `${list(names)} ${names.length === 1 ? "does" : "do"} not follow the leader`,
+  majority: (count, unknown, total, obstacle) =>
+    `${count} of ${counted(total, "voter")} ${obstacle ? "run" : "respond"}${count === 1 ? "s" : ""}` +
+    (obstacle && `, but ${obstacle}`) +
     `${unknown ? `, and the state of ${unknown} is unknown` : ""}. The quorum is ${Math.floor(total / 2) + 1}.`,
   alone: "A single member is its own quorum, and sends no messages. The simulator shows larger clusters.",
   sampled: "The cluster is busy: appends, reads and heartbeats are a sample, and each log may be 0.1 s old.",
@@ -196,6 +199,7 @@ export const texts = {
     drops: (name, index, term) =>
       `${name} has dropped the end of its log, up to entry ${number(index)} of term ${term}.`,
     silent: (name) => `${name} does not respond to the console.`,
+    noBrokenLink: "The voters that run report no broken link between them.",
     back: {
       silent: (name) => `${name} responds to the console.`,
       down: (name) => `${name} starts again.`,
