@@ -10,6 +10,9 @@ from kvorum.telemetry.problem_kinds import KINDS
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "problems.md"
 BEGIN, END = "<!-- problems: made by scripts/problems_doc.py -->\n", "<!-- end of problems -->\n"
+PROCEDURE = re.compile(r"Procedure ([a-z-]+).*?(?:are lost|as its data directory)\.")
+"""The whole text of a procedure, for which the page has a link."""
+FLAG = re.compile(r"(`[^`]*`)|--[\w-]+")
 
 DETAILS = {
     "archive-snapshot": ", or the last one is two intervals old",
@@ -35,7 +38,8 @@ DETAILS = {
 def _row(name: str) -> str:
     kind = KINDS[name]
     label = f"**`{name}`**" if kind.is_urgent else f"`{name}`"
-    summary, advice = (re.sub(r"--[\w-]+", r"`\g<0>`", text) for text in (kind.summary, kind.advice))
+    linked = PROCEDURE.sub(r"See [\1](../operating/procedures.md#\1).", kind.advice)
+    summary, advice = (FLAG.sub(lambda m: m[1] or f"`{m[0]}`", text) for text in (kind.summary, linked))
     return f"| {label} | {summary}{DETAILS.get(name, '')}. | {advice} |\n"
 
 

@@ -218,7 +218,7 @@ def test_a_member_that_a_forced_start_has_removed_fails_with_the_advice(node, tm
         async with asyncio.timeout(SECONDS), LoopMember(FAST, name="b", peers=peers, data_dir=tmp_path / "b"):
             pass
 
-    advice = "a was started with --force-new-cluster.*move the data directory of b away"
+    advice = "a was started with --force-new-cluster.*Procedure rejoin-member for b"
     with pytest.raises(Exception, match=advice):
         asyncio.run(start_in_the_loop())
     with pytest.raises(StartError, match=advice):

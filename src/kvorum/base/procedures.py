@@ -1,17 +1,29 @@
 """The procedures that can lose data, each with the one text that members and tools print for it.
 
 A caller puts the condition before a text, and never edits it. Each procedure has a section in
-``docs/operating/procedures.md``, and a test that runs its commands in ``test_procedures.py``.
+``docs/operating/procedures.md``, and a test in ``test_procedures.py`` that runs its commands.
 """
+
+import shlex
+from typing import Final
+
+COMPARE_SIDES: Final = (
+    "back up each side, with `kvorumctl snapshot save FILE` or by copying a stopped member's data directory,"
+    " and compare their revisions and numbers of keys with `kvorumutl snapshot status FILE` or `kvorumutl"
+    " verify DATA_DIR`."
+)
+_ADD: Final = (
+    "run `kvorumctl member add NAME --learner --peer-urls URL`, start the member with the printed settings,"
+    " and run `kvorumctl member promote --wait NEW_ID`."
+)
 
 
 def replace_member(member: str) -> str:
     """Return how to give a member the cluster's data under a new ID, without self-repair."""
     return (
         f"Procedure replace-member for {member}: check that the other members have a quorum without it. Stop"
-        " it, move its data directory away and keep it. Run `kvorumctl member remove ID` if it is listed, and"
-        " `kvorumctl member add NAME --learner --peer-urls URL`. Start it with the printed settings, and run"
-        " `kvorumctl member promote --wait NEW_ID`. Writes that only this member has are lost."
+        " it, move its data directory away and keep it, and run `kvorumctl member remove ID` if it is listed."
+        f" Then {_ADD} Writes that only this member has are lost."
     )
 
 
@@ -34,61 +46,57 @@ def remove_member(member: str) -> str:
 def force_new_cluster(survivor: str) -> str:
     """Return how to continue from one member after the loss of the quorum."""
     return (
-        f"Procedure force-new-cluster from {survivor}: stop all members, keep a copy of its data directory,"
-        " and move those of the others away. Start it once with --force-new-cluster, and give that flag to no"
-        " other member. Then start the others with --auto-join and its current address in --initial-cluster,"
-        " or add each with `kvorumctl member add NAME --learner --peer-urls URL` and promote it. Writes that"
-        " only the other members had are lost."
+        f"Procedure force-new-cluster from {survivor}: stop all members, keep a copy of the survivor's data"
+        " directory, and move the others' data directories away. Start the survivor once with"
+        " --force-new-cluster, and give that flag to no other member. Others that have --auto-join, and its"
+        f" current address in --initial-cluster, join when you start them. For each of the rest, {_ADD}"
+        " Writes that only the other members had are lost."
     )
 
 
 def repair_files(member: str, *, has_peers: bool = False) -> str:
     """Return how to rebuild a member's files from what is left of them."""
-    flag = " --force-new-cluster" if has_peers else ""
-    others = (
-        " Move the others' data directories away, and add those members again. Writes that only they had are"
-        " lost."
-    )
+    whom, flag = ("all members", " --force-new-cluster") if has_peers else ("it", "")
+    others = " Replace the others (procedure replace-member). Writes that only they had are lost."
     return (
-        f"Procedure repair-files for {member}: stop {'all members' if has_peers else 'it'}, and run"
-        f" `kvorumutl repair DATA_DIR --out NEW_DIR{flag}`, which changes no old file, and asks before it"
-        f" loses any data. Start the member with NEW_DIR as its data directory.{others if has_peers else ''}"
+        f"Procedure repair-files for {member}: stop {whom}, and run `kvorumutl repair DATA_DIR --out"
+        f" NEW_DIR{flag}`, which changes no old file, and asks first if any data would be lost. Start the"
+        f" member with NEW_DIR as its data directory.{others if has_peers else ''}"
     )
 
 
 def restore_backup(backup: str = "") -> str:
     """Return how to begin a new cluster from a snapshot file or from the archive."""
-    file = backup or "FILE"
+    file = shlex.quote(backup or "FILE")
+    archive = "" if backup else " For an archive, use `kvorumutl archive restore` with the same flags."
     return (
-        f"Procedure restore-backup{backup and f' from {backup}'}: check the file with `kvorumutl snapshot"
-        f" status {file}`. Only then stop all members, move their data directories away and keep them. For"
-        f" each, run `kvorumutl snapshot restore {file} --data-dir DATA_DIR --name NAME --initial-cluster"
-        " MEMBERS --initial-advertise-peer-urls URL --initial-cluster-token NEW_TOKEN --bump-revision"
-        f" 1000000000 --mark-compacted`{'' if backup else ' (for an archive, `kvorumutl archive restore`)'},"
-        " and start them. The writes since the backup are lost, and so are the v2 keys, unless you first copy"
-        " them with a recursive GET of /v2/keys."
+        f"Procedure restore-backup{backup and f' from {backup}'}: a snapshot has no v2 keys, so first copy"
+        " any with a recursive GET of /v2/keys. Stop all members only when `kvorumutl snapshot status"
+        f" {file}` accepts the file. Move their data directories away and keep them, run `kvorumutl snapshot"
+        f" restore {file} --data-dir DATA_DIR --name NAME --initial-cluster MEMBERS --initial-cluster-token"
+        " NEW_TOKEN --initial-advertise-peer-urls URL --bump-revision 1000000000 --mark-compacted` for each,"
+        f" and start them.{archive} The writes since the backup are lost."
     )
 
 
 def choose_history() -> str:
     """Return how to reunite members whose data differs."""
     return (
-        "Procedure choose-history: stop the clients that write. Back up each side with `kvorumctl snapshot"
-        " save FILE` or by copying a stopped member's data directory, and compare their revisions and numbers"
-        " of keys with `kvorumutl snapshot status FILE` or `kvorumutl verify DATA_DIR`. Decide which side to"
-        " keep, and copy to it the keys that you need. Stop all members of the other sides, move their data"
-        " directories away, and add them again (procedure replace-member, or rejoin-member with self-repair)."
-        " Writes that only they have are lost."
+        f"Procedure choose-history: stop the clients that write, {COMPARE_SIDES} Decide which side to keep,"
+        " and copy to it the keys that you need. Then stop all other members, move their data directories"
+        " away, and add them again one at a time (procedure replace-member, or rejoin-member with"
+        " self-repair, or force-new-cluster if that side has no quorum). Writes that only they have are lost."
     )
 
 
-def rescue_last_copy(member: str, data_dir: str = "") -> str:
+def rescue_last_copy(member: str, data_dir: str = "", *, wal_dir: str = "", peer_urls: str = "") -> str:
     """Return how to serve the data of a member that was removed."""
+    source = ["--data-dir", data_dir or "DATA_DIR", "--peer-urls", peer_urls or "URL"]
+    log = ["--wal-dir", wal_dir, "--backup-wal-dir", "NEW_WAL_DIR"] if wal_dir else []
     return (
-        f"Procedure rescue-last-copy for {member}: stop it, and run `kvorumutl backup --data-dir"
-        f" {data_dir or 'DATA_DIR'} --backup-dir NEW_DIR`, which changes no old file. Start it with"
-        " NEW_DIR as its data directory. It is then a new cluster of one member, with its v2 and v3 keys."
-        " Writes that the old cluster accepted without it are lost."
+        f"Procedure rescue-last-copy for {member}: run `kvorumutl backup {shlex.join(source + log)}"
+        " --backup-dir NEW_DIR`, which changes no old file. Start the member on the result, which is a new"
+        " cluster of one member with its v2 and v3 keys. Writes that this member never received are lost."
     )
 
 

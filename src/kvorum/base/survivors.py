@@ -9,11 +9,14 @@ can check.
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
+from kvorum.base.procedures import force_new_cluster, rejoin_member, repair_files
+
 # Better ways than a forced start or a restore.
 FIRST_START: Final = "Start all members of --initial-cluster, or finish restoring them."
 RETURN_TO_NEWER_FILES: Final = (
     "Give every member the --data-dir, --wal-dir and volume with which it last served. Only if the newer"
-    " files of {} are permanently lost, move the older ones away, so that a survivor can be named."
+    " files of {0} are permanently lost, give up the older ones, so that a survivor can be named."
+    f" {rejoin_member('{0}')}"
 )
 
 
@@ -38,19 +41,14 @@ def ranked(survivors: Iterable[Survivor]) -> list[Survivor]:
 def last_resort(survivors: Sequence[Survivor]) -> str:
     """Return how to continue from the first of the ``ranked`` members."""
     name = survivors[0].name
-    condition = "Only if a majority of the voters has lost its data permanently,"
+    choice = (
+        "Only if a majority of the voters has lost its data permanently, continue from the best survivor,"
+        f" which is {name}"
+    )
     if not survivors[0].is_damaged:
-        return (
-            f"{condition} continue from the best survivor, which is {name}: stop it, keep a copy of its data"
-            " directory, and start it once with --force-new-cluster. Give that flag to no other member, but"
-            " move their data directories away, and make sure that their --initial-cluster has its current"
-            " address. Writes that only the lost members had are lost."
-        )
-    intact = next((one.name for one in survivors if not one.is_damaged), "")
-    instead = f"start {intact} once with --force-new-cluster" if intact else "restore a backup"
+        return f"{choice}. {force_new_cluster(name)}"
+    intact = [f"force-new-cluster from {one.name}" for one in survivors if not one.is_damaged]
     return (
-        f"{condition} continue from the best survivor, which is {name} although it is damaged: stop all"
-        " members, run `kvorumutl repair --force-new-cluster` on its data directory, start it with the"
-        " result, move the others' data directories away, and start them. Writes that only the lost"
-        f" members had are lost. If that command reports greater losses, {instead} instead."
+        f"{choice} although it is damaged. {repair_files(name, has_peers=True)} If the repair reports greater"
+        f" losses, follow the procedure {intact[0] if intact else 'restore-backup'} instead."
     )

@@ -12,6 +12,7 @@ from kvorum.archive.planner import Schedule
 from kvorum.archive.precautions import Precautions, timelines_in
 from kvorum.archive.stores import open_store
 from kvorum.archive.surroundings import Surroundings, beside_loop
+from kvorum.base.procedures import restore_backup
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config
 from kvorum.raft.rawnode import RawNode
@@ -74,8 +75,8 @@ class Archiving:
             return ""
         return (
             f"no member has data, but the archive {store.url} has the timeline {max(timelines)}: check"
-            " --data-dir and the mounts. If the data is lost, restore it with `kvorumutl archive restore`, or"
-            " give an empty cluster another --archive-url"
+            " --data-dir and the mounts. To start an empty cluster, give it another --archive-url. If the"
+            f" data is lost, restore it from the archive. {restore_backup()}"
         )
 
     def archiver(

@@ -19,6 +19,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, final
 
+from kvorum.base.procedures import replace_member
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.settings import Config
 from kvorum.member.start.bootstrap import MemberParts
@@ -30,17 +31,14 @@ from kvorum.storage.own_directory import OwnDirectory
 from kvorum.storage.wal.errors import WalFailedError
 from kvorum.storage.wal.wal import Batch
 from kvorum.storage.wal.writer import WalWriter
-from kvorum.telemetry.problem_kinds import KINDS, advice_for_deleted_files
+from kvorum.telemetry.problem_kinds import KINDS, SAVE_OPEN_FILES
 
 _CONFIRM_SECONDS: Final = 0.2
 """A file counts as deleted if it is still missing after this time. A purge, a defragmentation and a snapshot
 from the leader also take a file from its place, a moment before the member closes it."""
 _PROOF_SECONDS: Final = 5.0
 """The time for other members to notice a deletion of their own files."""
-_REPLACE: Final = (
-    "The other members have a quorum and all data, so replace this one with kvorumctl member remove and"
-    " member add"
-)
+_DISPENSABLE: Final = "The other members have a quorum and all data, so replace this one."
 
 
 @final
@@ -86,7 +84,7 @@ class DeletedFiles:
         if paths:
             cause = self._stop_work(paths)
             if self._is_dispensable():
-                self._fail(DamageError(f"{cause}. {_REPLACE}"))
+                self._fail(DamageError(f"{cause}. {_DISPENSABLE} {replace_member(self._config.name)}"))
         else:
             self._resume()
 
@@ -122,7 +120,8 @@ class DeletedFiles:
         command = shlex.join(
             ["kvorumctl", endpoint, "snapshot", "save", f"rescued-{node.position.member_id:x}.db"]
         )
-        kind = KINDS["deleted-files"]._replace(advice=advice_for_deleted_files(command))
+        kind = KINDS["deleted-files"]
+        kind = kind._replace(advice=kind.advice.replace(SAVE_OPEN_FILES, command))
         node.position.has_deleted_files = True
         node.problems.report("deleted-files", cause, kind, command=command)
         node.damage.set_deletion(cause)

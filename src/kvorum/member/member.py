@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final, final
 
 from kvorum.base import limits
+from kvorum.base.procedures import rescue_last_copy
 from kvorum.config.settings import Config
 from kvorum.member.ports import Ports
 from kvorum.member.replaced_directory import DirectoryWatch, wait_until_back
@@ -28,6 +29,7 @@ from kvorum.storage.own_directory import DirectoryReplacedError, OwnDirectory
 from kvorum.telemetry.logging import Logger
 
 _POOL_IS_FULL: Final = "closed a connection: its client is too slow, or --memory-budget-bytes is too small"
+_KEEP_FILES: Final = "keep the data directory until you have checked that the cluster still has the data"
 
 
 @final
@@ -125,6 +127,10 @@ class Member:
             reason = "the member has been permanently removed from the cluster"
             self.log.warn("server error", error=reason)
             self.log.warn("data-dir used by this member must be removed")
+            config = self.config
+            urls = ",".join(map(str, config.advertise_peer_urls))
+            rescue = rescue_last_copy(config.name, config.data_dir, wal_dir=config.wal_dir, peer_urls=urls)
+            self.log.warn(_KEEP_FILES, advice=f"Only if no other member has the data, rescue it. {rescue}")
             self.removed.set_result(None)
 
     async def stop(self, grace_seconds: float = limits.SHUTDOWN_GRACE_SECONDS) -> None:

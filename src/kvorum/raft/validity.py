@@ -89,8 +89,7 @@ def is_plausible(message: Message, term: int, log: RaftLog, report: Callable[[st
         report(
             f"entry {message.commit} is committed, but the log ends at {log.last_index}; was the log "
             "corrupted, truncated, or lost? Then this member can't lead until a new leader has sent it "
-            "the missing entries: stop it, keep a copy of its files, and while the others serve, remove this "
-            "member and add it again with an empty data directory"
+            "the missing entries: while the others serve, follow the procedure replace-member"
         )
     log.lost_end = max(log.lost_end, (message.term, message.commit))
     return False

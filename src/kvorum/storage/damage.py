@@ -9,15 +9,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from kvorum.base.procedures import repair_files, replace_member, restore_backup
+
 _IN_A_CLUSTER: Final = (
-    "in a cluster, start the member with --auto-repair, or remove it and add it again with an empty data"
-    " directory while the others have a quorum, and keep the old one"
+    f"in a cluster, start the member with --auto-repair, or replace it. {replace_member('this member')}"
 )
-REMEDY: Final = f"{_IN_A_CLUSTER}; without other members, run `kvorumutl repair`"
-RESTORE_REMEDY: Final = (
-    f"{_IN_A_CLUSTER}; without other members, restore a backup into a new directory with"
-    " `kvorumutl snapshot restore` or `kvorumutl archive restore`, which loses the writes since that backup"
-)
+REMEDY: Final = f"{_IN_A_CLUSTER} Without other members, repair its files. {repair_files('this member')}"
+RESTORE_REMEDY: Final = f"{_IN_A_CLUSTER} Without other members, restore a backup. {restore_backup()}"
 """For files of which a repair can make nothing."""
 _BAD_SECTOR: Final = (errno.EIO, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO))
 """The disk's error, and those of file systems whose own checksums or structures are wrong."""

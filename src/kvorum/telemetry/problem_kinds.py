@@ -3,6 +3,8 @@
 from functools import partial
 from typing import Final, NamedTuple
 
+from kvorum.base import procedures
+
 
 class Kind(NamedTuple):
     """What does not work, as a sentence without a period, and what the operator can do about it."""
@@ -14,6 +16,9 @@ class Kind(NamedTuple):
 
 _urgent: Final = partial(Kind, is_urgent=True)
 _RETRIES: Final = "The member retries by itself."
+_GROWS: Final = f"{_RETRIES} Until it succeeds, the history grows toward the quota."
+_LEADER_RETRIES: Final = "The leader retries by itself. Check the voters."
+_RELOAD: Final = "Correct the files. Their old content stays in use, but the member would not start again."
 _PLANNED: Final = "Follow the steps that kvorumctl doctor shows."
 """Self-repair replaces this with the remedies for the cluster's state (``member/self_repair/advice.py``)."""
 _UNCOMPARED: Final = Kind(
@@ -33,31 +38,16 @@ BACK_UP_BOTH: Final = (
     " serves, and copy the files that are now on the path to another disk."
 )
 IF_OTHER_FILES_ARE_WANTED: Final = (
-    "To continue with the files on the path instead, stop all members, check that each has such files, and"
-    " only then start them and their clients. The cluster then loses the writes that only the open files"
-    " have. Never copy one set over the other."
-)
-_COMPARE_FIRST: Final = (
-    "save a snapshot of each side with kvorumctl snapshot save, and compare their revisions and numbers of"
-    " keys with kvorumutl snapshot status"
+    "To continue with the files on the path instead (procedure choose-history), stop all members, check that"
+    " each has such files, and only then start them and their clients. The cluster then loses the writes that"
+    " only the open files have. Never copy one set over the other."
 )
 DELETED_FILES: Final = "deleted-files"
-RESTORE_RESCUED: Final = (
-    "Stop the members only when kvorumutl snapshot status accepts the file, and then give it to kvorumutl"
-    " snapshot restore for each member. A snapshot has no v2 keys, so first copy those with a recursive GET"
-    " of /v2/keys."
-)
-
-
-def advice_for_deleted_files(command: str) -> str:
-    """Return the advice of ``DELETED_FILES``, with the command that saves the member's data."""
-    return (
-        "Do not stop or restart it yet, because its open files may be the last copy of the data. Save them"
-        f" to another disk with `{command}`, adding your options for TLS and --user. If the other members"
-        " accept writes, replace this one, which --auto-repair does by itself. Otherwise save every member,"
-        f" and choose the one with the highest applied index in kvorumctl endpoint status. {RESTORE_RESCUED}"
-    )
-
+RESTORE_RESCUED: Final = procedures.restore_backup()
+_CHOOSE: Final = procedures.choose_history()
+_REPLACE: Final = procedures.replace_member("this member")
+SAVE_OPEN_FILES: Final = "kvorumctl snapshot save rescued.db"
+"""In the advice of ``DELETED_FILES``, a member replaces this with the command for its own address."""
 
 KINDS: Final = {
     "archive-changes": Kind(
@@ -81,10 +71,9 @@ KINDS: Final = {
     ),
     "archive-empty-start": _urgent(
         "The cluster has started empty, beside an archive with earlier data",
-        "First check --data-dir and that the volumes are mounted, because their files may be newer. Only"
-        " if the cluster has lost its disks, save a snapshot, stop it and use kvorumutl archive restore,"
-        " which loses the writes since the empty start. If the empty start was intended, delete the file"
-        " archive-empty-start in each member's data directory.",
+        "First check --data-dir and that the volumes are mounted, because their files may be newer. If the"
+        " empty start was intended, delete the file archive-empty-start in each member's data directory. Only"
+        f" if the cluster has lost its disks, save a snapshot, and restore the archive. {RESTORE_RESCUED}",
     ),
     "archive-gap": Kind(
         "The archive has a gap",
@@ -129,10 +118,7 @@ KINDS: Final = {
         "The audit log loses lines",
         "Free or repair the disk of --audit-log. Writing resumes with the next line.",
     ),
-    "auto-compaction": Kind(
-        "Automatic compaction fails",
-        f"{_RETRIES} Until it succeeds, the history grows toward the quota.",
-    ),
+    "auto-compaction": Kind("Automatic compaction fails", _GROWS),
     "certificate-expiry": Kind("A certificate in use expires soon", _RENEW),
     "certificate-expiry-imminent": _urgent("A certificate in use has expired or is about to expire", _RENEW),
     "client-certificate-expiry": Kind(
@@ -155,8 +141,7 @@ KINDS: Final = {
     "damage": _urgent(
         "The member's files are damaged",
         "Check the disk. With --auto-repair, the member gets its data from the others by itself. Otherwise"
-        " keep a copy of its data directory, and replace the member only while the others have a quorum. If"
-        " it has no peers, run kvorumutl repair, which reports what is lost.",
+        f" replace it. {_REPLACE} Without peers, repair it. {procedures.repair_files('this member')}",
     ),
     "data-access": _urgent(
         "The member cannot read or write its data directory",
@@ -171,7 +156,11 @@ KINDS: Final = {
     ),
     DELETED_FILES: _urgent(
         "The member's files were deleted, so it acknowledges no writes and does not vote",
-        advice_for_deleted_files("kvorumctl snapshot save rescued.db"),
+        "Do not stop or restart it yet, because its open files may be the last copy of the data. Save them"
+        f" to another disk with `{SAVE_OPEN_FILES}`, adding your options for TLS and --user. If the other"
+        f" members accept writes, replace this one, which --auto-repair does by itself. {_REPLACE} Otherwise"
+        " save every member, and restore the one with the highest applied index in kvorumctl endpoint"
+        f" status. {RESTORE_RESCUED}",
     ),
     "directory": _urgent(
         "The member's directory was replaced while it ran",
@@ -189,19 +178,14 @@ KINDS: Final = {
     ),
     "history": _urgent(
         "Another member has a different history",
-        "Self-repair does not choose between histories, so both may be accepting writes. First"
-        f" {_COMPARE_FIRST}. Decide which one to keep, stop the members of the other, and move their data"
-        " directories away. The writes that only they have are then lost.",
+        f"Self-repair does not choose between histories, so both may be accepting writes. {_CHOOSE}",
     ),
     "job-waiting": Kind(
         "A background job has waited for another one for ten minutes",
         "Check the disk, the CPU, and any member that receives a snapshot. A restart ends all jobs.",
     ),
     "join": _urgent("The member waits to join its cluster", _PLANNED),
-    "jwt-keys": _urgent(
-        "The changed keys of --auth-token cannot be loaded",
-        "Correct the files. The old keys stay in use, but the member would not start again.",
-    ),
+    "jwt-keys": _urgent("The changed keys of --auth-token cannot be loaded", _RELOAD),
     "log-output": Kind(
         "The log loses lines",
         "Free or repair the disk of --log-outputs, or restart the program that reads the log.",
@@ -216,43 +200,34 @@ KINDS: Final = {
         " still exist, stop it and correct --data-dir or the mount. If its files are only an older copy, run"
         " kvorumctl move-leader ID against the other members, with the ID of one of them that does not lead"
         " (kvorumctl endpoint status shows both), because the next leader sends the missing entries."
-        " Otherwise check that the"
-        " others serve without it, and back them up with kvorumctl snapshot save. Then stop it, move its data"
-        " directory away and keep it, run kvorumctl member remove and member add for it, and start it with"
-        " --initial-cluster-state existing. If the others cannot regain a quorum, stop all members, and start"
-        " the one whose data you want with --force-new-cluster.",
+        f" Otherwise back up the others with kvorumctl snapshot save, and replace it. {_REPLACE} Only if the"
+        " others cannot regain a quorum, choose the member whose data you want."
+        f" {procedures.force_new_cluster('that member')}",
     ),
     "members-differ": _urgent(
         "The members have different data",
         "Run kvorumctl scrub --cluster, in which a member that differs from a majority finds itself"
-        f" damaged. If none does, {_COMPARE_FIRST}. Then decide which member is right, and replace the"
-        " others, which loses the writes that only they have.",
+        f" damaged. If none does, you must decide which member is right. {_CHOOSE}",
     ),
     "peers": _urgent(
         "The member waits until a majority of its peers is in its cluster",
         "Start the others, the new ones with empty directories, or remove those that are permanently gone"
-        " from peers. If they already are a cluster, stop this member and move its directory away instead."
-        " Keep that directory, because their cluster does not get its keys.",
+        " from peers. If they already are a cluster, it does not get this member's keys, and the member must"
+        f" join it empty. {procedures.rejoin_member('this member')}",
     ),
     "peers-file": Kind(
         "The member cannot save what it knows of its peers",
         "Check the disk. Until then, an old copy of another member may go unnoticed.",
     ),
-    "promote-learner": Kind(
-        "The automatic promotion of a learner fails", "The leader retries by itself. Check the voters."
-    ),
+    "promote-learner": Kind("The automatic promotion of a learner fails", _LEADER_RETRIES),
     "quorum": Kind(
         "The member waits for a quorum",
         "Start the other members. If most addresses have changed, return to the old ones and change one at"
-        " a time. Only if that is impossible, stop all, and copy their data directories. Choose the member"
-        " whose last entry in kvorumutl dump wal has the highest term, and then the highest index. Start it"
-        " once with force_new_cluster=True, move the others' data directories away, and start them when it"
-        " is ready. Writes that only a missing member has are lost.",
+        " a time. Only if that is impossible, choose the member whose last entry in kvorumutl dump wal has"
+        " the highest term, and then the highest index. An embedded member takes force_new_cluster=True, and"
+        f" the others join through peers once it is ready. {procedures.force_new_cluster('that member')}",
     ),
-    "quota-compaction": Kind(
-        "The member cannot compact although its quota is near",
-        f"{_RETRIES} Until it succeeds, the history grows toward the quota.",
-    ),
+    "quota-compaction": Kind("The member cannot compact although its quota is near", _GROWS),
     "quota-live-data": Kind(
         "Live data is filling the quota, and compaction cannot free it",
         "Raise --quota-backend-bytes on each member, or save a snapshot and delete keys that you no longer"
@@ -264,14 +239,8 @@ KINDS: Final = {
         " takes less than 80% of it. At 90%, compaction near the quota ends, and the cluster refuses writes"
         " as soon as history has filled the rest.",
     ),
-    "rate-limits": _urgent(
-        "The file of --rate-limits is invalid",
-        "Correct the file. The old limits stay in force, but the member would not start again.",
-    ),
-    "remove-member": Kind(
-        "The automatic removal of an unreachable member fails",
-        "The leader retries by itself. Check the other voters.",
-    ),
+    "rate-limits": _urgent("The file of --rate-limits is invalid", _RELOAD),
+    "remove-member": Kind("The automatic removal of an unreachable member fails", _LEADER_RETRIES),
     "repair": _urgent("The damaged member waits for its repair", _PLANNED),
     "repair-limit": _urgent("The member's disk fails again and again", _PLANNED),
     "response-space": Kind(
@@ -318,24 +287,19 @@ KINDS: Final = {
         "The member with the higher --leader-priority cannot take the leadership",
         "It retries by itself. Check its disk, and its network to the other members.",
     ),
-    "tls-files": _urgent(
-        "The changed TLS files cannot be loaded",
-        "Correct the files. The old certificate stays in use, but the member would not start again.",
-    ),
+    "tls-files": _urgent("The changed TLS files cannot be loaded", _RELOAD),
     "unrestored-peer": _urgent(
         "The cluster was restored, but another member still has the history from before, and is ignored",
-        "Stop that member, move its data directory away and keep it, because it may have writes that the"
-        " snapshot lacks. Then restore it from the same snapshot with kvorumutl snapshot restore, and start"
-        " it. If the snapshot is gone, run kvorumctl member remove and member add for it instead, and start"
-        " it with --initial-cluster-state existing.",
+        "That member may have writes that the snapshot lacks. Restore it from the same snapshot, with the"
+        " same token, as the procedure restore-backup does for each member, but leave the others running."
+        f" If the snapshot is gone, replace it. {procedures.replace_member('that member')}",
     ),
     "v2-differs": _urgent(
         "The members have different v2 keys or indexes",
         "Settle this before you add or replace a member, which may copy the wrong keys and vote for them."
         " First save each member with kvorumutl backup, because a snapshot has no v2 keys. Start and"
         " upgrade all members: each then takes the v2 keys of a majority. If no majority has the same keys,"
-        " decide which member is right, and remove all that differ from it before you add any. The v2"
-        " writes that only they have are then lost.",
+        f" remove all members that differ from the right one before you add any. {_CHOOSE}",
     ),
     "v2-tree": Kind(
         "The member has missed v2 writes, so it refuses requests for v2 keys",

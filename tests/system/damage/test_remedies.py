@@ -63,7 +63,7 @@ def test_a_member_does_not_start_empty_beside_its_snap_files(member, tmp_path):
         assert member.wait_exit() == 1, flags
         assert not database_of(root).exists()
     advice = utl("repair", root, "--out", tmp_path / "out")[2]
-    assert "`kvorumutl snapshot restore`" in advice
+    assert "Procedure restore-backup" in advice
     assert "--skip-hash-check" not in advice
 
     shutil.rmtree(re.search(r"delete (\S+) to start empty", said)[1])

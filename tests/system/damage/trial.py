@@ -185,9 +185,9 @@ class Trial:
         self.steps.append(f"repair: {self._check_serves(claim['losses'])}")
 
     def _restore(self, advice: str) -> None:
-        assert "`kvorumutl snapshot restore`" in advice, advice
+        assert "Procedure restore-backup" in advice, advice
         assert not re.search("invalid record|fails its check", advice), advice
-        named = re.search("`kvorumutl snapshot restore (.+?)`", advice)
+        named = re.search("`kvorumutl snapshot restore (--skip-hash-check .+?)`", advice)
         source = named[1].split() if named else [self._sample.backup]
         status, _, errors = utl("snapshot", "restore", *source, "--data-dir", self._root)
         assert not status, errors

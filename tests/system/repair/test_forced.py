@@ -32,7 +32,7 @@ def test_a_returning_site_stops_and_joins_once_its_directories_are_moved_away(fo
     for member in site:
         said = wait_removed(member)
         assert "m1 was started with --force-new-cluster after entry" in said
-        assert f"move the data directory of {member.name} away, and start it" in said
+        assert f"Procedure rejoin-member for {member.name}" in said
 
     survivor.kill()
     force(survivor).wait_ready()  # a repeated command does not make it forget them
@@ -142,7 +142,7 @@ def test_a_member_that_knows_of_a_survivor_at_a_new_address_does_not_vote(form):
         member.start(wait=False).wait_log(f"which has removed {member.name}")
 
     survivor.kill()
-    second.wait_log("Bring back the forced member")
+    second.wait_log("First bring back the forced member")
     third.kill()
     third.start(wait=False).wait_log("the cluster has no quorum")
     survivor.start()

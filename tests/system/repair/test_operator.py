@@ -114,7 +114,7 @@ def test_the_best_survivor_has_the_longest_log_also_after_a_restart(form, doctor
     ends = {name: (int(one["last_term"]), int(one["last_index"])) for name, one in statuses.items()}
     assert ends[best.name] > ends[behind.name]
     assert finding["member"] == best.name
-    assert "start it once with --force-new-cluster" in finding["advice"]
+    assert "Procedure force-new-cluster" in finding["advice"]
     assert not finding["commands"]
 
     best.stop()

@@ -30,7 +30,7 @@ def test_a_member_that_an_operator_removed_stays_out_until_its_directory_is_empt
     leader, member = cluster.wait_leader(), cluster.followers()[0]
     cluster.client(leader).member_remove(before[member.name])
     assert member.wait_exit(60) == 0
-    assert f"move the data directory of {member.name} away" in wait_removed(member.start(wait=False))
+    assert f"Procedure rejoin-member for {member.name}" in wait_removed(member.start(wait=False))
 
     (member.data_dir / "member" / "snap" / "db").write_bytes(b"damaged")
     member.start(wait=False).wait_log("an operator has removed the member")

@@ -234,7 +234,7 @@ def test_both_remedies_for_a_cluster_help_a_member_that_has_only_snap_files(form
             if path.is_file() and path.suffix != ".snap":
                 path.unlink()
         member.flags = (*JOIN, "--snapshot-count=3")
-        member.start(wait=False).wait_log("--auto-repair, or remove it and add it again")
+        member.start(wait=False).wait_log("--auto-repair, or replace it. Procedure replace-member")
         assert member.wait_exit() == 1
 
     check_refuses()

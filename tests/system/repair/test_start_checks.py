@@ -26,7 +26,7 @@ def test_a_member_that_has_always_been_alone_warns_but_not_after_a_restore(form,
     cluster, _ = started(form, 1, FAST)
     (member,) = cluster.members
     (warning,) = warnings_beside_another_name(member)
-    assert warning["advice"].index("snapshot save") < warning["advice"].index("move its data directory")
+    assert warning["advice"].index("snapshot save") < warning["advice"].index("move their data")
     assert not kvorumctl(f"--endpoints={member.endpoint}", "snapshot", "save", str(tmp_path / "db")).status
     wipe(member)
     restore = [Path(sys.executable).with_name("kvorumutl"), "snapshot", "restore", tmp_path / "db"]

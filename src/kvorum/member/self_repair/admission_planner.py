@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import final
 
 from kvorum.base import limits
+from kvorum.base.procedures import rejoin_member
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import Change, MemberInfo
 from kvorum.member.self_repair.comparison import differ, missing_proof
@@ -60,7 +61,7 @@ def next_change(request: JoinRequest, view: LeaderView) -> Change:
         )
     old = _predecessors(request, view)
     if doubt := missing_proof(applicant, view.own):  # an older release does not check that itself
-        raise JoinRefusedError(f"{doubt}: move its data directory away if it should join and lose that data")
+        raise JoinRefusedError(f"{doubt}: it can join only without that data. {rejoin_member(request.name)}")
     abandoned = [one for one in view.own.members if _has_abandoned_join(view, one)]
     _check_turn(request, view, old + abandoned)
     for member in old:
@@ -79,8 +80,8 @@ def _predecessors(request: JoinRequest, view: LeaderView) -> list[MemberInfo]:
     """Return the members that must go first."""
     if request.former_id in view.removed and request.former_id not in view.own.returning:
         raise JoinRefusedError(
-            f"an operator has removed the member {hex_id(request.former_id)}: move its data directory away "
-            "if it should join again"
+            f"an operator has removed the member {hex_id(request.former_id)}: it can join again only without"
+            f" its files. {rejoin_member(request.name)}"
         )
     old = []
     for member in view.own.members:

@@ -8,6 +8,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Final, NamedTuple
 
+from kvorum.base.procedures import (
+    COMPARE_SIDES,
+    choose_history,
+    force_new_cluster,
+    rejoin_member,
+    restore_backup,
+)
 from kvorum.base.survivors import FIRST_START, RETURN_TO_NEWER_FILES, Survivor, last_resort, ranked
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.self_repair.comparison import differ
@@ -17,20 +24,15 @@ from kvorum.member.self_repair.status import FOREIGN, FileState, PeerStatus
 from kvorum.telemetry.logging import hex_id
 
 RETRIES: Final = "It retries by itself. Check the members that the cause names."
-REPEATED_FORCE: Final = (
-    "the last start had it, too; to force the cluster again, stop the member, back up its data directory,"
-    " delete member/identity in it, and start it with the flag; writes that only other members have are lost"
+_FORCE_AGAIN: Final = (
+    "stop the member, back up its data directory, and delete member/identity in it."
+    f" {force_new_cluster('this member')}"
 )
+REPEATED_FORCE: Final = f"the last start had it, too; to force the cluster again, first {_FORCE_AGAIN}"
 UNCERTAIN_FORCE: Final = (
     "refusing --force-new-cluster, because it may be left over from an earlier start: member/identity in the"
     " data directory is damaged, or records a forced start before a copy or a move. If the flag is left"
-    " over, remove it. To force the cluster now, back up the data directory, delete that file and start"
-    " again; writes that only other members have are then lost"
-)
-
-_BACK_UP: Final = (
-    "back up both sides, with `kvorumctl snapshot save` or by copying a stopped member's data directory, and"
-    " compare their revisions and numbers of keys with `kvorumutl snapshot status` or `kvorumutl verify`."
+    f" over, remove it. To force the cluster now, first {_FORCE_AGAIN}"
 )
 
 
@@ -53,32 +55,24 @@ class RemedyKind(Enum):
     FORCE = ""  # ``last_resort`` has the text
     STOP_FORCED = (
         "Only if a forced start was a drill or a mistake, stop {} instead, and restart this member and its"
-        " former peers. Either way, the writes that only the other side has are lost."
+        " former peers. The writes that only the forced side has are then lost (procedure choose-history)."
     )
     COMPARE = (
         "Only if a majority of the voters has lost its data permanently, choose a survivor as the guide"
-        " 'Disaster recovery' describes."
+        " 'Disaster recovery' describes, for the procedure force-new-cluster."
     )
-    REPAIR = (
-        "Keep all data directories, and run `kvorumutl repair` on one of them, or restore a backup, which"
-        " loses the writes made since."
-    )
+    REPAIR = f"Keep all data directories. Follow the procedure repair-files, or this one. {restore_backup()}"
     FINISH = (
         "No data is discarded. If you are restoring a backup or mounting volumes, continue with the remaining"
         " members. If an address now belongs to an unrelated cluster, remove it from --initial-cluster."
     )
-    CHOOSE = (
-        f"Otherwise {_BACK_UP} Then decide which history to keep, stop all members of any other one, move"
-        " their data directories away, and start them again. Writes that only they have are then lost."
-    )
+    CHOOSE = f"Otherwise choose one history. {choose_history()}"
     RESTART = (
-        "If the members that do not respond are permanently gone, restart {}. Writes that only they have are"
-        " then lost."
+        "Only if the members that do not respond are permanently gone, or were the copy of a drill, restart"
+        " {} with its files. Writes that only they have are then lost."
     )
-    EMPTY = (
-        f"First {_BACK_UP} If the cluster has the right data, stop {{}}, move its data directory away, and"
-        " start it. Writes that only this member has are then lost."
-    )
+    EMPTY = f"First {COMPARE_SIDES} Only if the cluster has the right data, join it. {rejoin_member('{}')}"
+    RESCUE = "If {} has the last copy of the data, follow the procedure rescue-last-copy instead."
     UPDATE_MEMBER = (
         "If {} is meant to run at its new address, announce that with `kvorumctl member update ID"
         " --peer-urls URL`."
@@ -138,10 +132,9 @@ def refusal_of_force(with_leader: Sequence[PeerStatus]) -> str:
     return (
         f"refusing --force-new-cluster, because the cluster {hex_id(with_leader[0].cluster_id)} has a live"
         f" leader, according to {members}. To stay in that cluster, remove the flag now, because a restart"
-        " with it takes effect whenever there is no leader. To continue from this"
-        " member instead, back up the cluster and stop those members first; writes that only they have are"
-        " then lost. To get a separate cluster with the same data, use"
-        " `kvorumctl snapshot save` and `kvorumutl snapshot restore`"
+        " with it takes effect whenever there is no leader. To get a separate cluster with the same data, use"
+        " `kvorumctl snapshot save` and `kvorumutl snapshot restore`. To continue from this member instead,"
+        f" back up the cluster first. {force_new_cluster('this member')}"
     )
 
 
@@ -192,16 +185,13 @@ def possibly_other_cluster(head: PeerStatus, silent: Mapping[tuple[str, ...], st
 
 def removed_by(remover: PeerStatus, own: PeerStatus) -> Explanation:
     """Explain who has removed a member. A recovery looks like a drill, so there are two ways out."""
-    others = [name for name in remover.names if name != own.name] or [remover.name]
-    text = f"To continue with {', '.join(others)}, move the data directory of {own.name} away, and start it."
-    join = Remedy(RemedyKind.EMPTY, (own.name,), text)
+    join, rescue = remedy(RemedyKind.EMPTY, own.name), remedy(RemedyKind.RESCUE, own.name)
     if own.is_removed:
-        return Explanation("an operator has removed it", (join,))
-    join = join._replace(text=f"Before you give up either side's writes, {_BACK_UP} {text}")
+        text = f"Only if the other members still serve, it can join them again. {rejoin_member(own.name)}"
+        return Explanation("an operator has removed it", (join._replace(text=text), rescue))
     if remover is own:
         cause = "a peer has reported its removal, but none confirms that any longer"
-        text = f"If the report came from a drill's copy that has stopped, restart {own.name} with its files."
-        return Explanation(cause, (Remedy(RemedyKind.RESTART, (own.name,), text),))
+        return Explanation(cause, (remedy(RemedyKind.RESTART, own.name),))
     if fork := remover.fork_from(own):
         kept = [entry.name for entry in remover.members if own.member(entry.id) or entry.id in own.returning]
         cause = (
@@ -215,25 +205,16 @@ def removed_by(remover: PeerStatus, own: PeerStatus) -> Explanation:
         return Explanation(cause, (Remedy(RemedyKind.FINISH, (), text), join))
     else:
         cause = f"the cluster of {remover.name} has removed it, by `member remove` or --force-new-cluster"
-    return Explanation(cause, (join, remedy(RemedyKind.STOP_FORCED, *others)))
+    others = [name for name in remover.names if name != own.name] or [remover.name]
+    return Explanation(cause, (join, rescue, remedy(RemedyKind.STOP_FORCED, *others)))
 
 
-def continued_without(own: PeerStatus, silent: Mapping[tuple[str, ...], str]) -> Explanation:
-    """Explain that a removed member waits for the cluster that would give it a new ID."""
-    cause = "; ".join(filter(None, ["its cluster has continued without it", silence(silent)]))
-    remedies = remedy(RemedyKind.START, "the other members"), remedy(RemedyKind.RESTART, own.name)
-    return Explanation(cause, remedies)
-
-
-def forced_peer_is_gone(own: PeerStatus, silent: Mapping[tuple[str, ...], str]) -> Explanation:
-    """Explain that a member keeps waiting although the cluster that has removed it no longer responds."""
-    cause = "a member that no longer responds was started with --force-new-cluster, which has removed it"
-    text = (
-        f"Bring back the forced member. Only if that one was a drill or is permanently lost, restart"
-        f" {own.name} with its files. The writes that only the forced side has are then lost."
-    )
-    restart = Remedy(RemedyKind.RESTART, (own.name,), text)
-    return Explanation("; ".join(filter(None, [cause, silence(silent)])), (restart,))
+def left_behind(own: PeerStatus, silent: Mapping[tuple[str, ...], str], *, is_forced: bool) -> Explanation:
+    """Explain that a removed member waits, although the cluster that has removed it does not respond."""
+    forced = "a member that no longer responds was started with --force-new-cluster, which has removed it"
+    facts = forced if is_forced else "its cluster has continued without it", silence(silent)
+    start = remedy(RemedyKind.START, "the forced member" if is_forced else "the other members")
+    return Explanation("; ".join(filter(None, facts)), (start, remedy(RemedyKind.RESTART, own.name)))
 
 
 def explain(evidence: Evidence, silent: Mapping[tuple[str, ...], str]) -> Explanation:
@@ -270,15 +251,13 @@ def histories_beside_leader(evidence: Evidence) -> Explanation | None:
         return several
     if not serving:
         return None
-    why = _describe([[own, *evidence.same_history], serving])
     moved = [member.name for member in (own, *serving) if not member.is_at_listed_address]
     text = (
         f"If {', '.join(moved) or 'one of them'} runs on a copy that is meant to be a separate cluster,"
         " give it its own address there with `kvorumctl member update`."
     )
-    return why._replace(
-        remedies=(Remedy(RemedyKind.UPDATE_MEMBER, tuple(moved), text), remedy(RemedyKind.CHOOSE))
-    )
+    update = Remedy(RemedyKind.UPDATE_MEMBER, tuple(moved), text)
+    return _describe([[own, *evidence.same_history], serving], update)
 
 
 def _serves_apart(copy: PeerStatus, own: PeerStatus) -> bool:
@@ -289,7 +268,7 @@ def several_histories(evidence: Evidence) -> Explanation | None:
     """Describe the histories, if there are several."""
     rest = [member for member in (evidence.own, *evidence.peers) if member not in evidence.other_history]
     groups = _histories(rest) + _histories(evidence.other_history)
-    return _describe(groups) if len(groups) > 1 else None
+    return _describe(groups, remedy(RemedyKind.FINISH)) if len(groups) > 1 else None
 
 
 def _histories(statuses: Iterable[PeerStatus]) -> list[list[PeerStatus]]:
@@ -305,9 +284,9 @@ def _histories(statuses: Iterable[PeerStatus]) -> list[list[PeerStatus]]:
     return groups
 
 
-def _describe(groups: Sequence[Sequence[PeerStatus]]) -> Explanation:
+def _describe(groups: Sequence[Sequence[PeerStatus]], harmless: Remedy) -> Explanation:
     cause = f"{len(groups)} histories exist: {'; '.join(sorted(map(_history_of, groups)))}"
-    return Explanation(cause, (remedy(RemedyKind.FINISH), remedy(RemedyKind.CHOOSE)))
+    return Explanation(cause, (harmless, remedy(RemedyKind.CHOOSE)))
 
 
 def _history_of(group: Sequence[PeerStatus]) -> str:

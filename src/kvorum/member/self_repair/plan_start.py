@@ -68,7 +68,7 @@ def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decisio
     if _waits_for_own_history(state, evidence):
         return become(RepairState.OTHER_HISTORY, Wait(explain(evidence, seen.silent)))
     if _waits_for_new_id(state, seen, evidence):
-        return become(state, Wait(advice.continued_without(own, seen.silent)))
+        return become(state, Wait(advice.left_behind(own, seen.silent, is_forced=False)))
     if loss := evidence.loss:
         return become(RepairState.UNCONFIRMED, RecordState(FileState.OUTDATED, loss))
     # Beside a quorum, a copy is as good as the original: the leader knows what its followers have
@@ -83,7 +83,7 @@ def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decisio
 def _stay_removed(seen: Observation, evidence: Evidence) -> Decision:
     """Keep a removed member from voting, also while the survivor is down or unreachable (rule 3)."""
     own, forced = seen.own, evidence.forced_peer
-    why = advice.removed_by(forced, own) if forced else advice.forced_peer_is_gone(own, seen.silent)
+    why = advice.removed_by(forced, own) if forced else advice.left_behind(own, seen.silent, is_forced=True)
     return become(RepairState.REMOVED, Wait(why))
 
 

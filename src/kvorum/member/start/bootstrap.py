@@ -78,8 +78,8 @@ class OnlySnapshotsError(BootstrapError, DamageError):
     def __init__(self, config: Config) -> None:
         super().__init__(
             f"the database {config.database_path} and the log in {config.wal_path} are missing, but .snap"
-            f" files show that the member had data; {RESTORE_REMEDY}, or delete {config.member_path} to start"
-            " empty, which loses that data"
+            f" files show that the member had data; {RESTORE_REMEDY} Otherwise delete {config.member_path}"
+            " to start empty, which loses that data"
         )
 
 

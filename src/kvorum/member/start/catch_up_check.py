@@ -19,6 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, final
 
+from kvorum.base.procedures import replace_member
 from kvorum.cluster.conf_changes import BadContextError, decode_steps
 from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.config.settings import Config
@@ -87,9 +88,9 @@ class CatchUpCheck:
         if missing := self._missing():
             raise CatchUpCheckError(
                 f"the cluster has accepted the member {hex_id(min(missing))}, but this member has refused its"
-                " addition in the log, probably because the cluster had another --max-learners then: remove"
-                " this member, and add it again with an empty data directory after the leader has compacted"
-                " its Raft log"
+                " addition in the log, probably because the cluster had another --max-learners then:"
+                " replace this member after the leader has compacted its Raft log."
+                f" {replace_member('this member')}"
             )
         if not is_replaced(self._path):  # otherwise the next start repeats the check
             self._path.unlink(missing_ok=True)

@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final, final
 
+from kvorum.base.procedures import choose_history
 from kvorum.config.settings import Config, ConfigError
 from kvorum.errors import EtcdError
 from kvorum.member.self_repair.exchange import StatusExchange
@@ -125,8 +126,7 @@ class ListedPeers:
                 fault = "are copies of one member" if is_copy else "belong to different clusters"
                 return (
                     f"the data directories of {one.name} and {self._name} {fault}; keep the one with the data"
-                    " that you need, which `kvorumutl status` helps to find, and move the other away, so that"
-                    " its member joins without those keys"
+                    f" that you need, which `kvorumutl status` helps to find. {choose_history()}"
                 )
         return ""
 

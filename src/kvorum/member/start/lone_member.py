@@ -7,6 +7,7 @@ stay separate clusters, which even have the same IDs. The member still starts, a
 from collections.abc import Callable
 from typing import Final
 
+from kvorum.base.procedures import choose_history
 from kvorum.config.settings import Config, ConfigError
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger
@@ -14,12 +15,8 @@ from kvorum.telemetry.logging import Logger
 _WARNING: Final = "the member has always been a cluster of its own, although --initial-cluster lists others"
 _ADVICE: Final = (
     "The flag is ignored once the data directory exists, so each listed host may be a separate cluster with"
-    " writes that no other has. First stop the clients, run `kvorumctl snapshot save` against each host, and"
-    " compare the revisions and numbers of keys with `kvorumutl snapshot status`. Choose one cluster to keep,"
-    " and copy to it the keys that you need from the others, because the rest of their data is lost. Then,"
-    " for one other host at a time, stop its member, move its data directory away, announce it with"
-    " `kvorumctl member add --learner`, start it with the printed settings, and promote it. If this member is"
-    " meant to be alone, or the others have yet to join, no data needs to be moved."
+    " writes that no other has. If this member is meant to be alone, or the others have yet to join, no data"
+    f" needs to be moved. Otherwise choose one of those clusters. {choose_history()}"
 )
 
 

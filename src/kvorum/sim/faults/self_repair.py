@@ -24,6 +24,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, final
 
+from kvorum.base.procedures import rejoin_member
 from kvorum.errors import EtcdError
 from kvorum.member.self_repair.states import REPAIR_LIMIT
 from kvorum.sim.faults.nemesis import Nemesis
@@ -346,7 +347,7 @@ class RepairFaults:
             problems = member.running.node.problems if member.running else repair and repair.problems
             has_alert = bool(problems and any(one.kind == REPAIR_LIMIT for one in problems.current()))
             advice = [member.exit_advice, *(one.advice for one in (problems.current() if problems else ()))]
-            wanted = f"move the data directory of {member.name} away"
+            wanted = rejoin_member(member.name)
             is_forced_out = member.id in self._checker.forced_out and any(wanted in one for one in advice)
             if (
                 has_alert or is_forced_out or member.name in self._checker.barred

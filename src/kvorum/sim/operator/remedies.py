@@ -4,6 +4,7 @@ import re
 from itertools import combinations
 from typing import Final, final
 
+from kvorum.base.procedures import rejoin_member
 from kvorum.member.self_repair.advice import Explanation, Remedy, RemedyKind
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.operator.commands import member_update
@@ -25,7 +26,7 @@ _ABOUT_ITSELF: Final = (
 
 
 def _advice_of(host: SimulatedMember) -> Explanation | None:
-    if host.exits_as_removed and f"move the data directory of {host.config.name} away" in host.exit_advice:
+    if host.exits_as_removed and rejoin_member(host.config.name) in host.exit_advice:
         return Explanation(
             "it was removed", (Remedy(RemedyKind.EMPTY, (host.config.name,), host.exit_advice),)
         )
@@ -153,7 +154,7 @@ class Remedies:
         """Take the alternative to ``kvorumutl repair``, which is not simulated."""
         hosts = self._hosts
         for host in hosts.members:
-            if f"start {host.config.name} once" in remedy.text:
+            if f"force-new-cluster from {host.config.name} instead" in remedy.text:
                 hosts.round.is_forked = True
                 self._force(host)
                 return True

@@ -54,8 +54,13 @@ class _DisturbedError(BackupError):
     """The files of a running member could not be read. Another attempt may succeed."""
 
 
-def back_up_directory(data: DataDir, out: Path, out_wal_dir: str, *, with_v3: bool) -> int:
+def back_up_directory(
+    data: DataDir, out: Path, out_wal_dir: str, *, with_v3: bool, peer_urls: Sequence[str] = ()
+) -> int:
     """Write a backup, and return its log index. If that fails, ``out`` is removed.
+
+    ``peer_urls`` replace those of the member. A removed member has none, so that only a deliberate rescue
+    copies its data, and no regular backup goes on with files that no longer change.
 
     Raises:
         BackupError, TakeoverError, DataDirError: The source has no complete member, or the target exists.
@@ -67,7 +72,7 @@ def back_up_directory(data: DataDir, out: Path, out_wal_dir: str, *, with_v3: bo
         old, entries = _copy_member(data, copy)
         store = Store.open(str(copy), clock=time.monotonic, synced=False)
         try:
-            metadata = _make_new_cluster(store, old, entries)
+            metadata = _make_new_cluster(store, old, entries, peer_urls)
             state = HardState(store.term, NONE, store.consistent_index)
         finally:
             store.close()
@@ -149,7 +154,7 @@ def _copy_beside_member(path: str, copy: Path) -> None:
         raise BackupError(done.error)
 
 
-def _make_new_cluster(store: Store, old: Metadata, entries: Sequence[Entry]) -> Metadata:
+def _make_new_cluster(store: Store, old: Metadata, entries: Sequence[Entry], urls: Sequence[str]) -> Metadata:
     """Apply the rest of the log, and replace the members by a new one. Returns the new IDs."""
     replica = Replica(
         store, Logger([]), cluster_id=old.ClusterID, member_id=old.NodeID, max_learners=sys.maxsize
@@ -158,12 +163,18 @@ def _make_new_cluster(store: Store, old: Metadata, entries: Sequence[Entry]) -> 
         replica.apply((entry,))
         store.commit_if_due(time.monotonic())
     cluster, local = replica.cluster, replica.cluster.local
-    if local is None:
-        raise BackupError("the member has not joined its cluster yet, or was removed: back up another one")
+    if local is None and old.NodeID not in cluster.removed:
+        raise BackupError("the member has not joined its cluster yet: back up another one")
+    peer_urls = tuple(urls) or (local.peer_urls if local else ())
+    if not peer_urls:
+        raise BackupError(
+            "the member was removed: back up another one, or add --peer-urls if it has the last copy of the"
+            " data (procedure rescue-last-copy)"
+        )
     for member_id in list(cluster.members):
         cluster.remove(member_id)
-    new_id = request_ids.member_id(local.peer_urls, secrets.token_hex())
-    cluster.add(MemberInfo(new_id, local.peer_urls))
+    new_id = request_ids.member_id(peer_urls, secrets.token_hex())
+    cluster.add(MemberInfo(new_id, peer_urls))
     # The new cluster has no version yet, so that every release of etcd accepts it.
     cluster.clear_version()
     V2Members(replica.v2).clear_version()

@@ -14,6 +14,7 @@ from kvorum import ETCD_VERSION, __version__
 from kvorum.archive.catalogue import Target
 from kvorum.archive.errors import ArchiveError
 from kvorum.base.golang import human_bytes, json_text
+from kvorum.base.urls import parse_urls
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
 from kvorum.member.migrate.member_folders import TakeoverError
 from kvorum.runtime.system.platforms import AddressSpaceError, require_64_bits
@@ -391,6 +392,7 @@ def _backup_options() -> list[Flag]:
         *_directory_options(),
         Flag("backup-dir", STRING, "", "the directory to create (required)"),
         Flag("backup-wal-dir", STRING, "", "a separate directory for the new WAL"),
+        Flag("peer-urls", STRING, "", "the new member's peer URLs, needed if the old one was removed"),
         Flag("with-v3", BOOL, "true", "include the data of the v3 API"),
     ]
 
@@ -399,8 +401,14 @@ def _backup(words: Words, params: Params) -> None:
     """Copy a member with its v2 keys into the directory of a new cluster."""
     _required(params, "backup-dir", "data-dir")
     data, out = DataDir(Path(params["data_dir"]), params["wal_dir"]), Path(params["backup_dir"])
+    try:
+        urls = [str(url) for url in parse_urls(filter(None, params["peer_urls"].split(",")))]
+    except ValueError as error:
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"--peer-urls: {error}") from None
     with ProgressLine(f"Backing up {data.root}"):
-        index = back_up_directory(data, out, params["backup_wal_dir"], with_v3=params["with_v3"])
+        index = back_up_directory(
+            data, out, params["backup_wal_dir"], with_v3=params["with_v3"], peer_urls=urls
+        )
     print(f"backed up {data.root} to {out}: log up to index {index}")
 
 

@@ -14,6 +14,7 @@ from typing import Final, final
 from google.protobuf.message import DecodeError
 
 from kvorum.archive.names import cluster_of
+from kvorum.base.procedures import repair_files, replace_member
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import promoting
 from kvorum.member.migrate.force_new_cluster import configuration_after
@@ -146,8 +147,8 @@ class Repair:
         copy = self._verify_copy(source, work)
         if copy is not None:
             self._remedy += (
-                f"; `kvorumutl snapshot restore --skip-hash-check {source}` saves the v3 data of the"
-                " database, which may lack the last writes"
+                f" Without a backup, `kvorumutl snapshot restore --skip-hash-check {source}` saves the v3"
+                " data of the database, which may lack the last writes"
             )
         if not segments and (note.place != place_of(data.wal, data.member) or not note.end.metadata):
             raise DataDirError(
@@ -248,9 +249,9 @@ class Repair:
         if others and not self._options.force_new_cluster:
             raise DataDirError(
                 f"this member has peers ({', '.join(map(hex_id, others))}), which have its data if they have"
-                " a quorum: start it with --auto-repair, or remove it from the cluster, move this"
-                " directory away, and add it again. Only if the other members are permanently lost, run"
-                " this command again with --force-new-cluster, which loses the writes that only they had"
+                f" a quorum: start it with --auto-repair, or replace it. {replace_member('this member')} Only"
+                " if the other members are permanently lost, continue without them."
+                f" {repair_files('this member', has_peers=True)}"
             )
 
     def _complete(self, base: Base, sources: Sources, rebuilder: Rebuilder) -> SnapshotMetadata:
