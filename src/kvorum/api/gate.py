@@ -33,6 +33,7 @@ from kvorum.state.auth.identity import ANONYMOUS, Identity, decode, identity_of
 from kvorum.state.auth.store import LENIENT_VERSIONS, AuthStore
 from kvorum.state.lease.lessor import Lessor
 from kvorum.state.request_numbers import LEASE_REVOKE
+from kvorum.telemetry.closed_connections import Refusals
 from kvorum.telemetry.logging import Logger
 
 COMMON_NAME: Final = "common_name"
@@ -235,6 +236,7 @@ class Gate:
         "_position",
         "_quiet_until",
         "_timers",
+        "refusals",
         "users",
     )
 
@@ -248,9 +250,11 @@ class Gate:
         log: Logger,
         *,
         by_certificate: bool = False,
+        refusals: Refusals | None = None,
     ) -> None:
         """``by_certificate``: the name in a client's certificate is its user (``--client-cert-auth``)."""
         self.users: Final[AuthStore] = auth.store
+        self.refusals: Final = refusals or Refusals(timers.time)
         self._auth: Final[Auth] = auth
         self._position: Final = position
         self._cluster: Final = cluster
@@ -277,7 +281,7 @@ class Gate:
         Raises:
             TokenNotAppliedError: it does, and the call has to wait for that entry.
         """
-        user = self.identify(call.request.fields, call.connection, call.peer, final=final)
+        user = self.identify(call.request.fields, call.connection, call.peer, final=final, path=call.method)
         call.user = user.username
         return user
 
@@ -293,7 +297,13 @@ class Gate:
         return self.user_of(call)
 
     def identify(
-        self, fields: list[tuple[str, str]], connection: TransportInfo, peer: str, *, final: bool = True
+        self,
+        fields: list[tuple[str, str]],
+        connection: TransportInfo,
+        peer: str,
+        *,
+        final: bool = True,
+        path: str = "",
     ) -> Identity:
         """Return the user of a request, from its token or certificate. Raises as ``user_of``."""
         if not self.users.enabled:
@@ -312,6 +322,8 @@ class Gate:
         if not final and index > self._position.applied_index and not self._position.has_deleted_files:
             raise TokenNotAppliedError(index)
         self._log_invalid_token(token, peer)
+        if path not in _REPORTS:  # the doctor tries tokens with these
+            self._count_invalid_token(token, peer)
         raise errors.ERR_INVALID_AUTH_TOKEN
 
     def name_of(self, call: UnaryCall | StreamCall) -> str:
@@ -332,6 +344,13 @@ class Gate:
                 return ANONYMOUS
         name = connection.extra_info(COMMON_NAME)
         return ANONYMOUS if name is None else identity_of(name, self.users.revision)
+
+    def _count_invalid_token(self, token: str, peer: str) -> None:
+        """Count a token. An outdated one has its own series, which ends if its client logs in again."""
+        if self._auth.tokens.is_foreign(token):
+            self.refusals.count("token_signature", peer)
+        else:
+            self.refusals.count("invalid_token", peer, subject=token)
 
     def _log_invalid_token(self, token: str, peer: str) -> None:
         """Log an invalid token at most once a second. The log shows a hash, not the token."""

@@ -9,12 +9,14 @@ from kvorum import __version__
 from kvorum.api.audit.file import AuditFile
 from kvorum.api.gate import OWN_SERVICES, Gate
 from kvorum.api.load.failed_work import FailedWorkReporter
+from kvorum.api.load.outcomes import client_text
 from kvorum.api.v3.service import Methods
 from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.base.urls import Url, is_loopback
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.settings import Config
 from kvorum.member.self_repair.report import RepairReporter, encodable, problem_messages
+from kvorum.net.calls import Caller
 from kvorum.net.grpc.server import StreamCall
 from kvorum.net.tls.expiry.monitor import ExpiryMonitor
 from kvorum.net.tls.info import TlsInfo
@@ -25,6 +27,7 @@ from kvorum.server.observe.slow_syncs import SlowSyncs, causes_of
 from kvorum.storage.v2.store import V2Store
 from kvorum.storage.v2.tables import EVENT_TABLE, NODE_TABLE
 from kvorum.storage.wal.writer import WalWriter
+from kvorum.telemetry.work_kinds import REFUSAL_KINDS
 
 if TYPE_CHECKING:
     from kvorum.archive.archiver import Archiver
@@ -98,9 +101,10 @@ class CheckupService:
                 response.open_client_urls.extend(_open(config.client_ports, config.client_tls))
         now = self._node.timers.time()
         response.problems.extend(problem_messages(self._node.problems, now, is_root=response.is_root))
-        response.repair.CopyFrom(self._repair.status(is_root=response.is_root))
+        response.repair.CopyFrom(await self._repair.status(is_root=response.is_root))
         self._add_other_data(response)
         self._add_settings(response)
+        self._add_refusals(response)
         response.failed_work.extend(await self._work.report(is_root=response.is_root))
         await call.write(response.SerializeToString())
 
@@ -110,7 +114,7 @@ class CheckupService:
         of_cpu, of_disk = causes_of(slow, node.ready.timeline.stalls)
         compacted = node.background_jobs.compaction_times.last_ended or self._started
         response = pb.VitalsResponse(
-            last_field=40,
+            last_field=41,
             release=__version__,
             commit=COMMIT,
             instance=self._instance,
@@ -150,6 +154,24 @@ class CheckupService:
         if response.is_auth_enabled:
             response.auth_token_type = config.auth_token.partition(",")[0] or "none"
         response.peers_with_other_token.extend(self._repair.peers_with_other_token())
+
+    def _add_refusals(self, response: pb.VitalsResponse) -> None:
+        refusals = self._gate.refusals
+        for port, reason, series in refusals.going_on():
+            kind, now = REFUSAL_KINDS[reason], refusals.now()
+            found = response.refusals.add(
+                port=port,
+                reason=reason,
+                summary=kind.summary.format(f"{port}s"),
+                advice=kind.advice,
+                is_urgent=kind.is_urgent,
+                count=series.count,
+                first_age_seconds=now - series.first_at,
+                last_age_seconds=now - series.last_at,
+            )
+            if response.is_root:
+                found.client = encodable(client_text("", Caller("", "", series.address).host))
+                found.detail = encodable(series.detail)
 
     def _add_other_data(self, response: pb.VitalsResponse) -> None:
         backend, v2 = self._node.store.backend, self._node.v2.store

@@ -31,6 +31,7 @@ from kvorum.server.v2.recovery import TreeHandlers, TreeRecovery
 from kvorum.server.versions.cluster_version import VersionMonitor
 from kvorum.state.lease.types import minimum_ttl
 from kvorum.storage.mvcc.store import Store
+from kvorum.telemetry.closed_connections import Refusals
 from kvorum.telemetry.logging import Logger
 
 
@@ -53,6 +54,7 @@ class MemberTransport:
         wall_clock: Callable[[], float] = time.time,
         local_host: str = "",
         connect: Connect = connect,
+        refusals: Refusals | None = None,
     ) -> None:
         """``open_store`` opens a database with the member's settings. ``connect`` opens a TCP connection."""
         loop = asyncio.get_running_loop()
@@ -82,6 +84,7 @@ class MemberTransport:
             local_host=local_host,
             connect=connect,
             gate=parts.peer_gate,
+            refusals=refusals,
         )
         self.notices: Final = CommitNotices(self.connections, loop)
         """The transport of the Ready loop."""

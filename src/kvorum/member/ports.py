@@ -21,6 +21,7 @@ from kvorum.net.overflow import overflow_listener, probe_server
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.vital import ALL_HTTP
 from kvorum.runtime.memory import MemoryBudget, Pool
+from kvorum.telemetry.closed_connections import Refusals
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problems import Problems
 
@@ -49,6 +50,7 @@ class Ports:
     def __init__(self, config: Config, log: Logger, memory: MemoryBudget) -> None:
         self._config: Final = config
         self._log: Final = log
+        self.refusals: Final = Refusals()
         browsers = browser_guard(config)
         gate = AccessController(config.cors, config.host_whitelist, browsers)
         self.metrics_http: Final = HttpServer(
@@ -236,5 +238,6 @@ class Ports:
             else limits.TLS_HANDSHAKE_SECONDS,
             reuse_port=self._config.socket_reuse_port,
             only_grpc=only_grpc,
+            refusals=None if http is self.metrics_http else self.refusals,
             overflow=None if probes is None else overflow_listener(self._log, probes, tls),
         )

@@ -155,7 +155,7 @@ class _Reporter:
 
 @final
 class DirectoryWatch:
-    """Looks for a replacement and for deleted files of a running member, from its creation until ``stop``."""
+    """Looks for a replacement, deleted files and lost access, from its creation until ``stop``."""
 
     def __init__(self, directory: OwnDirectory, config: Config, deleted: DeletedFiles) -> None:
         reporter = _Reporter(directory, config, deleted.node.store, deleted.node.problems)
@@ -170,9 +170,12 @@ class DirectoryWatch:
             while True:
                 await next_period(_CHECK_SECONDS)
                 with suppress(RuntimeError):  # the last result stays if no thread can start
-                    replacement, missing = await in_own_thread(
-                        lambda: (directory.replacement(), deleted.find()), "kvorum-directory", daemon=True
+                    replacement, missing, lack = await in_own_thread(
+                        lambda: (directory.replacement(), deleted.find(), directory.lack_of_access()),
+                        "kvorum-directory",
+                        daemon=True,
                     )
+                    deleted.node.problems.update("data-access", "" if replacement else lack)
                     await deleted.handle(missing)  # first, because a report may take seconds
                     await reporter.report(replacement, _FIRST_REPORT_SECONDS)
 

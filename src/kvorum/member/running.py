@@ -113,21 +113,21 @@ class RunningMember:
         self.deleted_files: DeletedFiles = DeletedFiles(directory, config, parts, self._writer, opening.fail)
         add("log writer", stop=self.deleted_files.close)
         tls, open_store = starting.security.to_peers, opening.bootstrap.open_store
-        transport = MemberTransport(config, tls, parts, open_store, log, local_host=starting.local_host)
+        local, refusals = starting.local_host, starting.ports.refusals
+        transport = MemberTransport(config, tls, parts, open_store, log, local_host=local, refusals=refusals)
         self._transport: Final = transport
-        callbacks = transport.callbacks
-        callbacks.source.deleted_files = self.deleted_files.find
+        transport.callbacks.source.deleted_files = self.deleted_files.find
         host = Host(
             timers=loop,
             call_soon=loop.call_soon,
             wal=parts.wal,
             writer=self.deleted_files,
-            files=MemberFiles(config, parts, callbacks.sink),
+            files=MemberFiles(config, parts, transport.callbacks.sink),
             save_in_background=background.submit,
             sync_in_background=background.submit,
             sender=transport.notices,
             connections=transport.connections,
-            is_sending_snapshot=callbacks.source.in_flight,
+            is_sending_snapshot=transport.callbacks.source.in_flight,
             ids=RequestIdGenerator(secrets.randbits(63)),
             failed=opening.fail,
             removed=opening.repair.removed,
@@ -390,7 +390,14 @@ class RunningMember:
         node, config, grpc, http = self.node, self.config, self._ports.grpc, self._ports.http
         by_cert = bool(config.value("client-cert-auth"))
         gate = Gate(
-            node.auth, node.position, node.cluster, node.lessor, node.timers, self.log, by_certificate=by_cert
+            node.auth,
+            node.position,
+            node.cluster,
+            node.lessor,
+            node.timers,
+            self.log,
+            by_certificate=by_cert,
+            refusals=self._ports.refusals,
         )
         interceptors = self._intercept(gate)
         v2 = self._install_v2(gate) if config.enable_v2 else None
@@ -454,6 +461,7 @@ class RunningMember:
         self._transport.callbacks.source.bind(metrics)
         self._transport.callbacks.sink.bind(metrics)
         self._cluster_services.maintenance.bind(metrics)
+        metrics.bind("kvorum_refusals_total", self._ports.refusals.totals.copy)
         self._opening.report.bind(metrics)
         self._opening.expiry.bind(metrics)
         if self._archiver is not None:

@@ -53,7 +53,7 @@ class V2Api:
         responses = V2Responses(node.position, node.cluster.id)
         credentials = Credentials(v2, node.reader.catch_up, V2Passwords(passwords), log)
         v3 = V3Users(gate, passwords, node.reader.catch_up)
-        access = V2Access(credentials, None if is_explicit else v3, log)
+        access = V2Access(credentials, None if is_explicit else v3, log, gate.refusals)
         self.access: Final = access
         self.membership: Final = MembershipAccess(v3, access, node.reader.catch_up, node.position, log)
         """Decides whether a request may change members, for the v2 and the v3 API."""

@@ -24,13 +24,13 @@ from dataclasses import dataclass
 from typing import Final, Protocol, cast, final
 
 from kvorum.base import limits
-from kvorum.base.urls import Url
+from kvorum.base.urls import Url, format_remote_address
 from kvorum.net.connection_limit import SILENT_BYTES, TLS_BYTES, ConnectionLimit, QuietConnection
 from kvorum.net.grpc.protocol import GrpcProtocol
 from kvorum.net.host_names import handing_over
 from kvorum.net.sockets import ANY_IPV4, ListenError, ListeningSocket, keep_alive, silent_seconds
 from kvorum.net.tls.handshake_queue import HandshakeQueue, PendingHandshake, ServerTls
-from kvorum.telemetry.closed_connections import count_closed, count_lost
+from kvorum.telemetry.closed_connections import PROBE_MARK, Refusals, count_closed, count_lost
 from kvorum.telemetry.logging import Logger
 
 ACCEPTS_AT_ONCE: Final = 64
@@ -43,6 +43,7 @@ _OVERFLOW_PAUSE_SECONDS: Final = 0.02
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n"
 """The first line of HTTP/2's connection preface. No HTTP/1.1 request begins with it."""
+_TLS_RECORD: Final = b"\x16\x03"
 
 _NO_RESOURCES: Final = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM))
 _TRY_AGAIN: Final = frozenset((errno.EAGAIN, errno.EWOULDBLOCK, errno.EINTR))
@@ -109,6 +110,7 @@ class Listener:
         reuse_port: bool = False,
         only_grpc: bool = False,
         overflow: "Listener | None" = None,
+        refusals: Refusals | None = None,
     ) -> None:
         """Create a listener without sockets.
 
@@ -126,7 +128,9 @@ class Listener:
             reuse_port: ``--socket-reuse-port``.
             only_grpc: whether HTTP/2 serves only gRPC with TLS, too.
             overflow: a listener without sockets, for the connections that have found no room.
+            refusals: counts the connections that are refused because of TLS.
         """
+        self._refusals: Final = refusals or Refusals()
         self.only_grpc: Final = only_grpc
         self.http1: Final = http1
         self.http2: Final = http2
@@ -141,6 +145,7 @@ class Listener:
                 on_room=self._watch_sockets,
                 silent_bound=silent_connections or CONNECTIONS_WITHOUT_HELLO,
                 for_peers=for_peers,
+                refusals=self._refusals,
                 bound=handshakes,
                 seconds=handshake_seconds,
             )
@@ -447,6 +452,11 @@ class Listener:
         """Remove a connection that has chosen its protocol or was lost."""
         self._silent.pop(connection, None)
 
+    def count_unexpected_tls(self, peername: object) -> None:
+        """Count a connection that has begun a TLS handshake at a port without TLS."""
+        port = "peer" if self._is_peer_port else "client"
+        self._refusals.count("unexpected_tls", format_remote_address(peername), port=port)
+
     def open_http(self) -> asyncio.Protocol | None:
         """Return the protocol for a request over HTTP/2, which counts as a connection. None: no room."""
         if self._has_room() or self._bound.make_room():
@@ -490,6 +500,8 @@ class ProtocolDetector(asyncio.Protocol):
         if self._buffer.startswith(PREFACE):
             self._hand_over(is_http2=True)
         elif not PREFACE.startswith(self._buffer):
+            if self._buffer.startswith(_TLS_RECORD) and PROBE_MARK.encode() not in self._buffer:
+                self._listener.count_unexpected_tls(self.extra_info("peername"))
             self._hand_over(is_http2=False)
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -11,7 +11,7 @@ class VitalsRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class VitalsResponse(_message.Message):
-    __slots__ = ("quota_bytes", "compact_revision", "uncompacted_seconds", "slow_syncs", "slow_sync_seconds", "stalled_seconds", "elections", "archive_lag_seconds", "archive_max_lag_seconds", "is_root", "certificates", "open_client_urls", "open_peer_urls", "problems", "peers", "other_data", "keyless_leases", "lost_audit_lines", "audit_loss_age_seconds", "is_auth_enabled", "v2_ignores_auth", "quota_used_bytes", "encrypts_archive", "last_field", "repair", "broken_links", "max_learners", "max_request_bytes", "max_txn_ops", "heartbeat_interval_ms", "election_timeout_ms", "auth_token_type", "peers_with_other_token", "slow_sync_cpu_seconds", "slow_sync_disk_seconds", "instance", "failed_work", "auth_revision", "release", "commit")
+    __slots__ = ("quota_bytes", "compact_revision", "uncompacted_seconds", "slow_syncs", "slow_sync_seconds", "stalled_seconds", "elections", "archive_lag_seconds", "archive_max_lag_seconds", "is_root", "certificates", "open_client_urls", "open_peer_urls", "problems", "peers", "other_data", "keyless_leases", "lost_audit_lines", "audit_loss_age_seconds", "is_auth_enabled", "v2_ignores_auth", "quota_used_bytes", "encrypts_archive", "last_field", "repair", "broken_links", "max_learners", "max_request_bytes", "max_txn_ops", "heartbeat_interval_ms", "election_timeout_ms", "auth_token_type", "peers_with_other_token", "slow_sync_cpu_seconds", "slow_sync_disk_seconds", "instance", "failed_work", "auth_revision", "release", "commit", "refusals")
     QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
     COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
     UNCOMPACTED_SECONDS_FIELD_NUMBER: _ClassVar[int]
@@ -52,6 +52,7 @@ class VitalsResponse(_message.Message):
     AUTH_REVISION_FIELD_NUMBER: _ClassVar[int]
     RELEASE_FIELD_NUMBER: _ClassVar[int]
     COMMIT_FIELD_NUMBER: _ClassVar[int]
+    REFUSALS_FIELD_NUMBER: _ClassVar[int]
     quota_bytes: int
     compact_revision: int
     uncompacted_seconds: float
@@ -92,7 +93,32 @@ class VitalsResponse(_message.Message):
     auth_revision: int
     release: str
     commit: str
-    def __init__(self, quota_bytes: _Optional[int] = ..., compact_revision: _Optional[int] = ..., uncompacted_seconds: _Optional[float] = ..., slow_syncs: _Optional[int] = ..., slow_sync_seconds: _Optional[float] = ..., stalled_seconds: _Optional[float] = ..., elections: _Optional[int] = ..., archive_lag_seconds: _Optional[float] = ..., archive_max_lag_seconds: _Optional[float] = ..., is_root: _Optional[bool] = ..., certificates: _Optional[_Iterable[_Union[CertificateInUse, _Mapping]]] = ..., open_client_urls: _Optional[_Iterable[str]] = ..., open_peer_urls: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ..., peers: _Optional[_Iterable[_Union[PeerConnection, _Mapping]]] = ..., other_data: _Optional[_Iterable[_Union[StoredRecords, _Mapping]]] = ..., keyless_leases: _Optional[int] = ..., lost_audit_lines: _Optional[int] = ..., audit_loss_age_seconds: _Optional[float] = ..., is_auth_enabled: _Optional[bool] = ..., v2_ignores_auth: _Optional[bool] = ..., quota_used_bytes: _Optional[int] = ..., encrypts_archive: _Optional[bool] = ..., last_field: _Optional[int] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., broken_links: _Optional[_Iterable[_Union[BrokenPeerLink, _Mapping]]] = ..., max_learners: _Optional[int] = ..., max_request_bytes: _Optional[int] = ..., max_txn_ops: _Optional[int] = ..., heartbeat_interval_ms: _Optional[int] = ..., election_timeout_ms: _Optional[int] = ..., auth_token_type: _Optional[str] = ..., peers_with_other_token: _Optional[_Iterable[int]] = ..., slow_sync_cpu_seconds: _Optional[float] = ..., slow_sync_disk_seconds: _Optional[float] = ..., instance: _Optional[int] = ..., failed_work: _Optional[_Iterable[_Union[FailedWork, _Mapping]]] = ..., auth_revision: _Optional[int] = ..., release: _Optional[str] = ..., commit: _Optional[str] = ...) -> None: ...
+    refusals: _containers.RepeatedCompositeFieldContainer[LastingRefusal]
+    def __init__(self, quota_bytes: _Optional[int] = ..., compact_revision: _Optional[int] = ..., uncompacted_seconds: _Optional[float] = ..., slow_syncs: _Optional[int] = ..., slow_sync_seconds: _Optional[float] = ..., stalled_seconds: _Optional[float] = ..., elections: _Optional[int] = ..., archive_lag_seconds: _Optional[float] = ..., archive_max_lag_seconds: _Optional[float] = ..., is_root: _Optional[bool] = ..., certificates: _Optional[_Iterable[_Union[CertificateInUse, _Mapping]]] = ..., open_client_urls: _Optional[_Iterable[str]] = ..., open_peer_urls: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ..., peers: _Optional[_Iterable[_Union[PeerConnection, _Mapping]]] = ..., other_data: _Optional[_Iterable[_Union[StoredRecords, _Mapping]]] = ..., keyless_leases: _Optional[int] = ..., lost_audit_lines: _Optional[int] = ..., audit_loss_age_seconds: _Optional[float] = ..., is_auth_enabled: _Optional[bool] = ..., v2_ignores_auth: _Optional[bool] = ..., quota_used_bytes: _Optional[int] = ..., encrypts_archive: _Optional[bool] = ..., last_field: _Optional[int] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., broken_links: _Optional[_Iterable[_Union[BrokenPeerLink, _Mapping]]] = ..., max_learners: _Optional[int] = ..., max_request_bytes: _Optional[int] = ..., max_txn_ops: _Optional[int] = ..., heartbeat_interval_ms: _Optional[int] = ..., election_timeout_ms: _Optional[int] = ..., auth_token_type: _Optional[str] = ..., peers_with_other_token: _Optional[_Iterable[int]] = ..., slow_sync_cpu_seconds: _Optional[float] = ..., slow_sync_disk_seconds: _Optional[float] = ..., instance: _Optional[int] = ..., failed_work: _Optional[_Iterable[_Union[FailedWork, _Mapping]]] = ..., auth_revision: _Optional[int] = ..., release: _Optional[str] = ..., commit: _Optional[str] = ..., refusals: _Optional[_Iterable[_Union[LastingRefusal, _Mapping]]] = ...) -> None: ...
+
+class LastingRefusal(_message.Message):
+    __slots__ = ("port", "reason", "summary", "advice", "is_urgent", "count", "first_age_seconds", "last_age_seconds", "client", "detail")
+    PORT_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    SUMMARY_FIELD_NUMBER: _ClassVar[int]
+    ADVICE_FIELD_NUMBER: _ClassVar[int]
+    IS_URGENT_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    FIRST_AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    LAST_AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_FIELD_NUMBER: _ClassVar[int]
+    DETAIL_FIELD_NUMBER: _ClassVar[int]
+    port: str
+    reason: str
+    summary: str
+    advice: str
+    is_urgent: bool
+    count: int
+    first_age_seconds: float
+    last_age_seconds: float
+    client: str
+    detail: str
+    def __init__(self, port: _Optional[str] = ..., reason: _Optional[str] = ..., summary: _Optional[str] = ..., advice: _Optional[str] = ..., is_urgent: _Optional[bool] = ..., count: _Optional[int] = ..., first_age_seconds: _Optional[float] = ..., last_age_seconds: _Optional[float] = ..., client: _Optional[str] = ..., detail: _Optional[str] = ...) -> None: ...
 
 class FailedWork(_message.Message):
     __slots__ = ("kind", "seconds", "how", "is_limited", "is_at_limit", "error", "most_affected", "holder", "held", "held_by_all")

@@ -83,6 +83,21 @@ class _OpenFolder:
                     return False
         return True
 
+    def lack_of_access(self) -> str:
+        """Return why a start could not use the folder, or its database or segments, or ""."""
+        try:
+            names = [
+                name for name in os.listdir(self._text) if name == DATABASE_FILE or name.endswith(".wal")
+            ]
+            files = [os.path.join(self._text, name) for name in names]
+            causes = (_lack_of_access(self._text, os.X_OK), *map(_lack_of_access, files))
+        except (FileNotFoundError, NotADirectoryError):
+            return ""  # a deletion has its own report
+        except OSError as error:
+            is_of_process = error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+            return "" if is_of_process else f"cannot read {self.path}: {error.strerror}"
+        return next(filter(None, causes), "")
+
     def _is_at(self, path: str) -> bool:
         try:
             return os.path.samestat(os.fstat(self._handle), os.stat(path))
@@ -107,6 +122,20 @@ class _OpenFolder:
             return Replacement(self.path, Location.UNKNOWN)
         # Linux keeps the path of a covered folder, and drops the mount point from that of a detached one.
         return Replacement(self.path, Location.BELOW_MOUNT if path == self._real_path else Location.UNMOUNTED)
+
+
+def _lack_of_access(path: str, more: int = 0) -> str:
+    """Return why a path cannot be read and written, or "" if it can or is gone. Raises OSError."""
+    if os.access(path, os.R_OK | os.W_OK | more, effective_ids=os.access in os.supports_effective_ids):
+        return ""
+    try:
+        status = os.stat(path)
+    except FileNotFoundError:  # a segment was just purged
+        return ""
+    if os.statvfs(path).f_flag & os.ST_RDONLY:
+        return f"{path} is on a read-only file system"
+    owner = f"the owner {status.st_uid} and the mode {status.st_mode & 0o777:03o}"
+    return f"{path} has {owner}, so the member's user {os.geteuid()} cannot read and write it"
 
 
 @final
@@ -136,6 +165,10 @@ class OwnDirectory:
         if self._is_overwritten():  # this is remembered, because it no longer shows once the files are closed
             self._overwritten = Replacement(self._folders[-1].path, Location.DELETED)
         return next(filter(None, map(_OpenFolder.replacement, self._folders)), self._overwritten)
+
+    def lack_of_access(self) -> str:
+        """Return why the member can no longer read or write one of the folders, or "" if it can."""
+        return next(filter(None, map(_OpenFolder.lack_of_access, self._folders)), "")
 
     def is_in_place(self, folder: Path) -> bool:
         """Return whether the path of one of the folders still leads to the member's own files."""

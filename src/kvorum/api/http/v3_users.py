@@ -48,10 +48,12 @@ class V3Users:
         except UnicodeEncodeError:
             raise ERR_AUTH_FAILED from None
         if stored is None or stored.options.no_password:
+            self._gate.refusals.count_login(name, peer, is_user=stored is not None)
             raise ERR_AUTH_FAILED
         user = Identity(name, users.revision)
         raw = password.encode("utf-8", "surrogateescape")
         if not await self._passwords.match(raw, stored.password, peer):
+            self._gate.refusals.count_login(name, peer, is_user=True)
             raise ERR_AUTH_FAILED
         self._gate.check_current(user)  # the password may have changed while it was checked
         return user

@@ -23,6 +23,7 @@ from kvorum.server.passwords import PasswordHasher
 from kvorum.server.v2.store import V2Server
 from kvorum.storage.v2.errors import KEY_NOT_FOUND, NODE_EXIST, TEST_FAILED, V2Error
 from kvorum.storage.v2.request import V2Request
+from kvorum.telemetry.closed_connections import Refusals
 from kvorum.telemetry.logging import Logger
 
 V2_PARSED_ROLES: Final = 512
@@ -369,7 +370,8 @@ class V2Access:
     or later does not expect a second API. ``v3`` is None if the operator has asked for this one.
     """
 
-    def __init__(self, credentials: Credentials, v3: V3Users | None, log: Logger) -> None:
+    def __init__(self, credentials: Credentials, v3: V3Users | None, log: Logger, refusals: Refusals) -> None:
+        self._refusals: Final = refusals
         self._credentials: Final = credentials
         self._v3: Final = v3
         self._log: Final = log
@@ -479,6 +481,7 @@ class V2Access:
         name, password = shown
         user = self._user_or_none(name)
         if user is None:
+            self._refusals.count_login(name, request.peer, is_user=False)
             return None
         passwords = self._credentials.passwords
         try:
@@ -489,6 +492,7 @@ class V2Access:
             self._log.warn("cannot check a password", user_name=name, error=auth_error)
             return None
         self._log.warn("incorrect password", user_name=name)
+        self._refusals.count_login(name, request.peer, is_user=True)
         return None
 
     def _user_or_none(self, name: str | None) -> User | None:

@@ -197,7 +197,7 @@ class AuthService:
         """Return a token if the password is right."""
         request = parse(pb.AuthenticateRequest, body)
         if len(request.name) > limits.MAX_AUTH_NAME_BYTES:
-            self._password_of(request.name)  # fails at once if there is no such user
+            self._password_of(request.name, call)  # fails at once if there is no such user
         # Thousands of calls may wait, and the rest of a long password does not count.
         password = request.password[:MAX_PASSWORD_BYTES].encode()
         self._start(call, self._authenticate(call, request.name, password), len(request.name))
@@ -208,10 +208,11 @@ class AuthService:
         # An election must not fail a login, because etcd's client then gives up the watch that it reopens.
         await self.reader.catch_up()
         while True:
-            hashed = self._password_of(name)
+            hashed = self._password_of(name, call)
             revision = self.gate.users.revision
             if not await self.passwords.match(password, hashed, call.connection):
                 self.log.info("invalid password", user_name=name)
+                self.gate.refusals.count_login(name, call.peer, is_user=True)
                 raise errors.ERR_AUTH_FAILED
             entry = InternalAuthenticateRequest(name=name, simple_token=self.auth.new_token_prefix())
             answer = await self._apply(
@@ -228,15 +229,16 @@ class AuthService:
         """
         users = self.gate.users
         revision = users.revision
-        if not await self.passwords.match(password, self._password_of(name), call.connection):
+        if not await self.passwords.match(password, self._password_of(name, call), call.connection):
             self.log.info("invalid password", user_name=name)
+            self.gate.refusals.count_login(name, call.peer, is_user=True)
             raise errors.ERR_AUTH_FAILED
         if revision != users.revision or users.refuses_admin(Identity(name, revision)) is not None:
             raise EtcdError(errors.UNAVAILABLE, FILES_ARE_DELETED)
         response = pb.AuthenticateResponse(token=self.auth.rescue_token(name))
         return self.responder.header(self.reader.revision) + response.SerializeToString()
 
-    def _password_of(self, name: str) -> bytes:
+    def _password_of(self, name: str, call: UnaryCall) -> bytes:
         """Return the hash of a user's password.
 
         Raises:
@@ -247,6 +249,7 @@ class AuthService:
         user = self.gate.users.user(name)
         if user is None:
             self.log.warn("invalid authentication was requested", user=name)
+            self.gate.refusals.count_login(name, call.peer, is_user=False)
             raise errors.ERR_AUTH_FAILED
         if user.options.no_password:
             raise ERR_NO_PASSWORD_USER

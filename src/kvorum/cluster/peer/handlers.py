@@ -30,6 +30,7 @@ from kvorum.raft.codec import CodecError, decode_addresses, decode_message
 from kvorum.raft.types import MESSAGE_NAMES, MSG_SNAP, Message
 from kvorum.runtime.tasks import Tasks
 from kvorum.storage.snapshot.record_stream import DIRECT_FORM
+from kvorum.telemetry.closed_connections import Refusals
 from kvorum.telemetry.logging import Logger, hex_id
 
 PEER_SNAPSHOT_UPLOADS: Final = 4
@@ -74,7 +75,9 @@ class RaftHandlers:
         log: Logger,
         wall_clock: Callable[[], float],
         gate: PeerGate,
+        refusals: Refusals,
     ) -> None:
+        self._refusals: Final = refusals
         self._gate: Final = gate
         self._identity: Final = identity
         self._peers: Final = peers
@@ -159,6 +162,8 @@ class RaftHandlers:
         except ValueError:
             return _close_without_response()
         if fault is not None:
+            if fault == headers.CLUSTER_ID_MISMATCH and (cluster := request.header("x-etcd-cluster-id")):
+                self._refusals.count("cluster_id", request.peer, f"the cluster {cluster}", port="peer")
             return self._error(412, fault, streaming=True)
         folder, _, sender_text = request.path.rpartition("/")
         if folder not in (MSGAPP_PATH, MESSAGE_PATH):
@@ -171,6 +176,7 @@ class RaftHandlers:
         names = {"remote-peer-id-from": hex_id(sender)}
         if self._member.is_removed(sender):
             self._refuse("rejected stream from remote peer because it was removed", names)
+            self._refusals.count("removed_member", request.peer, f"the member {hex_id(sender)}", port="peer")
             return self._error(410, "removed member", streaming=True)
         if not self._gate.admits(request):  # only now, because a forced start must stop the other history
             return self._error(412, _OTHER_HISTORY, streaming=True)

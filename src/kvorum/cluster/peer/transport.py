@@ -32,6 +32,7 @@ from kvorum.net.http1.types import HttpRequest
 from kvorum.net.tls.dial import ClientTls
 from kvorum.raft.types import MSG_SNAP, NONE, Message
 from kvorum.runtime.tasks import Tasks
+from kvorum.telemetry.closed_connections import Refusals
 from kvorum.telemetry.logging import Logger, hex_id
 
 PEER_REMOTES: Final = 64
@@ -56,6 +57,7 @@ class PeerTransport:
         local_host: the local IP address of connections; empty for the kernel's choice.
         connect: opens a TCP connection.
         gate: decides which processes may send requests; by default all.
+        refusals: counts the streams of removed members and of other clusters.
     """
 
     def __init__(
@@ -71,6 +73,7 @@ class PeerTransport:
         local_host: str = "",
         connect: Connect = connect,
         gate: PeerGate | None = None,
+        refusals: Refusals | None = None,
     ) -> None:
         self.identity: Final = identity
         self.metrics: Final = PeerMetrics(hex_id(identity.member_id))
@@ -94,7 +97,15 @@ class PeerTransport:
         self.is_terminating = False
         """Whether the streams' heartbeats say that this member only waits for its turn to stop."""
         self._handlers: Final = RaftHandlers(
-            identity, self, member, self.metrics, self._tasks, log, wall_clock, self._gate
+            identity,
+            self,
+            member,
+            self.metrics,
+            self._tasks,
+            log,
+            wall_clock,
+            self._gate,
+            refusals or Refusals(clock),
         )
         self._heartbeat_timer = asyncio.get_running_loop().call_later(
             limits.PEER_HEARTBEAT_SECONDS, self._send_heartbeats

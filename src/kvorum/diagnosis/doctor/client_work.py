@@ -9,7 +9,7 @@ from typing import Final
 
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import MemberFacts
-from kvorum.diagnosis.doctor.findings import Level, Trouble, name_of
+from kvorum.diagnosis.doctor.findings import Level, Trouble, name_of, printable
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import FailedWork, VitalsResponse, WorkCounts
 from kvorum.telemetry import work_kinds as kinds
@@ -38,6 +38,7 @@ _LIMIT_ADVICE: Final = {
 
 def work_findings(one: MemberFacts, shell: Shell) -> Iterator[Trouble]:
     """Yield a finding for each kind of work of which the member has failed a notable share."""
+    yield from _refusals(one)
     if one.vitals is None or not _reports_work(one):
         yield from _from_metrics(one)
         return
@@ -70,6 +71,20 @@ def why_unchecked(one: MemberFacts) -> str:
         if failed and failed - before.handled(methods, codes) >= _NOTABLE_SHARE * ended:
             return "etcd does not say when or why some of its requests have failed"
     return ""
+
+
+def _refusals(one: MemberFacts) -> Iterator[Trouble]:
+    """Yield a finding for each reason for which the member keeps refusing connections or credentials."""
+    for found in one.vitals.refusals if one.vitals else ():
+        if (last := found.last_age_seconds) > _WARNING_SECONDS:
+            continue
+        evidence = f"In the last {found.first_age_seconds:.0f} s, {found.count:,} attempts have failed,"
+        evidence += f" the last one {last:.0f} s ago"
+        who = ": ".join(filter(None, (found.client, found.detail)))
+        evidence += f", from {printable(who)}." if who else ". Only root may see where they come from."
+        level: Level = "action" if found.is_urgent and last <= _ACTION_SECONDS else "warning"
+        name = name_of(one)
+        yield Trouble(level, "refusals", name, f"{name} {found.summary}", evidence, found.advice, [])
 
 
 def _reports_work(one: MemberFacts) -> bool:

@@ -2,19 +2,25 @@
 
 The status is also served over HTTP without a login, because a login needs a quorum. Like ``Checkup/Vitals``,
 it has causes, paths and addresses only for a caller that is known to be root.
+
+The status is needed most while the disk fails or hangs. So a thread reads the little that comes from files,
+and a caller gets the last result if that takes too long.
 """
 
+import asyncio
 import os
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, final
+from typing import Final, NamedTuple, final
 
 from kvorum.config.settings import Config
+from kvorum.member.self_repair.records import EmptyJoin
 from kvorum.member.self_repair.shell import SelfRepair
 from kvorum.member.self_repair.states import PROBLEMS
 from kvorum.net.http1.types import HttpRequest, HttpResponse, json_response
 from kvorum.proto import checkup_pb2 as pb
+from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.server.node import Node
 from kvorum.storage import layout
 from kvorum.telemetry.metrics import Metrics
@@ -25,6 +31,15 @@ STATUS_PATH: Final = "/self-repair"
 _MAX_CHARACTERS: Final = 2000
 _FRESH_CHECKS: Final = 10
 """Election timeouts after which a silent member no longer counts as waiting."""
+_FILES_WAIT_SECONDS: Final = 0.25
+
+
+class _PastRepairs(NamedTuple):
+    """What the files say: the times of recent repairs, the size of each copy, and the last empty join."""
+
+    times: tuple[float, ...] = ()
+    copy_bytes: tuple[int, ...] = ()
+    empty_join: EmptyJoin | None = None
 
 
 def encodable(text: str) -> str:
@@ -54,6 +69,8 @@ class RepairReporter:
     def __init__(self, config: Config, repair: SelfRepair) -> None:
         self._config: Final = config
         self._repair: Final = repair
+        self._past = _PastRepairs()
+        self._reading: asyncio.Future[None] | None = None
         self.node: Node | None = None
 
     @property
@@ -67,30 +84,34 @@ class RepairReporter:
         return self._repair.problems if self.node is None else self.node.problems
 
     def bind(self, metrics: Metrics) -> None:
-        """Bind the metrics of self-repair."""
+        """Bind the metrics of self-repair. A scrape cannot wait, so it reads the files for the next one."""
         config = self._config
+        self._latest_past()
         if config.manages_membership:  # so that the series exist before they are needed
             for kind in set(PROBLEMS) - {one.kind for one in self.problems.current()}:
                 self.problems.clear(kind)
         metrics.bind("kvorum_admissions_total", self._admissions)
         metrics.bind("kvorum_auto_repair_enabled", lambda: int(config.auto_repair))
         metrics.bind("kvorum_member_joining", lambda: int(self._is_joining()))
-        metrics.bind("kvorum_recent_repairs", lambda: len(self._recent_repairs()))
-        metrics.bind("kvorum_set_aside_bytes", lambda: sum(self._copies().values()))
+        metrics.bind("kvorum_recent_repairs", lambda: len(self._latest_past().times))
+        metrics.bind("kvorum_set_aside_bytes", lambda: sum(self._latest_past().copy_bytes))
 
-    def answer(self, _request: HttpRequest) -> HttpResponse:
+    async def answer(self, _request: HttpRequest) -> HttpResponse:
         """Answer ``/self-repair``. A member without a node cannot know whether authentication is enabled."""
         from google.protobuf.json_format import MessageToDict  # imported late, because few ask for this
 
         is_root = self.node is not None and not self.node.auth.store.enabled
-        status = self.status(is_root=is_root)
+        status = await self.status(is_root=is_root)
         status.problems.extend(problem_messages(self.problems, self.problems.now(), is_root=is_root))
         return json_response(MessageToDict(status, preserving_proto_field_name=True))
 
-    def status(self, *, is_root: bool) -> pb.RepairStatus:
+    async def status(self, *, is_root: bool) -> pb.RepairStatus:
         """Return the status, without the problems."""
+        self._latest_past()
+        if self._reading is not None:
+            await asyncio.wait([self._reading], timeout=_FILES_WAIT_SECONDS)
         config, own = self._config, self._repair.status()
-        repairs, copies = self._recent_repairs(), self._copies()
+        repairs, copies, join = self._past
         status = pb.RepairStatus(
             name=encodable(own.name),
             state=own.state,
@@ -110,13 +131,12 @@ class RepairReporter:
             recent_repairs=len(repairs),
             last_repair_age_seconds=max(0.0, time.time() - max(repairs)) if repairs else 0.0,
             set_aside_copies=len(copies),
-            set_aside_bytes=sum(copies.values()),
+            set_aside_bytes=sum(copies),
             set_aside_path=encodable(str(self._repair.set_aside.folder.absolute())) if is_root else "",
         )
-        with suppress(OSError):
-            if (join := self._repair.set_aside.recent_empty_join()) is not None:
-                status.former_id = join.former_id
-                status.empty_join_age_seconds = max(0.0, time.time() - join.at)
+        if join is not None:
+            status.former_id = join.former_id
+            status.empty_join_age_seconds = max(0.0, time.time() - join.at)
         for wait in self._repair.waits[:1]:
             status.advice, status.survivor = encodable(wait.why.advice), encodable(wait.why.survivor)
         for one in own.members:
@@ -152,10 +172,23 @@ class RepairReporter:
         counts = {} if admission is None else admission.steps_total
         return {(step,): counts.get(step, 0) for step in ("add", "promote", "remove")}
 
-    def _recent_repairs(self) -> list[float]:
-        with suppress(OSError):  # a scrape must also work while the disk fails
-            return self._repair.set_aside.recent_repairs()
-        return []
+    def _latest_past(self) -> _PastRepairs:
+        """Return the last result, and read the files again unless a thread is still doing so."""
+        if self._reading is None or self._reading.done():
+            with suppress(RuntimeError):  # no thread can start
+                self._reading = in_own_thread(self._read_past, "kvorum-directory", daemon=True)
+        return self._past
+
+    def _read_past(self) -> None:
+        """Read the files. A part that cannot be read keeps its last value."""
+        set_aside, (times, copies, join) = self._repair.set_aside, self._past
+        with suppress(OSError):
+            times = tuple(set_aside.recent_repairs())
+        with suppress(OSError):
+            copies = tuple(self._copies().values())
+        with suppress(OSError):
+            join = set_aside.recent_empty_join()
+        self._past = _PastRepairs(times, copies, join)
 
     def _copies(self) -> dict[str, int]:
         """Return the size of each copy. They have few files, and the operator may delete them at any time."""

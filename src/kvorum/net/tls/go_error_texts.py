@@ -1,5 +1,6 @@
 """TLS errors in the words of Go's ``crypto/tls``, which operators know from etcd's log."""
 
+import re
 import ssl
 from typing import Final
 
@@ -58,6 +59,19 @@ _VERIFICATION: Final = {
     27: "certificate signed by unknown authority",
 }
 """Go's text by OpenSSL's error number (``X509_V_ERR_...``)."""
+NO_CERTIFICATE: Final = _OURS["PEER_DID_NOT_RETURN_A_CERTIFICATE"]
+_REFUSAL_KINDS: Final = (
+    (r"remote error: tls: (.*certificate(?! required)|error decrypting message)", "own_certificate"),
+    (r"tls: failed to verify certificate: .*certificate has expired", "expired_certificate"),
+    (r"tls: failed to verify certificate: x509: certificate signed by unknown", "unknown_ca"),
+    (r"tls: failed to verify certificate|x509: malformed certificate", "invalid_certificate"),
+    (r"transport: certificate serial \w+ revoked", "revoked_certificate"),
+    (r"client certificate authentication failed|tls: .* does not match any of DNSNames", "certificate_name"),
+    (r"x509: (certificate is valid for|cannot validate certificate for)", "certificate_name"),
+    (NO_CERTIFICATE, "no_certificate"),
+    # HAProxy's ssl-hello-chk offers only SSL 3.0, and takes the alert for a sign of life.
+    (r"tls: client offered only unsupported versions: (?!\[300\])|tls: no cipher suite", "tls_version"),
+)
 
 
 def explain(error: BaseException, *, server_side: bool, hello: ClientHello | None = None) -> str:
@@ -79,6 +93,11 @@ def explain(error: BaseException, *, server_side: bool, hello: ClientHello | Non
         offered = " ".join(f"{version:x}" for version in hello.versions)
         return f"tls: client offered only unsupported versions: [{offered}]"
     return _OURS.get(reason) or f"tls: {(reason or str(error)).lower().replace('_', ' ')}"
+
+
+def refusal_kind(reason: str) -> str:
+    """Return the name under which a server counts a failed handshake, or "" if a probe may be the cause."""
+    return next((kind for pattern, kind in _REFUSAL_KINDS if re.match(pattern, reason)), "")
 
 
 def _connection_error(error: BaseException) -> str:

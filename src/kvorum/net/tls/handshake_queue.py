@@ -25,11 +25,13 @@ import asyncio
 import ssl
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import islice
 from math import inf
 from typing import Final, cast, final
 
 from kvorum.base import limits
+from kvorum.base.golang import quote
 from kvorum.base.urls import UNIX_CLIENT, format_remote_address, split_host_port
 from kvorum.net.connection_limit import SILENT_BYTES
 from kvorum.net.tls.certificate import Certificate
@@ -43,14 +45,14 @@ from kvorum.net.tls.channel import Channel, TooLargeHandshakeError
 from kvorum.net.tls.client_hello import NotTlsError, is_whole, parse
 from kvorum.net.tls.contexts import ServerContext, check_pairs, server_context
 from kvorum.net.tls.expiry.connected_clients import ConnectedClients
-from kvorum.net.tls.go_error_texts import explain
+from kvorum.net.tls.go_error_texts import NO_CERTIFICATE, explain, refusal_kind
 from kvorum.net.tls.identity import CERTIFICATE_NAME, EXTRA_INFO
 from kvorum.net.tls.info import TlsInfo
 from kvorum.net.tls.revocation import RevocationList
 from kvorum.net.tls.transport import TlsTransport
 from kvorum.runtime.system.changing_files import FileSource
 from kvorum.runtime.tasks import lanes
-from kvorum.telemetry.closed_connections import count_closed
+from kvorum.telemetry.closed_connections import PROBE_MARK, Refusals, count_closed
 from kvorum.telemetry.logging import Logger
 
 _TIMEOUTS_AT_ONCE: Final = 32
@@ -64,6 +66,10 @@ _HELLO_BATCH_SECONDS: Final = 0.25
 _STALLED_SECONDS: Final = 3.0
 """A handshake that has taken so long must give its place to a waiting one."""
 _TOO_MANY: Final = "too many handshakes"
+_TLS_1_3: Final = 0x304
+_BYTES_WITHOUT_REQUEST: Final = 134
+"""The most that a client of TLS 1.3 sends after its hello if it has neither a certificate nor a request:
+ChangeCipherSpec (6), an empty Certificate (30), Finished (74) and close_notify (24)."""
 
 
 @final
@@ -122,6 +128,7 @@ class HandshakeQueue:
         *,
         on_room: Callable[[], None],
         silent_bound: int,
+        refusals: Refusals,
         for_peers: bool = False,
         bound: int = limits.MAX_TLS_HANDSHAKES,
         seconds: float = limits.TLS_HANDSHAKE_SECONDS,
@@ -134,12 +141,14 @@ class HandshakeQueue:
             make_protocol: returns the protocol for a connection whose handshake is complete.
             on_room: called when `has_room` becomes true.
             silent_bound: the largest number of connections without a complete hello.
+            refusals: counts the refused connections, except for those of probes.
             for_peers: whether other members connect here. The log line of a refusal says so.
             bound: the largest number of handshakes that have begun.
             seconds: how long a connection may be pending.
         """
         self.tls: Final = tls
         self.log: Final = log
+        self.refusals: Final = refusals
         self.make_protocol: Final = make_protocol
         self.pending: Final[dict[PendingHandshake, None]] = {}
         self.endpoint: Final = "peer" if for_peers else "client"
@@ -296,8 +305,8 @@ class PendingHandshake(asyncio.Protocol):
 
     __slots__ = (
         "_address", "_address_check", "_allow_plain", "_buffer", "_certificates", "_channel",
-        "_hello", "_hello_complete", "_queue", "_transport", "_transport_ready",
-        "queued_seconds", "setting_up", "since",
+        "_hello", "_hello_complete", "_later_bytes", "_may_be_check", "_queue", "_transport",
+        "_transport_ready", "queued_seconds", "setting_up", "since",
     )  # fmt: skip
 
     def __init__(
@@ -327,6 +336,10 @@ class PendingHandshake(asyncio.Protocol):
         self._buffer = b""
         self._hello = b""
         self._hello_complete = False
+        self._later_bytes = 0
+        """The number of bytes after the hello."""
+        self._may_be_check = False
+        """Whether it was refused for lack of a certificate, and stays until it sends a request or leaves."""
         self._channel: Channel | None = None
         self._certificates: tuple[Certificate, ...] = ()
         self._address_check: asyncio.Task[None] | None = None
@@ -345,6 +358,11 @@ class PendingHandshake(asyncio.Protocol):
         """Buffer the ClientHello, or continue the handshake."""
         if self not in self._queue.pending:
             return
+        if self._channel is not None:
+            self._later_bytes += len(data)
+        if self._may_be_check:
+            self._count_if_client()
+            return
         self._buffer += data
         if self._channel is not None:
             self._wait_for_turn()
@@ -355,6 +373,8 @@ class PendingHandshake(asyncio.Protocol):
             if self._allow_plain:
                 self._accept_plain()
             else:
+                if error.answer:
+                    self._count("plain_text", "")
                 self.refuse(str(error), error.answer and error.answer + self._queue.tls.advice(self._buffer))
             return
         if len(self._buffer) > limits.TLS_HANDSHAKE_BYTES:
@@ -400,7 +420,7 @@ class PendingHandshake(asyncio.Protocol):
                 count_closed("tls_handshake_size")
             if isinstance(error, NameRefusedError):
                 self._certificates = (error.certificate,)
-            self.refuse(explain(error, server_side=True, hello=parse(self._hello)), channel.take_output())
+            self._fail(error, transport, channel.take_output())
             return
         except OSError as error:
             self.refuse(str(error))
@@ -419,6 +439,15 @@ class PendingHandshake(asyncio.Protocol):
         """
         if not self._leave():
             return
+        if not self._may_be_check:
+            self._count(refusal_kind(reason), reason)
+            self._log_refusal(reason, by_client=by_client)
+        if self._transport is not None:
+            if answer:
+                self._transport.write(answer)
+            self._transport.close()
+
+    def _log_refusal(self, reason: str, *, by_client: bool = False) -> None:
         self._queue.refused += 1
         fields: dict[str, object] = {
             "remote-addr": self._address,
@@ -431,10 +460,6 @@ class PendingHandshake(asyncio.Protocol):
         is_check = by_client and not self._hello and not self._buffer
         log = self._queue.log.debug if is_check else self._queue.log.warn
         log(message, fields | {"error": reason})
-        if self._transport is not None:
-            if answer:
-                self._transport.write(answer)
-            self._transport.close()
 
     def time_out(self) -> None:
         """Refuse the connection, unless it may be a client without TLS that has connected early."""
@@ -475,6 +500,36 @@ class PendingHandshake(asyncio.Protocol):
             self._transport.abort()
 
     # --- within -------------------------------------------------------------------------------------------
+
+    def _fail(self, error: ssl.SSLError, transport: asyncio.Transport, alert: bytes) -> None:
+        """Refuse the connection after a failed handshake.
+
+        With TLS 1.3, a client sends its request before it learns that it lacks a certificate. Only that
+        request tells it from a load balancer's check, so the connection stays pending until then.
+        """
+        hello = parse(self._hello)
+        reason = explain(error, server_side=True, hello=hello)
+        is_limited = self._queue.tls.context.latest.maximum_version == ssl.TLSVersion.TLSv1_2
+        if reason != NO_CERTIFICATE or _TLS_1_3 not in hello.versions or is_limited:
+            self.refuse(reason, alert)
+            return
+        self._may_be_check = True
+        self._log_refusal(reason)
+        with suppress(OSError, RuntimeError):  # the client has left, which the transport reports
+            transport.write(alert)
+            transport.write_eof()
+        self._count_if_client()
+
+    def _count_if_client(self) -> None:
+        if self._later_bytes > _BYTES_WITHOUT_REQUEST:
+            self._count("no_certificate", "")
+            self.refuse(NO_CERTIFICATE)
+
+    def _count(self, kind: str, detail: str) -> None:
+        if kind and PROBE_MARK.encode() not in (self._hello or self._buffer):
+            if self._certificates:
+                detail = f"{detail}, for the certificate {quote(self._certificates[0].common_name)}"
+            self._queue.refusals.count(kind, self._address, detail, port=self._queue.endpoint)
 
     def _wait_for_turn(self) -> None:
         """Read nothing more before the queue has handled what arrived."""

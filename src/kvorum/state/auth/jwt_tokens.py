@@ -10,6 +10,7 @@ behaviour: etcd ``server/auth/jwt.go``, ``options.go``.
 import math
 import warnings
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any, Final, final
@@ -167,14 +168,23 @@ class JwtTokens:
     needs_prefix = False
 
     def __init__(self, keys: JwtKeys, ttl_seconds: float, wall_clock: Callable[[], float]) -> None:
-        self.keys = keys
         self._ttl_seconds: Final = ttl_seconds
         self._wall_clock: Final = wall_clock
+        self.keys = keys
+
+    @property
+    def keys(self) -> JwtKeys:
+        """The keys in use."""
+        return self._keys
+
+    @keys.setter
+    def keys(self, keys: JwtKeys) -> None:
+        self._keys, self._keys_since = keys, self._wall_clock()
 
     def identify(self, token: str, revision: int) -> Identity | None:
         """Return the token's user, with the revision at which the token was issued; None if it is invalid."""
         try:
-            identity, not_before, expires_at = _verify(self.keys, token)
+            identity, not_before, expires_at = _verify(self._keys, token)
         except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
             return None
         now = self._wall_clock()
@@ -184,6 +194,16 @@ class JwtTokens:
         """Return the name of the token's user, or "" if it is invalid."""
         found = self.identify(token, 0)
         return "" if found is None else found.username
+
+    def is_foreign(self, token: str) -> bool:
+        """Return whether a token has a wrong signature, and is too new to be from before a change of keys."""
+        with suppress(jwt.PyJWTError, ValueError, TypeError, RecursionError, OverflowError):
+            try:
+                _verify(self._keys, token)
+            except (jwt.InvalidSignatureError, jwt.InvalidAlgorithmError):
+                expires_at = jwt.decode(token, options={"verify_signature": False}).get("exp", math.inf)
+                return bool(expires_at - self._ttl_seconds >= self._keys_since)
+        return False
 
     def index_of(self, token: str) -> int:
         """Return 0: signed tokens have no log index."""

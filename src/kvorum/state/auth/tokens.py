@@ -38,6 +38,9 @@ class TokenProvider(Protocol):
     def owner_of(self, token: str) -> str:
         """Return the name of the token's user, or "" if it is invalid. This does not prolong its life."""
 
+    def is_foreign(self, token: str) -> bool:
+        """Return whether an invalid token was signed with another key while the present one was in use."""
+
     def index_of(self, token: str) -> int:
         """Return the log index at which the token was assigned, 0 if the token has none."""
 
@@ -122,6 +125,10 @@ class SimpleTokens:
         found = self._tokens.get(token.partition(".")[0])
         return "" if found is None or found.expires_at < self._clock() else found.user.username
 
+    def is_foreign(self, token: str) -> bool:
+        """Return False: simple tokens have no signature."""
+        return False
+
     def index_of(self, token: str) -> int:
         """Return the index of a token's entry, 0 if it does not have the form of a simple token."""
         _, dot, index = token.partition(".")
@@ -180,6 +187,10 @@ class NoTokens:
     def owner_of(self, token: str) -> str:
         """Return "": tokens are disabled."""
         return ""
+
+    def is_foreign(self, token: str) -> bool:
+        """Return False: tokens are disabled."""
+        return False
 
     def index_of(self, token: str) -> int:
         """Return 0: tokens are disabled."""

@@ -616,6 +616,13 @@ _METRICS: Final = (
         ("limit",),
         since="",
     ),
+    Metric(
+        "kvorum_refusals_total",
+        COUNTER,
+        "Connections, tokens and passwords that the member has refused.",
+        ("port", "reason"),
+        since="",
+    ),
     Metric("kvorum_problem", GAUGE, "1 while a job of the member fails; see doctor.", ("kind",), since=""),
     Metric("kvorum_history_revisions", GAUGE, "Revisions since the last compaction.", since=""),
     Metric("kvorum_history_seconds", GAUGE, "Age of the oldest uncompacted change (0 if unknown).", since=""),
