@@ -25,6 +25,10 @@ def checks(report):
     return [(one["level"], one["check"], one["member"]) for one in report["findings"]]
 
 
+def with_symptoms(report):
+    return [one for cause in report["findings"] for one in (cause, *cause["symptoms"])]
+
+
 def wait_finding(ask, check, words=""):
     """Return the finding of a check that has some words, as soon as ``ask`` returns a report with one."""
 

@@ -51,14 +51,15 @@ def replace_as_advised(finding, member):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("server", SERVERS)
-def test_through_a_tunnel_the_members_say_who_is_down(server, tmp_path, doctor):
+def test_with_only_one_usable_endpoint_the_members_say_who_is_down(server, tmp_path, doctor):
+    """The peer URLs are within reach here, so doctor knows that the client URLs are wrong."""
     nowhere = f"--advertise-client-urls=http://127.0.0.1:{free_port()}"
     with forming(tmp_path, [server()] * 3, [nowhere, *LOOSE]) as cluster:
         near = cluster.followers()[0]
         cluster.wait_level()
         ask = partial(doctor, at(near))
         far = [one for one in cluster.members if one is not near]
-        out_of_reach = [("warning", "reach", one.name) for one in far]
+        out_of_reach = [("action", "client-urls", "m1")]
         report = wait_checks(ask, out_of_reach)
         assert report["can_lose"] == 1
         assert not any(one["commands"] for one in report["findings"])
@@ -72,7 +73,7 @@ def test_through_a_tunnel_the_members_say_who_is_down(server, tmp_path, doctor):
         finding = wait_finding(ask, "member", "member remove")
         assert (finding["member"], ask()["can_lose"]) == (lost.name, 0)
         replace_as_advised(finding, lost)
-        wait_healthy(partial(doctor, "--endpoints=" + ",".join(one.endpoint for one in cluster.members)), 1)
+        assert wait_checks(ask, out_of_reach)["can_lose"] == 1
 
 
 @slow
@@ -305,7 +306,7 @@ def test_the_commands_of_both_consoles_reach_their_cluster_with_tls(tmp_path):
         renewed = authority.issue("renewed", ends=90 * DAY)
         shutil.copy(renewed.key, server.key)
         shutil.copy(renewed.cert, server.cert)
-        assert "renewed" in paste(finding["commands"])
+        assert "kvorumutl cert renew" in finding["advice"]
         wait_healthy(partial(console.call, "doctor"), 0)
 
 

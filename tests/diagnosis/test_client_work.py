@@ -47,7 +47,7 @@ SMALL = f"--memory-budget-bytes={MIN_MEMORY_BUDGET_BYTES}"
 def test_the_share_and_the_age_of_failures_decide_the_level(seconds, levels):
     counts = [WorkCounts(age_seconds=age, failed=failed, total=total) for age, failed, total in seconds]
     vitals = VitalsResponse(last_field=37, failed_work=[FailedWork(kind="writes", seconds=counts)])
-    assert [one.level for one in work_findings(facts_of(1, vitals=vitals), Shell())] == levels
+    assert [one.level for one in work_findings(facts_of(1, is_kvorum=True, report=vitals), Shell())] == levels
 
 
 @pytest.mark.parametrize(
@@ -62,7 +62,7 @@ def test_what_two_readings_of_etcds_metrics_prove(method, before, after, finding
 
 
 def test_an_older_release_is_not_checked():
-    assert "release" in why_unchecked(facts_of(1, vitals=VitalsResponse(last_field=35)))
+    assert "release" in why_unchecked(facts_of(1, is_kvorum=True, report=VitalsResponse(last_field=35)))
 
 
 def send(member, path, body=KEY, *, method="POST", seconds=60):

@@ -7,7 +7,8 @@ import pytest
 
 from kvorum.client import ListedMember, Status
 from kvorum.diagnosis.doctor.checks import judge
-from kvorum.diagnosis.doctor.facts import Facts, MemberFacts, RecentSyncs, _add_kvorums, add_metrics
+from kvorum.diagnosis.doctor.facts import Facts, MemberFacts, _add_kvorums, add_metrics
+from kvorum.diagnosis.doctor.observe import Observation, Sign
 from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.diagnosis.leases import LeaseSample
 from kvorum.diagnosis.members import GivenEndpoints
@@ -20,6 +21,7 @@ from tests.support.certificates import DAY, Authority
 
 NOW = 1_800_000_000
 STATUS = Status(0, 0xA1, "3.7.1", 500_000, 2, 9, 9, 100, 100, False, ())
+FAR = Observation(Sign.NO_ROUTE, "timeout")
 
 
 def member(number, *, name="", learner=False, status=STATUS, **facts):
@@ -27,7 +29,11 @@ def member(number, *, name="", learner=False, status=STATUS, **facts):
         0xA0 + number, name or f"m{number}", [f"http://m{number}:2380"], [f"http://m{number}:2379"], learner
     )
     own = status and replace(status, member_id=listed.id, is_learner=learner)
-    return MemberFacts(listed, f"http://m{number}:2379", own, **facts)
+    reported = {name: facts.pop(name) for name in list(facts) if name not in MemberFacts.__annotations__}
+    seen = None if status else Observation(Sign.REFUSED, "connection refused")
+    return MemberFacts(
+        listed, f"http://m{number}:2379", own, **{"report": VitalsResponse(**reported), "seen": seen, **facts}
+    )
 
 
 def report(*members, reach=None):
@@ -47,19 +53,18 @@ def ending(days):
 @pytest.mark.parametrize(
     ("facts", "level", "check"),
     [
-        ({"disk": RecentSyncs(60, 2, 0.9)}, "", ""),
-        ({"disk": RecentSyncs(60, 4, 0.3)}, "", ""),
-        ({"disk": RecentSyncs(60, 8, 0.8)}, "warning", "disk"),
-        ({"disk": RecentSyncs(60, 70, 7)}, "action", "disk"),
-        ({"disk": RecentSyncs(1, 1, 0.8)}, "action", "disk"),
-        ({"disk": RecentSyncs(60, stalled_seconds=2)}, "action", "disk"),
+        ({"slow_syncs": 2, "slow_sync_seconds": 0.9}, "", ""),
+        ({"slow_syncs": 4, "slow_sync_seconds": 0.3}, "", ""),
+        ({"slow_syncs": 8, "slow_sync_seconds": 0.8}, "warning", "disk"),
+        ({"slow_syncs": 70, "slow_sync_seconds": 7}, "action", "disk"),
+        ({"stalled_seconds": 2}, "action", "disk"),
         ({"behind_entries": 10}, "warning", "lag"),
         ({"behind_entries": 5000}, "action", "lag"),
         ({"elections": 3}, "", ""),
         ({"elections": 4}, "warning", "elections"),
-        ({"used_bytes": 79, "quota_bytes": 100}, "", ""),
-        ({"used_bytes": 80, "quota_bytes": 100}, "warning", "quota"),
-        ({"used_bytes": 95, "quota_bytes": 100}, "action", "quota"),
+        ({"quota_used_bytes": 79, "quota_bytes": 100}, "", ""),
+        ({"quota_used_bytes": 80, "quota_bytes": 100}, "warning", "quota"),
+        ({"quota_used_bytes": 95, "quota_bytes": 100}, "action", "quota"),
         ({"certificates": ending(22)}, "", ""),
         ({"certificates": ending(20)}, "warning", "certificate"),
         ({"certificates": ending(-1)}, "action", "certificate"),
@@ -69,7 +74,7 @@ def ending(days):
         ({"archive_lag_seconds": 20, "archive_max_lag_seconds": 5}, "warning", "archive"),
         ({"archive_lag_seconds": 60, "archive_max_lag_seconds": 5}, "action", "archive"),
         ({"status": replace(STATUS, leader_id=0)}, "action", "member"),
-        ({"is_v2_open": True}, "warning", "access"),
+        ({"is_auth_enabled": True, "v2_ignores_auth": True}, "warning", "access"),
         ({"lost_audit_lines": 1, "audit_loss_age_seconds": 80_000}, "warning", "audit-log"),
         ({"lost_audit_lines": 1, "audit_loss_age_seconds": 90_000}, "", ""),
     ],
@@ -85,7 +90,8 @@ def test_the_quorum_counts_only_voters_and_blames_no_hidden_member():
     hidden = report(member(1), *(member(n, status=None, is_hidden=True) for n in (2, 3)), reach=Reach(True))
     assert (hidden.can_lose, hidden.findings) == (None, [])
     lost = report(member(1), member(2, status=None), member(3, status=None))
-    assert [one.check for one in lost.findings] == ["quorum", "member", "member"]
+    (quorum,) = lost.findings
+    assert [one.check for one in (quorum, *quorum.symptoms)] == ["quorum", "member", "member"]
     assert "member remove" not in str(lost.findings)
 
 
@@ -99,7 +105,7 @@ def test_the_quorum_counts_only_voters_and_blames_no_hidden_member():
     ],
 )
 def test_a_member_is_replaced_only_if_no_other_reaches_it(connections, level, can_lose, replaces):
-    judged = report(member(1), member(2), member(3, status=None), reach=Reach(True, connections))
+    judged = report(member(1), member(2), member(3, status=None, seen=FAR), reach=Reach(True, connections))
     (finding,) = judged.findings
     assert (finding.level, judged.can_lose, bool(finding.commands)) == (level, can_lose, replaces)
 
@@ -108,8 +114,11 @@ def test_the_loss_of_the_quorum_is_stated_only_if_the_silent_members_cannot_have
     alone = replace(STATUS, leader_id=0)
     unproven = report(member(1, status=alone), member(2, status=None), member(3, status=None))
     proven = report(member(1, status=alone), member(2, status=alone), member(3, status=None))
-    assert unproven.findings[0].summary == "The members that respond have no quorum"
-    assert proven.findings[0].summary == "The cluster has no quorum"
+    assert (
+        unproven.findings[0].summary
+        == "The members that respond have no quorum: connections to m2, m3 are refused"
+    )
+    assert proven.findings[0].summary == "The cluster has no quorum: connections to m3 are refused"
     assert "force-new-cluster" not in str([unproven, proven])
 
 
@@ -164,7 +173,7 @@ def test_corrupt_is_disarmed_only_after_each_member_is_compared_or_removed(third
 )
 def test_a_learner_alone_proves_no_quorum(leader, failed, level):
     learner = member(4, learner=True, status=replace(STATUS, leader_id=leader))
-    facts = Facts(NOW, [learner], given=GivenEndpoints([learner.endpoint], failed=failed))
+    facts = Facts(NOW, [learner], silent=dict.fromkeys(failed, FAR))
     (finding,) = judge(facts, Shell()).findings
     assert (finding.level, finding.check, finding.commands) == (level, "quorum", [])
 
@@ -172,7 +181,7 @@ def test_a_learner_alone_proves_no_quorum(leader, failed, level):
 @pytest.mark.parametrize("kind", ["foreign", "failed"])
 def test_commands_have_only_verified_endpoints(kind):
     given = GivenEndpoints(["http://m1:2379"], **{kind: ["http://other:2379"]})
-    facts = Facts(NOW, [member(1, used_bytes=99, quota_bytes=100)], given=given)
+    facts = Facts(NOW, [member(1, quota_used_bytes=99, quota_bytes=100)], given=given)
     for shell in (Shell({"endpoints": "other:2379,m1:2379"}), Shell(variables=frozenset({"endpoints"}))):
         *others, quota = judge(facts, shell).findings
         assert [one.check for one in others] == ["endpoints"] * (kind == "foreign")
@@ -226,8 +235,8 @@ def test_a_long_history_is_a_finding_only_if_nothing_compacts_it():
 
 
 def test_a_slow_leader_hands_over_to_a_member_with_a_good_disk():
-    slow = RecentSyncs(60, 9, 9)
-    first = report(member(1, disk=slow), member(2, disk=slow)).findings[0]
+    slow = {"slow_syncs": 9, "slow_sync_seconds": 9}
+    first = report(member(1, **slow), member(2, **slow)).findings[0]
     assert first.commands == ["kvorumctl --endpoints=http://m1:2379 move-leader a3"]
     with_variable = Shell(variables=frozenset({"endpoints"})).ctl("defrag", endpoint="m1:1")
     assert with_variable == "ETCDCTL_ENDPOINTS=m1:1 kvorumctl defrag"

@@ -131,7 +131,7 @@ def test_a_small_compaction_is_advised_if_it_ends_an_outage(site):
         for key in "012345":  # less than a tenth of the quota
             client.delete(key)
         finding = wait_finding(site.doctor, "quota", "NOSPACE")
-        assert "is lost" in finding["advice"]
+        assert "can no longer be read" in finding["advice"]
         paste(finding["commands"])
         client.put("more", value * 3)
         assert client.get("6").value == value

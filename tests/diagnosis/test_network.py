@@ -10,6 +10,7 @@ from kvorum.base.fault_tolerance import BrokenLink, fault_tolerance
 from kvorum.cluster.peer.link_state import StreamState, decode_report, encode_report
 from kvorum.diagnosis.doctor.checks import judge
 from kvorum.diagnosis.doctor.facts import Facts
+from kvorum.diagnosis.doctor.observe import Observation, Sign
 from kvorum.diagnosis.doctor.reach import PeerView, Reach, combine_views
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import CurrentProblem
@@ -46,18 +47,18 @@ LINK_FAULTS = {
 def test_a_broken_link_is_the_first_finding(fault):
     broken, second, summary = LINK_FAULTS[fault]
     judged = report(member(1), member(2, **second), reach=Reach(broken=broken))
-    first = judged.findings[0]
+    (first,) = judged.findings
     assert (first.summary, first.commands, judged.can_lose) == (summary, [], 0)
     assert first.advice.startswith("Check the MTU" if "mtu" in fault else "Check the firewalls")
-    for words in ("no quorum", "survivor", "force-new", "member remove", "election", "uthenticat"):
+    for words in ("no quorum", "survivor", "force-new", "member remove", "uthenticat"):
         assert words not in str(judged.findings)
 
 
 def test_a_host_that_vanishes_reboots_or_changes_its_address_is_no_broken_link():
     reach = Reach(True, {0xA1: {0xA3}, 0xA3: {0xA1}}, broken=links("12 21 23 32"))
     (finding,) = report(member(1), member(2, status=None), reach=reach).findings
-    assert finding.summary == "m2 does not respond"
-    assert finding.advice.startswith("Check on its machine")
+    assert finding.summary == "Connections to m2 are refused"
+    assert finding.advice.startswith("Check on the host")
 
 
 @pytest.mark.parametrize(
@@ -71,12 +72,13 @@ def test_the_effects_of_loss_and_flapping_point_to_the_network(facts, words):
 def test_no_survivor_is_named_while_all_members_run_apart():
     members = (member(number, **ALONE) for number in (1, 2, 3))
     findings = report(*members, reach=Reach(broken=links("12 13 21 23 31 32"))).findings
-    assert [finding.check for finding in findings[:2]] == ["link", "quorum"]
+    assert [finding.check for finding in (*findings, findings[0].symptoms[0])] == ["link", "quorum"]
     assert "survivor" not in str(findings)
 
 
 def test_a_failed_login_at_a_cut_off_member_proves_no_loss_of_the_quorum():
-    facts = Facts(NOW, (), leaderless=["m2:2379"], with_leader=["m1:2379", "m3:2379"])
+    silent = {f"m{n}:2379": Observation(Sign.ONLY_HTTP, has_leader=n != 2) for n in (1, 2, 3)}
+    facts = Facts(NOW, (), silent=silent)
     (finding,) = judge(facts, Shell()).findings
     assert finding.commands == ["kvorumctl --endpoints=m1:2379,m3:2379 doctor"]
 

@@ -57,7 +57,7 @@ def test_the_history_stays_if_current_values_fill_the_quota(server, start_member
 def test_a_compaction_names_its_loss_and_needs_a_measurement_or_a_backup(server, start_member, tmp_path):
     member = start_member(server(), flags=["--quota-backend-bytes=3000000"])
     finding = fill(member, iter(["same"] * 1000))
-    assert "is lost" in finding.advice
+    assert "can no longer be read" in finding.advice
     paste(finding.commands, directory=tmp_path)
     is_measured = server is process.kvorum
     assert ("and the history" in finding.evidence) == is_measured

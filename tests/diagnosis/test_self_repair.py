@@ -4,8 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from kvorum.base.procedures import force_new_cluster
 from kvorum.diagnosis.doctor.checks import judge
 from kvorum.diagnosis.doctor.facts import Facts
+from kvorum.diagnosis.doctor.observe import Observation, Sign
 from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.diagnosis.repair_status import Sighting
 from kvorum.diagnosis.shell import Shell
@@ -40,7 +42,11 @@ def findings(members=(), seen=(), connections=None):
 
 
 def survivor(*seen):
-    return next((one for one in findings(seen=seen) if one.check == "survivor"), None)
+    """Return the finding about the survivor, with the advice of its cause."""
+    named = (
+        (one, cause) for cause in findings(seen=seen) for one in cause.symptoms if one.check == "survivor"
+    )
+    return next((one._replace(advice=cause.advice) for one, cause in named), None)
 
 
 def briefly(found):
@@ -56,7 +62,7 @@ def test_the_last_term_counts_before_the_last_index():
 def test_the_member_with_the_most_data_is_named_even_if_it_is_damaged():
     found = survivor(with_log(1, 3, 90, is_damaged=True), with_log(2, 3, 50))
     assert found.member == "m1"
-    assert found.advice.index("kvorumutl repair") < found.advice.index("start m2 once")
+    assert found.advice.index("kvorumutl repair") < found.advice.index("m2")
     assert survivor(with_log(1, 3, 90, is_damaged=True), with_log(2, 3, 90)).member == "m2"
     found = survivor(status(1, state="retired", is_damaged=True), blank(2))
     assert (found.member, "kvorumutl repair" in found.advice) == ("", True)
@@ -68,9 +74,9 @@ def test_a_tie_has_one_winner():
 
 
 def test_the_members_choice_stands_unless_doctor_sees_more_data():
-    found = survivor(with_log(1, 3, 9, survivor="m2", advice="Force m2."))
-    assert (found.member, found.advice) == ("m2", "Force m2.")
-    found = survivor(with_log(1, 3, 9, survivor="m1", advice="Force m1."), with_log(2, 3, 10))
+    found = survivor(with_log(1, 3, 9, survivor="m2", advice=force_new_cluster("m2")))
+    assert (found.member, found.advice.endswith(force_new_cluster("m2"))) == ("m2", True)
+    found = survivor(with_log(1, 3, 9, survivor="m1", advice=force_new_cluster("m1")), with_log(2, 3, 10))
     assert (found.member, "m1" in found.advice) == ("m2", False)
     assert survivor(with_log(1, 3, 9, advice="Choose a history."), with_log(2, 3, 10)) is None
 
@@ -119,17 +125,22 @@ def test_a_better_way_replaces_all_advice_to_force(flags, term, etcd, seen, word
     assert not any(advice in text for advice in ("best survivor", "force-new", "Disaster recovery"))
 
 
-def test_the_advice_of_an_older_release_is_completed():
-    assert "directories of all other members away" in survivor(with_log(1, 3, 9, **FORCING)).advice
+def test_the_advice_of_an_older_release_is_replaced_by_the_procedure():
+    assert force_new_cluster("m1") in survivor(with_log(1, 3, 9, survivor="m1", advice=FORCE)).advice
 
 
-def test_without_the_flags_the_survivor_is_a_part_of_the_finding_about_the_quorum():
-    log = with_log(1, 3, 9, voters=3, auto_join=False, auto_repair=False)
-    alone = member(1, status=replace(STATUS, leader_id=0), repair=log)
-    quorum, *others = findings([alone, member(2, status=None), member(3, status=None)])
-    assert [one.check for one in others] == ["member", "member"]
-    assert "m1 is the best survivor" in quorum.evidence
-    assert "'Disaster recovery'" in quorum.advice
+@pytest.mark.parametrize("flags", [{}, {"auto_join": False, "auto_repair": False}], ids=["on", "off"])
+def test_the_survivor_is_a_part_of_the_finding_about_the_quorum(flags):
+    alone = member(1, status=replace(STATUS, leader_id=0), repair=with_log(1, 3, 9, voters=3, **flags))
+    (quorum,) = findings([alone, member(2, status=None), member(3, status=None)])
+    assert [(one.check, one.member) for one in quorum.symptoms] == [
+        ("survivor", "m1"),
+        ("member", "m2"),
+        ("member", "m3"),
+    ]
+    assert force_new_cluster("m1") in quorum.advice
+    frozen = member(2, status=None, seen=Observation(Sign.SILENT))
+    assert "force-new-cluster" not in str(findings([alone, frozen, member(3, status=None)]))
 
 
 def test_a_member_that_returns_by_itself_gets_no_commands():

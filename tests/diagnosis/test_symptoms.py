@@ -10,7 +10,7 @@ from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto import rpc_pb2 as pb
 from tests.diagnosis.advice import at, paste, wait_finding, wait_healthy
-from tests.diagnosis.test_doctor import NOW, member
+from tests.diagnosis.test_doctor import FAR, NOW, member
 from tests.support import process
 from tests.support.process import Member
 from tests.support.waiting import wait_until
@@ -61,12 +61,14 @@ def test_a_leader_that_serves_no_reads_proves_no_quorum_and_needs_no_survivor():
 
 
 def test_a_tunnel_excuses_only_the_addresses_that_were_not_given():
-    facts = {"third": member(3, status=None), "reach": Reach(True, {0xA1: {0xA2, 0xA3}})}
+    facts = {"third": member(3, status=None, seen=FAR), "reach": Reach(True, {0xA1: {0xA2, 0xA3}})}
     tunnel = judged(**facts)
     assert checks(tunnel) == [("warning", "reach", "m3")]
     assert [one.members for one in tunnel.unchecked if "read" in one.checks] == [["m3"]]
-    assert checks(judged(**facts, silent={"m3:2379": "timed out"})) == [("action", "member", "m3")]
-    assert checks(judged(silent={"typo:2379": "unknown host"})) == [("action", "read", "")]
+    assert checks(judged(**facts, silent={"m3:2379": FAR})) == [("action", "member", "m3")]
+    assert checks(judged(silent={"typo:2379": FAR}, probed=ProbeResults([probe(1)]))) == [
+        ("action", "read", "")
+    ]
 
 
 def test_with_two_histories_the_only_commands_are_backups():

@@ -2,7 +2,6 @@
 
 import pytest
 
-from kvorum.diagnosis.doctor.facts import RecentSyncs
 from kvorum.runtime.system.cpu_wait import waited_for_cpu
 from kvorum.server.observe.slow_syncs import SlowSyncs, causes_of
 from kvorum.server.observe.timeline import Spans
@@ -34,14 +33,18 @@ def test_the_finding_names_the_cause(period, seconds, waited, late, summary):
         if late:
             stalls.add(count * period - late, count * period)
     slow = syncs.recent()
-    disk = RecentSyncs(60, len(slow), len(slow) * seconds, 0, *causes_of(slow, stalls))
-    (finding,) = report(member(1, disk=disk)).findings
+    causes = dict(
+        zip(("slow_sync_cpu_seconds", "slow_sync_disk_seconds"), causes_of(slow, stalls), strict=True)
+    )
+    (finding,) = report(
+        member(1, slow_syncs=len(slow), slow_sync_seconds=len(slow) * seconds, **causes)
+    ).findings
     assert finding.summary == summary
     assert ("faster disk" in finding.advice, "CPU" in finding.advice) == (summary != CPU, summary != DISK)
 
 
 def test_both_are_named_for_etcd_and_earlier_releases():
-    assert report(member(1, disk=RecentSyncs(60, 9, 9))).findings[0].summary == BOTH
+    assert report(member(1, slow_syncs=9, slow_sync_seconds=9)).findings[0].summary == BOTH
 
 
 def test_linux_reports_the_wait_for_a_cpu():

@@ -20,7 +20,9 @@ from kvorum.net.http1.client_connection import Headers, ResponseHead
 from kvorum.net.http1.forms import FORM_TYPE
 from kvorum.net.http2.frames import encode_fields
 from kvorum.net.tls.dial import ClientTls
+from kvorum.telemetry.closed_connections import PROBE_MARK
 
+TIMEOUT: Final = "timeout"
 _MORE_HEADERS: Final[ContextVar[Headers]] = ContextVar("more_headers", default=())
 
 
@@ -28,9 +30,14 @@ _MORE_HEADERS: Final[ContextVar[Headers]] = ContextVar("more_headers", default=(
 class NoResponseError(Exception):
     """A member has not responded. ``is_uncertain``: a write was sent, so it may have happened."""
 
-    def __init__(self, message: str, *, is_uncertain: bool) -> None:
+    def __init__(
+        self, message: str, *, is_uncertain: bool, reason: str = "", has_connected: bool = True
+    ) -> None:
         super().__init__(message)
         self.is_uncertain: Final = is_uncertain
+        self.reason: Final = reason
+        self.has_connected: Final = has_connected
+        """Whether the address has accepted a connection, even if TLS has then failed."""
 
 
 @final
@@ -66,19 +73,26 @@ async def request(
     Raises:
         NoResponseError: There is no response.
     """
-    headers = (*headers, *_MORE_HEADERS.get())
+    headers = (*headers, ("User-Agent", PROBE_MARK), *_MORE_HEADERS.get())
     if form:
         headers = (*headers, ("Content-Type", FORM_TYPE))
-    client = None
+    client, has_connected = None, bool(address.path)
+
+    async def connect(
+        protocol: asyncio.Protocol, host: str, port: int, local: tuple[str, int] | None = None
+    ) -> asyncio.Transport:
+        nonlocal has_connected
+        transport = await forward_proxy.connect(protocol, host, port, local)
+        has_connected = True
+        return transport
+
     try:
         async with asyncio.timeout(timeout_seconds) as deadline:
             progress = renewal(deadline, timeout_seconds)
             security = await _security(address, tls)
             scheme = ("unix" if address.path else "http") + ("s" if security else "")
             url = Url(scheme, address.path or address.authority)
-            with closing(
-                HttpClient(tls=security, connect_seconds=None, connect=forward_proxy.connect)
-            ) as client:
+            with closing(HttpClient(tls=security, connect_seconds=None, connect=connect)) as client:
                 response = await client.open(method, url, target, headers=headers, body=form.encode())
                 secured = response.connection.extra_info("ssl_object")
                 certificate = secured.getpeercert(True) if secured else b""
@@ -89,8 +103,11 @@ async def request(
                         progress()
     except (OSError, ValueError) as error:
         is_uncertain = bool(client and client.has_connected and method != "GET")
-        message = f"no response over HTTP ({str(error) or 'timeout'})"
-        raise NoResponseError(message, is_uncertain=is_uncertain) from None
+        reason = str(error) or TIMEOUT
+        message = f"no response over HTTP ({reason})"
+        raise NoResponseError(
+            message, is_uncertain=is_uncertain, reason=reason, has_connected=has_connected
+        ) from None
     is_complete = len(body) <= limits.HTTP_BYTES
     del body[limits.HTTP_BYTES :]
     return MemberResponse(response.status, response.head, body, is_complete, certificate)
@@ -101,6 +118,7 @@ async def _security(address: Address, tls: Tls | None) -> ClientTls | None:
         return None
     tls = tls or Tls()
     context = await asyncio.to_thread(context_for, tls, "http/1.1")
+    context.set_alpn_protocols(["http/1.1", PROBE_MARK])  # members do not count its refusals
     security = ClientTls.of(context)
     security.domain = tls.server_name or server_name_of(address, context)
     return security

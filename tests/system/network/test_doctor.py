@@ -10,9 +10,9 @@ from tests.system.network.faults import FAULTS, fault
 pytestmark = pytest.mark.slow
 
 SUMMARIES = {
-    "vanish": "{leader} does not respond",
-    "reboot": "{leader} does not respond",
-    "readdress": "{leader} does not respond",
+    "vanish": "Connections to {leader} ",
+    "reboot": "Connections to {leader} ",
+    "readdress": "Connections to {leader} ",
     "partition": "The links of {follower} are broken",
     "link": "The link between {leader_and_follower} is broken",
     "spare_link": "The link between {followers} is broken",

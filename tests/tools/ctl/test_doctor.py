@@ -7,7 +7,7 @@ import pytest
 from kvorum.client import Client, EtcdError
 from tests.client.root import enable_root
 from tests.console.operating import CHEAP_PASSWORDS
-from tests.diagnosis.advice import paste, wait_finding
+from tests.diagnosis.advice import paste, wait_finding, with_symptoms
 from tests.diagnosis.conftest import doctor as doctor
 from tests.support import process
 from tests.support.certificates import DAY, Authority
@@ -69,15 +69,15 @@ def test_a_slow_disk_elections_a_dead_member_and_no_quorum(tmp_path, doctor):
             for _ in range(3):
                 client.put("k", "v")
         report = doctor(at)
-        assert ("disk", "m3") in [(one["check"], one["member"]) for one in report["findings"]]
-        assert "elections" in [one["check"] for one in report["findings"]]
+        assert ("disk", "m3") in [(one["check"], one["member"]) for one in with_symptoms(report)]
+        assert "elections" in [one["check"] for one in with_symptoms(report)]
         assert (report["leader"], report["can_lose"]) == ("m1", 1)
         slow.kill()
         wait_finding(lambda: console_of(first).call("doctor"), "member", "member remove")
         report = console_of(first).call("doctor")
         assert (urgent(report), report["can_lose"]) == ([("member", "m3")], 0)
         second.pause()
-        assert urgent(doctor(at)) == [("quorum", ""), ("member", "m2"), ("member", "m3")]
+        assert urgent(doctor(at)) == [("quorum", "")]
 
 
 @pytest.mark.parametrize("release", [process.kvorum, process.etcd])
@@ -90,7 +90,8 @@ def test_certificates_that_end_tomorrow(release, tmp_path, doctor):
     flags += [f"--peer-cert-file={peer.cert}", f"--peer-key-file={peer.key}"]
     with Member(release(), tmp_path / "m", flags=flags, client_scheme="https", peer_scheme="https") as member:
         report = doctor(f"--endpoints={member.endpoint}", *authority.ctl_flags(own))
-    named = {(one["member"], one["evidence"].split()[0]) for one in report["findings"]}
+    (first,) = report["findings"]
+    named = {(one["member"], one["evidence"].split()[0]) for one in (first, *first["symptoms"])}
     visible = {("default", "CN=server"), ("", "CN=own"), ("", "CN=authority")}
     if release is process.kvorum:
         assert named == visible | {("default", "CN=peer"), ("default", "CN=authority")}
@@ -98,7 +99,7 @@ def test_certificates_that_end_tomorrow(release, tmp_path, doctor):
         assert named == visible
         assert ["certificates"] in [one["checks"] for one in report["unchecked"]]
         assert any("watches" in one["checks"] for one in report["unchecked"])
-    assert len(urgent(report)) == len(named)
+    assert (first["level"], "kvorumutl cert renew" in first["advice"]) == ("action", True)
 
 
 def test_only_root_learns_files_and_names(tmp_path, kvorumctl, doctor):

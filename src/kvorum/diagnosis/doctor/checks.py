@@ -3,46 +3,45 @@
 All texts of a report are printable, although names, URLs and errors come from others.
 """
 
-import shlex
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple, final
 
 from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.diagnosis import limits
+from kvorum.diagnosis.doctor.causes import with_symptoms
 from kvorum.diagnosis.doctor.client_work import why_unchecked, work_findings
-from kvorum.diagnosis.doctor.deleted_files import with_deleted_files
+from kvorum.diagnosis.doctor.deleted_files import deletion_findings
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
 from kvorum.diagnosis.doctor.findings import (
+    Level,
     Trouble,
+    backup_command,
     endpoints_of,
+    name_at,
     name_of,
     names_of,
     printable,
-    trouble_of,
+    reported_by,
 )
 from kvorum.diagnosis.doctor.membership import DAMAGE, Membership
-from kvorum.diagnosis.doctor.network import link_findings, without_last_resort, without_own_conclusion
+from kvorum.diagnosis.doctor.network import link_findings
+from kvorum.diagnosis.doctor.observe import RENEW
+from kvorum.diagnosis.doctor.quorum import quorum_findings, without_own_conclusion
 from kvorum.diagnosis.doctor.quota import history_findings, large_other_data, lease_findings, quota_findings
 from kvorum.diagnosis.doctor.self_repair import repair_findings
 from kvorum.diagnosis.doctor.settings import settings_findings
-from kvorum.diagnosis.doctor.symptoms import conflict_findings, read_findings, safe_despite_conflict
+from kvorum.diagnosis.doctor.symptoms import conflict_findings, read_findings
 from kvorum.diagnosis.doctor.syncs import sync_trouble
 from kvorum.diagnosis.doctor.upgrade import upgrade_findings
 from kvorum.diagnosis.other_data import OtherData
 from kvorum.diagnosis.shell import Shell
-from kvorum.diagnosis.survivor import better_way
 from kvorum.net.tls.expiry.dates import CertificateExpiry
-from kvorum.telemetry.problem_kinds import OWN_CERTIFICATE_KINDS
+from kvorum.telemetry.problem_kinds import DELETED_FILES, OWN_CERTIFICATE_KINDS
 
 _DAY_SECONDS: Final = 24 * 3600
-_JUDGED_HERE: Final = (DAMAGE, *OWN_CERTIFICATE_KINDS)
+_AFTER_SPLIT: Final = "Resolve the first finding, and then run doctor again."
+_JUDGED_HERE: Final = (DAMAGE, DELETED_FILES, *OWN_CERTIFICATE_KINDS)
 """The problems for which ``doctor`` has more detailed findings of its own."""
-_MOST_SERIOUS: Final = (
-    *("history", "directory", "lost-log", "unrestored-peer"),  # a wrong step may lose data
-    *("link", "quorum", "survivor", "alarm", "quota"),  # the whole cluster may have stopped
-    *(DAMAGE, "member", "connections", "read", "requests"),  # some clients fail
-)
-"""The order of the findings that need action. The others follow."""
 
 
 @final
@@ -81,6 +80,8 @@ class Diagnosis(NamedTuple):
     can_lose: int | None = None
     other_data: Sequence[OtherData] = ()
     """What takes much space besides the keys."""
+    shown: Sequence[str] = ()
+    """What an all-clear rests on, as sentences."""
 
     @property
     def needs_action(self) -> bool:
@@ -98,7 +99,8 @@ class Diagnosis(NamedTuple):
         full = self.fullest
         return {
             "needs_action": self.needs_action,
-            "findings": [one._asdict() for one in self.findings],
+            "findings": [one.as_json() for one in self.findings],
+            "shown": self.shown,
             "unchecked": [one._asdict() for one in self.unchecked],
             "members": [one._asdict() for one in self.members],
             "leader": self.leader,
@@ -114,43 +116,62 @@ def judge(facts: Facts, shell: Shell) -> Diagnosis:
         shell = shell.only(facts.given.verified)  # a command may go to any of its endpoints
     membership = Membership(facts, shell)
     findings = [
+        *conflict_findings(facts, shell),
+        *deletion_findings(facts, membership, shell),
         *link_findings(facts, membership.broken_links),
+        *quorum_findings(facts, membership, shell),
         *membership.findings(),
         *repair_findings(facts),
         *(_Cluster(facts, shell, membership).findings() if facts.members else ()),
         *settings_findings(facts.members),
         *upgrade_findings(facts.members),
         *_certificates(facts.own_certificates, "", facts.now),
+        *read_findings(facts, shell),
+        *(found for one in facts.members if one.status for found in work_findings(one, shell)),
     ]
-    if membership.has_running_majority:
-        findings = [without_own_conclusion(found) if found.member else found for found in findings]
-    if instead := better_way(facts):
-        findings = [without_last_resort(found, instead) for found in findings]
-    findings += list(read_findings(facts, findings, shell))
-    findings += [found for one in facts.members if one.status for found in work_findings(one, shell)]
-    findings = [safe_despite_conflict(facts, found) for found in sorted(findings, key=_seriousness)]
-    findings = [*conflict_findings(facts, shell), *findings]
+    causes = with_symptoms(map(without_own_conclusion, findings))
+    if facts.probed.has_hidden_split:  # a remedy that assumes one cluster might discard some writes
+        causes[1:] = [one._replace(advice=_AFTER_SPLIT, commands=()) for one in causes[1:]]
+    unchecked = _unchecked(facts, membership, findings)
     return Diagnosis(
-        [_printable_finding(found) for found in with_deleted_files(facts, membership, shell, findings)],
-        _unchecked(facts, membership),
+        [_printable_finding(found) for found in causes],
+        unchecked,
         [_summary(one, membership) for one in facts.members],
         name_of(membership.leader) if membership.leader else "",
         None if facts.probed.has_hidden_split else membership.can_lose,
         max(map(large_other_data, facts.members), key=len, default=[]),
+        [] if any(one.level == "action" for one in causes) else _shown(facts, findings, unchecked),
     )
 
 
-def _seriousness(finding: Trouble) -> tuple[bool, int]:
-    is_ranked = finding.level == "action" and finding.check in _MOST_SERIOUS
-    return finding.level != "action", _MOST_SERIOUS.index(finding.check) if is_ranked else len(_MOST_SERIOUS)
+def _shown(facts: Facts, findings: Sequence[Trouble], unchecked: Sequence[Unchecked]) -> list[str]:
+    """Return a sentence for each fact that was established, with where it holds."""
+
+    def passed(check: str) -> list[str]:
+        left_out = {name for one in unchecked if check in one.checks for name in one.members}
+        left_out |= {one.member for one in findings if one.check == check}
+        return [name_of(one) for one in facts.members if one.status and name_of(one) not in left_out]
+
+    probes = [one for one in facts.probed.probes if one.members or one.revision]
+    served = [name_at(facts, one.endpoint) for one in probes]
+    compared = "data" if all(one.data_hash for one in probes) else "revisions"
+    sentences = {
+        "A linearizable read has succeeded at {}. No write was tried.": served,
+        f"{{}} are one cluster, and agree on their {compared}.": served * (len(served) > 1),
+        "The advertised client URLs of {} work from here.": passed("client-urls"),
+        "One token is valid at {}.": [name_at(facts, at) for at, ok in facts.accepts_token.items() if ok],
+        "No notable share of recent requests has failed at {}.": passed("requests"),
+        "No clients or peers keep being refused at {}.": passed("refusals"),
+    }
+    return [printable(text.format(", ".join(sorted({*at})))) for text, at in sentences.items() if at]
 
 
 def _summary(one: MemberFacts, membership: Membership) -> MemberSummary:
     role = "learner" if one.member.is_learner else "leader" if one is membership.leader else "follower"
     state = membership.state_of(one)
-    release, commit = map(printable, one.release)
+    used, quota = one.report.quota_used_bytes, max(0, one.report.quota_bytes)
     return MemberSummary(
-        f"{one.member.id:x}", name_of(one), role, state, one.used_bytes, one.quota_bytes, release, commit
+        f"{one.member.id:x}", name_of(one), role, state, used, quota, *map(printable, one.release)
     )
 
 
@@ -163,7 +184,6 @@ class _Cluster:
         self._shell: Final = shell
         self._ctl: Final = shell.ctl
         self._membership: Final = membership
-        self._revision: Final = max((one.status.revision for one in facts.members if one.status), default=0)
 
     def findings(self) -> Iterator[Trouble]:
         members = self._facts.members
@@ -173,9 +193,8 @@ class _Cluster:
         for one in members:
             yield from self._syncs(one)
             yield from self._lag(one)
-            yield from (
-                trouble_of(one, problem) for problem in one.problems if problem.kind not in _JUDGED_HERE
-            )
+            problems = (problem for problem in one.report.problems if problem.kind not in _JUDGED_HERE)
+            yield from (reported_by(name_of(one), problem) for problem in problems)
             yield from _lost_audit_lines(one)
             yield from _certificates(one.certificates, name_of(one), self._facts.now)
         yield from self._elections()
@@ -185,55 +204,48 @@ class _Cluster:
         yield from self._archive()
         yield from self._archive_encryption()
         yield from self._access()
-        yield from self._open_v2()
+        yield from self._token()
 
     # --- members ------------------------------------------------------------------------------------------
 
     def _lag(self, one: MemberFacts) -> Iterator[Trouble]:
-        if self._facts.probed.has_hidden_split:
-            return  # the indexes of different logs cannot be compared
         if one.behind_entries and one.status and one.status.leader_id:
             is_far = one.behind_entries >= limits.FAR_BEHIND_ENTRIES and not one.member.is_learner
-            yield Trouble(
-                "action" if is_far else "warning",
-                "lag",
-                name_of(one),
-                f"{name_of(one)} lags behind",
-                f"It has not applied {one.behind_entries:,} of the entries that were committed"
-                f" {limits.CATCH_UP_SECONDS:g} s before.",
-                "Check its disk, CPU and network. After a start, it catches up by itself. To watch it:",
-                [self._ctl("endpoint", "status", endpoint=endpoints_of(self._facts.members))],
+            name, seconds = name_of(one), limits.CATCH_UP_SECONDS
+            evidence = (
+                f"It has not applied {one.behind_entries:,} entries that were committed {seconds:g} s before."
             )
+            advice = "Check its disk, CPU and network. After a start, it catches up by itself. To watch it:"
+            commands = [self._ctl("endpoint", "status", endpoint=endpoints_of(self._facts.members))]
+            level: Level = "action" if is_far else "warning"
+            yield Trouble(level, "lag", name, f"{name} lags behind", evidence, advice, commands)
 
     def _syncs(self, one: MemberFacts) -> Iterator[Trouble]:
-        if not (trouble := sync_trouble(one)):
+        if not (found := sync_trouble(one)):
             return
-        advice = trouble.advice
-        commands = []
         others = [other for other in self._membership.following if not sync_trouble(other)]
         if one is self._membership.leader and others:
             best = min(others, key=lambda other: other.behind_entries)
-            advice += f" Until then, let {name_of(best)} lead:"
-            commands = [self._ctl("move-leader", f"{best.member.id:x}", endpoint=one.endpoint)]
+            move = self._ctl("move-leader", f"{best.member.id:x}", endpoint=one.endpoint)
+            found = found._replace(
+                advice=f"{found.advice} Until then, let {name_of(best)} lead:", commands=[move]
+            )
         elif one.is_kvorum:
-            advice += " To see the requests that it delays:"
-            commands = [self._ctl("slow")]
-        yield trouble._replace(advice=advice, commands=commands)
+            advice = f"{found.advice} To see the requests that it delays:"
+            found = found._replace(advice=advice, commands=[self._ctl("slow")])
+        yield found
 
     def _elections(self) -> Iterator[Trouble]:
-        most = max(self._facts.members, key=lambda one: one.elections)
-        # Behind a broken link, etcd counts each return of the same leader, and no timeout would help.
-        if most.elections >= limits.FREQUENT_ELECTIONS and not self._membership.broken_links:
+        most = max(self._facts.members, key=lambda one: one.report.elections)
+        if most.report.elections >= limits.FREQUENT_ELECTIONS:
+            name, minutes = name_of(most), RECENT_ELECTION_SECONDS / 60
+            evidence = f"{name} has seen {most.report.elections} elections in the last {minutes:g} minutes."
+            advice = (
+                "Check disks and CPUs, and for lost packets. On a slow network, raise --election-timeout."
+            )
+            commands = [self._ctl("slow"), self._ctl("top", "--once")] if most.is_kvorum else []
             yield Trouble(
-                "warning",
-                "elections",
-                name_of(most),
-                "The leader changes often",
-                f"{name_of(most)} has seen {most.elections} elections"
-                f" in the last {RECENT_ELECTION_SECONDS / 60:g} minutes.",
-                "Check for slow disks, a lack of CPU and lost packets. On a slow network, raise "
-                "--election-timeout.",
-                [self._ctl("slow"), self._ctl("top", "--once")] if most.is_kvorum else [],
+                "warning", "elections", name, "The leader changes often", evidence, advice, commands
             )
 
     def _downgrade(self) -> Iterator[Trouble]:
@@ -255,93 +267,82 @@ class _Cluster:
 
     def _archive(self) -> Iterator[Trouble]:
         """Judge the lowest lag, because one member that knows a change to be restorable is enough."""
-        archiving = (one for one in self._facts.members if one.archive_max_lag_seconds)
-        best = min(archiving, key=lambda one: one.archive_lag_seconds, default=None)
+        archiving = (one for one in self._facts.members if one.report.archive_max_lag_seconds)
+        best = min(archiving, key=lambda one: one.report.archive_lag_seconds, default=None)
         if best is None:
             return
-        lag, allowed = best.archive_lag_seconds, best.archive_max_lag_seconds
+        lag, allowed = best.report.archive_lag_seconds, best.report.archive_max_lag_seconds
         if lag >= limits.ARCHIVE_WARNING_LAGS * allowed:
+            level: Level = "action" if lag >= limits.ARCHIVE_ACTION_LAGS * allowed else "warning"
+            evidence = (
+                f"The last {lag:.0f} s cannot be restored, although --archive-max-lag is {allowed:g} s."
+            )
+            advice = "The leader's log says why uploads fail. Until they work, save backups:"
+            commands = [backup_command(self._shell, best.endpoint, self._facts.now)]
             yield Trouble(
-                "action" if lag >= limits.ARCHIVE_ACTION_LAGS * allowed else "warning",
-                "archive",
-                name_of(best),
-                "The archive lags behind",
-                f"The changes of the last {lag:.0f} s cannot be restored."
-                f" --archive-max-lag is {allowed:g} s.",
-                "The leader's log says why uploads fail. Until they work, save backups:",
-                [self._ctl("snapshot", "save", f"revision-{self._revision}.db", endpoint=best.endpoint)],
+                level, "archive", name_of(best), "The archive lags behind", evidence, advice, commands
             )
 
     def _archive_encryption(self) -> Iterator[Trouble]:
-        archiving = [one for one in self._facts.members if one.archive_max_lag_seconds]
-        if any(one.encrypts_archive for one in archiving):
-            for one in (one for one in archiving if not one.encrypts_archive):
-                yield Trouble(
-                    "action",
-                    "archive-encryption",
-                    name_of(one),
-                    f"{name_of(one)} does not encrypt the archive, although other members do",
-                    "It has no --archive-recipient, and any member may upload.",
-                    "Restart it with the flag. kvorumutl archive verify counts the unencrypted files.",
-                    [],
-                )
+        archiving = [one for one in self._facts.members if one.report.archive_max_lag_seconds]
+        plain = [name_of(one) for one in archiving if not one.report.encrypts_archive]
+        for name in plain if len(plain) < len(archiving) else ():
+            summary = f"{name} does not encrypt the archive, although other members do"
+            evidence = "It has no --archive-recipient, and any member may upload."
+            advice = "Restart it with the flag. kvorumutl archive verify counts the unencrypted files."
+            yield Trouble("action", "archive-encryption", name, summary, evidence, advice)
+
+    # --- clients ------------------------------------------------------------------------------------------
+
+    def _token(self) -> Iterator[Trouble]:
+        accepts = {name_at(self._facts, at): ok for at, ok in self._facts.accepts_token.items()}
+        if refusing := [name for name in accepts if not accepts[name]]:
+            summary = f"A token of the cluster is invalid at {', '.join(refusing)}"
+            evidence = f"It is new, and valid at {', '.join(filter(accepts.get, accepts)) or 'no member'}."
+            advice = "Give all members the same --auth-token and JWT key files, and check their clocks."
+            yield Trouble("action", "token", refusing[0], summary, evidence, advice)
 
     def _access(self) -> Iterator[Trouble]:
-        if exposed := [one for one in self._facts.members if one.open_client_urls]:
-            urls = ", ".join(dict.fromkeys(url for one in exposed for url in one.open_client_urls))
-            yield Trouble(
-                "warning",
-                "access",
-                name_of(exposed[0]) if len(exposed) == 1 else "",
+        members = self._facts.members
+
+        def warning(exposed: Sequence[MemberFacts], summary: str, evidence: str, advice: str) -> Trouble:
+            name = name_of(exposed[0]) if len(exposed) == 1 else ""
+            return Trouble("warning", "access", name, summary, evidence, advice)
+
+        if exposed := [one for one in members if one.report.open_client_urls]:
+            urls = ", ".join(dict.fromkeys(url for one in exposed for url in one.report.open_client_urls))
+            steps = ("user add root", "user grant-role root root", "auth enable")
+            yield warning(
+                exposed,
                 "Anyone who reaches the cluster can read and change all keys",
                 f"Neither authentication nor a client certificate is required at {urls}.",
                 "Require client certificates (--client-cert-auth), or enable authentication. Create a user "
                 "for each client first, because the last command locks out all clients without one:",
-                [
-                    self._ctl(*words.split())
-                    for words in ("user add root", "user grant-role root root", "auth enable")
-                ],
-            )
-        if exposed := [one for one in self._facts.members if one.open_peer_urls]:
-            urls = ", ".join(dict.fromkeys(url for one in exposed for url in one.open_peer_urls))
-            yield Trouble(
-                "warning",
-                "access",
-                name_of(exposed[0]) if len(exposed) == 1 else "",
-                "Anyone who reaches the peer port can act as a member",
-                f"No certificate is needed at {urls}.",
-                "Use https for the peer URLs, with --peer-client-cert-auth and --peer-trusted-ca-file.",
-                [],
-            )
-
-    def _open_v2(self) -> Iterator[Trouble]:
-        if exposed := [one for one in self._facts.members if one.is_v2_open]:
-            yield Trouble(
-                "warning",
-                "access",
-                name_of(exposed[0]) if len(exposed) == 1 else "",
+            )._replace(commands=[self._ctl(*words.split()) for words in steps])
+        if exposed := [one for one in members if one.report.open_peer_urls]:
+            urls = ", ".join(dict.fromkeys(url for one in exposed for url in one.report.open_peer_urls))
+            summary = "Anyone who reaches the peer port can act as a member"
+            advice = "Use https for the peer URLs, with --peer-client-cert-auth and --peer-trusted-ca-file."
+            yield warning(exposed, summary, f"No certificate is needed at {urls}.", advice)
+        if exposed := [one for one in members if one.report.is_auth_enabled and one.report.v2_ignores_auth]:
+            yield warning(
+                exposed,
                 "Anyone can read and change the keys of the v2 API",
                 f"Authentication is enabled only for the v3 API. On {names_of(exposed)}, --enable-v2 or"
                 " ETCD_ENABLE_V2 keeps the v2 API open, as in etcd 3.4.",
                 "Remove that setting with a rolling restart. The v2 API then admits only root. If clients "
                 "need it, enable its own authentication instead.",
-                [],
             )
 
 
 def _lost_audit_lines(one: MemberFacts) -> Iterator[Trouble]:
     """Yield a finding for a loss that has ended. The member itself reports one that lasts."""
-    is_reported = any(problem.kind == "audit-log" for problem in one.problems)
-    if one.lost_audit_lines and one.audit_loss_age_seconds < limits.LOST_AUDIT_SECONDS and not is_reported:
+    name, lost, age = name_of(one), one.report.lost_audit_lines, one.report.audit_loss_age_seconds
+    if lost and age < limits.LOST_AUDIT_SECONDS and not one.problem_of("audit-log"):
+        evidence = f"Lines lost since its start: {lost:,}. The last loss was {age / 60:.0f} min ago."
+        advice = "Writing works again. The member's log has the cause; give the file a disk of its own."
         yield Trouble(
-            "warning",
-            "audit-log",
-            name_of(one),
-            f"The audit log of {name_of(one)} is incomplete",
-            f"Lines lost since its start: {one.lost_audit_lines:,}."
-            f" The last loss was {one.audit_loss_age_seconds / 60:.0f} min ago.",
-            "Writing works again. The member's log has the cause; give the file a disk of its own.",
-            [],
+            "warning", "audit-log", name, f"The audit log of {name} is incomplete", evidence, advice
         )
 
 
@@ -354,31 +355,19 @@ def _certificates(certificates: Sequence[CertificateExpiry], member: str, now: f
         days = (one.end_seconds - now) / _DAY_SECONDS
         if not one.is_due(now):
             continue
-        left = (
-            f"{days:.0f} days"
-            if days >= 2
-            else f"{days * 24:.0f} hours"
-            if days >= 1 / 12
-            else "under 2 hours"
-        )
+        hours = f"{days * 24:.0f} hours" if days >= 1 / 12 else "under 2 hours"
+        left = f"{days:.0f} days" if days >= 2 else hours
         whose = f"{member}'s " if member else "the "
-        named = " in ".join(filter(None, (one.subject, one.file))) or "It"
         when = f"expires in {left}" if days > 0 else "has expired"
-        advice = "Issue a new one, and replace its file."
-        yield Trouble(
-            "action" if one.is_urgent(now) else "warning",
-            "certificate",
-            member,
-            f"The certificate of {whose}{' and '.join(used_for)} {when}",
-            f"{named} is valid until {one.end_text}.",
-            advice + (" To check the new one:" if one.file else ""),
-            [shlex.join(["openssl", "x509", "-noout", "-subject", "-enddate", "-in", one.file])]
-            if one.file
-            else [],
+        summary = f"The certificate of {whose}{' and '.join(used_for)} {when}"
+        evidence = (
+            f"{' in '.join(filter(None, (one.subject, one.file))) or 'It'} is valid until {one.end_text}."
         )
+        level: Level = "action" if one.is_urgent(now) else "warning"
+        yield Trouble(level, "certificate", member, summary, evidence, RENEW, cause="expired" * (days <= 0))
 
 
-def _unchecked(facts: Facts, membership: Membership) -> list[Unchecked]:
+def _unchecked(facts: Facts, membership: Membership, findings: Sequence[Trouble]) -> list[Unchecked]:
     groups: dict[tuple[tuple[str, ...], str], list[str]] = {}
     if facts.is_behind_proxy:
         groups[("everything",), "a gRPC proxy hides them; add a member to the endpoints"] = ["the members"]
@@ -388,6 +377,8 @@ def _unchecked(facts: Facts, membership: Membership) -> list[Unchecked]:
         reasons = dict(one.unchecked)
         if one.status:
             reasons["requests"] = why_unchecked(one)
+            is_tunnel = one.seen and not any(found.check == "client-urls" for found in findings)
+            reasons["client-urls"] = "they do not work from here, as through a tunnel" if is_tunnel else ""
             reasons.setdefault("hash", "" if one.member.is_learner else facts.probed.why_unhashed)
         elif not reasons and membership.state_of(one) == "unreachable":
             reasons = dict.fromkeys(("read", "hash", "requests"), "it does not respond here")
@@ -406,8 +397,10 @@ def _unchecked(facts: Facts, membership: Membership) -> list[Unchecked]:
 
 def _printable_finding(found: Trouble) -> Trouble:
     return found._replace(
+        member=printable(found.member),
         summary=printable(found.summary),
         evidence=printable(found.evidence),
         advice=printable(found.advice),
         commands=[printable(command) for command in found.commands],
+        symptoms=[_printable_finding(one._replace(advice="", commands=())) for one in found.symptoms],
     )

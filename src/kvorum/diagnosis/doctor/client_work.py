@@ -9,7 +9,7 @@ from typing import Final
 
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import MemberFacts
-from kvorum.diagnosis.doctor.findings import Level, Trouble, name_of, printable
+from kvorum.diagnosis.doctor.findings import Level, Trouble, name_of
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import FailedWork, VitalsResponse, WorkCounts
 from kvorum.telemetry import work_kinds as kinds
@@ -39,17 +39,17 @@ _LIMIT_ADVICE: Final = {
 def work_findings(one: MemberFacts, shell: Shell) -> Iterator[Trouble]:
     """Yield a finding for each kind of work of which the member has failed a notable share."""
     yield from _refusals(one)
-    if one.vitals is None or not _reports_work(one):
+    if not _reports_work(one):
         yield from _from_metrics(one)
         return
-    for work in one.vitals.failed_work:
+    for work in one.report.failed_work:
         last = min((second.age_seconds for second in work.seconds if second.failed), default=float("inf"))
         counts = _notable_counts(work) if last <= _WARNING_SECONDS else None
         if counts is None and not work.is_at_limit:
             continue
         is_urgent = last <= _ACTION_SECONDS and work.kind != kinds.IDLE_CONNECTIONS
         level: Level = "action" if is_urgent else "warning"
-        evidence = " ".join(_evidence(work, counts, last, is_root=one.vitals.is_root))
+        evidence = " ".join(_evidence(work, counts, last, is_root=one.report.is_root))
         advice, words = _advice(work)
         command = shell.ctl(*words.split(), endpoint=one.endpoint)
         yield Trouble(level, _CHECK, name_of(one), _summary(one, work), evidence, advice, [command])
@@ -59,7 +59,7 @@ def why_unchecked(one: MemberFacts) -> str:
     """Return why the member's work could not be judged, or "" if it was."""
     if _reports_work(one) or any(_from_metrics(one)):
         return ""
-    if one.vitals is not None:
+    if one.is_kvorum:
         return "its release of Kvorum does not report this"
     if one.metrics is None or not one.metrics[1].total("grpc_server_started_total"):
         return "it has not reported the outcomes of its requests"
@@ -75,20 +75,20 @@ def why_unchecked(one: MemberFacts) -> str:
 
 def _refusals(one: MemberFacts) -> Iterator[Trouble]:
     """Yield a finding for each reason for which the member keeps refusing connections or credentials."""
-    for found in one.vitals.refusals if one.vitals else ():
+    for found in one.report.refusals:
         if (last := found.last_age_seconds) > _WARNING_SECONDS:
             continue
         evidence = f"In the last {found.first_age_seconds:.0f} s, {found.count:,} attempts have failed,"
         evidence += f" the last one {last:.0f} s ago"
         who = ": ".join(filter(None, (found.client, found.detail)))
-        evidence += f", from {printable(who)}." if who else ". Only root may see where they come from."
+        evidence += f", from {who}." if who else ". Only root may see where they come from."
         level: Level = "action" if found.is_urgent and last <= _ACTION_SECONDS else "warning"
         name = name_of(one)
-        yield Trouble(level, "refusals", name, f"{name} {found.summary}", evidence, found.advice, [])
+        yield Trouble(level, "refusals", name, f"{name} {found.summary}", evidence, found.advice)
 
 
 def _reports_work(one: MemberFacts) -> bool:
-    return one.vitals is not None and one.vitals.last_field >= VitalsResponse.FAILED_WORK_FIELD_NUMBER
+    return one.report.last_field >= VitalsResponse.FAILED_WORK_FIELD_NUMBER
 
 
 def _notable_counts(work: FailedWork) -> WorkCounts | None:
@@ -162,13 +162,7 @@ def _from_metrics(one: MemberFacts) -> Iterator[Trouble]:
         failed = after.handled(methods, _FAILURE_CODES) - before.handled(methods, _FAILURE_CODES)
         total = after.handled(methods) - before.handled(methods)
         if failed >= max(_NOTABLE_FAILURES, _NOTABLE_SHARE_OF_METRICS * total):
-            yield Trouble(
-                "action",
-                _CHECK,
-                name_of(one),
-                f"{name_of(one)} has failed to serve {kind} of its clients",
-                f"Within {limits.WATCH_DISK_SECONDS:g} s, {failed:,.0f} of {total:,.0f} were refused or"
-                " timed out. Its metrics do not name the clients.",
-                "Check the member's log, disk, CPU and network.",
-                [],
-            )
+            summary = f"{name_of(one)} has failed to serve {kind} of its clients"
+            seconds, advice = limits.WATCH_DISK_SECONDS, "Check the member's log, disk, CPU and network."
+            evidence = f"Within {seconds:g} s, {failed:,.0f} of {total:,.0f} were refused or timed out."
+            yield Trouble("action", _CHECK, name_of(one), summary, evidence, advice)

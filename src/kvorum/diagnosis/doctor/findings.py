@@ -3,13 +3,16 @@
 import re
 import time
 from collections.abc import Iterable, Sequence
-from typing import Literal, NamedTuple, TypeAlias, final
+from typing import Any, Final, Literal, NamedTuple, TypeAlias, final
 
-from kvorum.diagnosis.doctor.facts import MemberFacts
+from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
+from kvorum.diagnosis.doctor.observe import Observation, Sign
+from kvorum.diagnosis.members import is_among
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import CurrentProblem
 
 Level: TypeAlias = Literal["action", "warning"]
+_ONLY_ROOT: Final = "only root may see the cause, which is also in the member's log"
 
 
 @final
@@ -22,12 +25,29 @@ class Trouble(NamedTuple):
     summary: str
     evidence: str
     advice: str
-    commands: Sequence[str]
+    commands: Sequence[str] = ()
+    symptoms: Sequence["Trouble"] = ()
+    """The findings that this one explains, and the same finding on other members."""
+    cause: str = ""
+    """Its name in ``causes.py``, if that is not ``check``."""
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the public fields."""
+        fields = {name: value for name, value in self._asdict().items() if name != "cause"}
+        return fields | {"symptoms": [symptom.as_json() for symptom in self.symptoms]}
 
 
 def name_of(one: MemberFacts) -> str:
     """Return a member's name, or its ID if it has not started yet."""
     return printable(one.member.name) or f"{one.member.id:x}"
+
+
+def name_at(facts: Facts, endpoint: str) -> str:
+    """Return the name of the member at an endpoint, or else the endpoint."""
+    for one in facts.members:
+        if is_among(endpoint, [one.endpoint] if one.status else one.member.client_urls):
+            return name_of(one)
+    return endpoint
 
 
 def names_of(members: Iterable[MemberFacts]) -> str:
@@ -61,22 +81,16 @@ def printable(text: str) -> str:
     return re.sub(r"[^ -~]", lambda char: char[0] if char[0].isprintable() else ascii(char[0])[1:-1], text)
 
 
-def trouble_of(member: MemberFacts, problem: CurrentProblem) -> Trouble:
+def observed_at(check: str, name: str, address: str, seen: Observation) -> Trouble:
+    """Return the finding that says what was observed at an address, which may belong to a member."""
+    words = seen.sign.words.format(name or address)
+    evidence = f"At {address}: {seen.detail.rstrip('.') or 'gRPC gets no answer'}."
+    check = "connections" if seen.sign is Sign.FULL else check
+    return Trouble("action", check, name, words[0].upper() + words[1:], evidence, seen.sign.advice)
+
+
+def reported_by(name: str, problem: CurrentProblem, no_cause: str = _ONLY_ROOT) -> Trouble:
     """Return the finding for a lasting failure that a member reports itself."""
-    return reported_by(
-        name_of(member), problem, "only root may see the cause, which is also in the member's log"
-    )
-
-
-def reported_by(name: str, problem: CurrentProblem, no_cause: str) -> Trouble:
-    """Return the same for a member that may not be listed."""
-    cause = problem.cause or no_cause
-    return Trouble(
-        "action" if problem.is_urgent else "warning",
-        problem.kind,
-        name,
-        problem.summary,
-        f"On {name}, for {problem.age_seconds:.0f} s: {cause.rstrip('.')}.",
-        problem.advice,
-        [],
-    )
+    level: Level = "action" if problem.is_urgent else "warning"
+    evidence = f"On {name}, for {problem.age_seconds:.0f} s: {(problem.cause or no_cause).rstrip('.')}."
+    return Trouble(level, problem.kind, name, f"{name}: {problem.summary}", evidence, problem.advice)

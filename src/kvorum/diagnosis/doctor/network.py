@@ -1,9 +1,4 @@
-"""The doctor's check of the links between voters, and its correction of what a cut-off member concludes.
-
-A member that is cut off cannot tell that from the loss of the others, so its log may say that there is no
-quorum. ``doctor`` omits that conclusion, and the advice to rebuild the cluster, if the other members
-contradict it.
-"""
+"""The doctor's check of the links between voters."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
@@ -12,10 +7,6 @@ from kvorum.base.fault_tolerance import BrokenLink
 from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import Trouble, name_of
 
-_WAITING_KINDS: Final = ("join", "quorum", "repair")
-_CONCLUSIONS: Final = ("has no quorum", "electing a leader", "best survivor", "force_new_cluster")
-"""What a waiting member may conclude about the cluster. Older releases report this only as text."""
-_LAST_RESORTS: Final = ("best survivor", "force_new_cluster", "restore a backup")
 _KEEP_MEMBERS: Final = "The members reconnect by themselves, so do not restart or replace any of them."
 
 
@@ -36,9 +27,8 @@ def describe_links(links: Sequence[BrokenLink], names: Mapping[int, str]) -> str
 
 def link_findings(facts: Facts, links: Sequence[BrokenLink]) -> Iterator[Trouble]:
     """Yield one finding for all broken links, because they usually have one cause."""
-    kinds = {problem.kind for member in facts.members for problem in member.problems}
-    if not links or "history" in kinds or facts.probed.has_hidden_split:
-        return  # members with different histories refuse each other on purpose
+    if not links:
+        return
     names = {member.member.id: name_of(member) for member in facts.members}
     sources, targets = {link.source for link in links}, {link.target for link in links}
     common = sorted(names[end] for end in names if all(end in (link.source, link.target) for link in links))
@@ -59,29 +49,4 @@ def link_findings(facts: Facts, links: Sequence[BrokenLink]) -> Iterator[Trouble
     elif "https:" in urls:
         advice += " A TLS handshake also fails with a wrong MTU or certificate; the logs have the error."
     evidence = describe_links(links, names)
-    yield Trouble("action", "link", name, summary, evidence, f"{advice} {_KEEP_MEMBERS}", [])
-
-
-def without_last_resort(finding: Trouble, instead: str) -> Trouble:
-    """Replace a waiting member's advice to force or restore, because it may know less than ``doctor``."""
-    text = f"{finding.evidence} {finding.advice}"
-    if finding.check not in _WAITING_KINDS or not any(words in text for words in _LAST_RESORTS):
-        return finding
-    if any(words in finding.evidence for words in _LAST_RESORTS):  # as relayed by another member
-        finding = finding._replace(evidence=f"{finding.member} has no connection to a leader.")
-    return finding._replace(advice=instead)
-
-
-def without_own_conclusion(finding: Trouble) -> Trouble:
-    """Correct a waiting member's report, given that a majority of the voters is known to run.
-
-    To a member that is cut off, the others look lost. Its advice for that case would split the cluster.
-    """
-    text = f"{finding.evidence} {finding.advice}"
-    if finding.check not in _WAITING_KINDS or not any(words in text for words in _CONCLUSIONS):
-        return finding
-    return finding._replace(
-        evidence=f"{finding.member} has no connection to a leader, although a majority of the voters runs.",
-        advice="Check its network to the other members. Do not rebuild the cluster from it, even if its log"
-        " suggests that, because it cannot tell lost members from unreachable ones.",
-    )
+    yield Trouble("action", "link", name, summary, evidence, f"{advice} {_KEEP_MEMBERS}")

@@ -16,7 +16,7 @@ from kvorum.client import AsyncClient, EtcdError, ListedMember, Tls
 from kvorum.diagnosis import inspect, limits, metric_lines
 from kvorum.diagnosis.member_http import NoResponseError
 from kvorum.diagnosis.members import is_denied, listed_in, problem_of, without_advice
-from kvorum.errors import ERR_USER_EMPTY, RESOURCE_EXHAUSTED
+from kvorum.errors import ERR_USER_EMPTY, OUT_OF_RANGE, RESOURCE_EXHAUSTED, UNIMPLEMENTED
 from kvorum.proto import rpc_pb2 as pb
 
 OTHER_CLUSTER_ID: Final = "Their cluster IDs differ."
@@ -60,6 +60,7 @@ class EndpointProbe:
     auth_revision: int = 0
     """0 if it is not known."""
     data_hash: DataHash | None = None
+    hash_error: str = ""
     keys: int | None = None
     """They are counted only if the endpoints disagree."""
 
@@ -76,6 +77,11 @@ class ProbeResults(NamedTuple):
     def has_hidden_split(self) -> bool:
         """Whether the sides have one cluster ID, so that the other checks mix up their members."""
         return self.conflict not in ("", OTHER_CLUSTER_ID)
+
+
+def is_excused(error: EtcdError) -> bool:
+    """Return whether a check lacks a permission or a method, or has met a rate limit or a compaction."""
+    return is_denied(error.message) or error.code in (UNIMPLEMENTED, RESOURCE_EXHAUSTED, OUT_OF_RANGE)
 
 
 async def compare(
@@ -201,14 +207,14 @@ async def read_with_retry(client: AsyncClient, probe: EndpointProbe) -> None:
     for _ in range(2):
         probe.problem, probe.revision, probe.members = "", 0, ()
         try:
-            await _read(client, probe)
+            await read_once(client, probe)
         except EtcdError as error:
             probe.problem = without_advice(problem_of(error))
         else:
             return
 
 
-async def _read(client: AsyncClient, probe: EndpointProbe) -> None:
+async def read_once(client: AsyncClient, probe: EndpointProbe) -> None:
     """Read the member list, which needs no permission, and then a key. Raises EtcdError.
 
     etcd 3.4 lists members without a quorum, but confirms it before it checks the permission for a key, so its
@@ -260,6 +266,7 @@ async def _hash_all(client: AsyncClient, probes: Sequence[EndpointProbe], reques
                 "Maintenance/HashKV", request, pb.HashKVResponse, endpoint=probe.endpoint
             )
         except EtcdError as error:
+            probe.hash_error = "" if is_excused(error) else error.message
             return _NEEDS_ROOT if is_denied(error.message) else error.message
         last = request.revision or found.hash_revision or found.header.revision
         probe.data_hash = DataHash((max(0, found.compact_revision), last), found.hash)

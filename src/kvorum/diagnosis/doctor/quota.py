@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from kvorum.base.golang import human_bytes
+from kvorum.base.procedures import compact_history
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import MemberFacts
 from kvorum.diagnosis.doctor.findings import Level, Trouble, endpoints_of, name_of
@@ -22,10 +23,6 @@ _USEFUL_SHARE: Final = 0.1
 """The share of the quota that a compaction must free to be worth the history."""
 _MARGIN_SHARE: Final = 0.02
 """When the quota is used up, this share is enough, because writes then work again."""
-_HISTORY_IS_LOST: Final = (
-    "Current values stay, but the history before revision {} is lost: it can no longer be read, watched or"
-    " reverted to."
-)
 _MAKE_ROOM: Final = (
     "raise --quota-backend-bytes with a rolling restart. Or save a snapshot, delete data that you no"
     " longer need, and run doctor again, which advises a compaction once that frees enough."
@@ -34,7 +31,7 @@ _MAKE_ROOM: Final = (
 
 def large_other_data(one: MemberFacts) -> list[OtherData]:
     """Return those kinds of data besides keys that take a notable part of a member's database."""
-    least = max(limits.OTHER_DATA_BYTES, limits.OTHER_DATA_SHARE * one.used_bytes)
+    least = max(limits.OTHER_DATA_BYTES, limits.OTHER_DATA_SHARE * one.report.quota_used_bytes)
     return [
         data
         for data in one.other_data
@@ -52,19 +49,19 @@ def quota_findings(
     share = _quota_share(full)
     if not alarmed and share < limits.QUOTA_WARNING_SHARE:
         return
-    used = f"{human_bytes(full.used_bytes)} of {human_bytes(full.quota_bytes)} ({share:.0%})"
-    evidence = [f"{name_of(full)} uses {used}."] if full.quota_bytes else []
+    used, quota = map(human_bytes, (full.report.quota_used_bytes, full.report.quota_bytes))
+    evidence = [f"{name_of(full)} uses {used} of {quota} ({share:.0%})."] if share else []
     others = [data for data in max(map(large_other_data, members), key=len) if data.kind != V2_KEYS]
     if others:
         evidence.append(f"Besides keys, it stores {', '.join(map(str, others))}.")
-    elif not alarmed and share < limits.QUOTA_ACTION_SHARE and _reports_live_data(full):
+    elif not alarmed and share < limits.QUOTA_ACTION_SHARE and full.problem_of("quota-live-data"):
         return  # that problem names the cause, and dropping the history would not help for long
     if keys is not None:
         history = "" if keys.history_bytes is None else f", and the history {human_bytes(keys.history_bytes)}"
         evidence.append(f"Current values take {human_bytes(keys.current_bytes)}{history}.")
     advice, compaction = _compaction(members, full, keys, shell)
     commands = [shell.ctl("du")]
-    if any(data.kind == LEASES for data in others) and any(one.keyless_leases for one in members):
+    if any(data.kind == LEASES for data in others) and any(one.report.keyless_leases for one in members):
         about, prune = _pruning(members, shell)
         advice += about
         commands += prune
@@ -79,11 +76,13 @@ def quota_findings(
         evidence.insert(0, f"The alarm NOSPACE is raised for {', '.join(names)}.")
         if not is_corrupt(statuses):  # the command disarms all alarms
             commands.append(shell.ctl("alarm", "disarm"))
-        summary = "The quota was exceeded, so the cluster refuses puts"
-        yield Trouble("action", "quota", names[0], summary, " ".join(evidence), advice, commands)
+        summary = f"The quota was exceeded on {', '.join(names)}, so the cluster refuses puts"
+        yield Trouble(
+            "action", "quota", names[0], summary, " ".join(evidence), advice, commands, cause="NOSPACE"
+        )
     else:
         level: Level = "action" if share >= limits.QUOTA_ACTION_SHARE else "warning"
-        summary = "The quota is nearly full"
+        summary = f"The quota of {name_of(full)} is nearly full"
         yield Trouble(level, "quota", name_of(full), summary, " ".join(evidence), advice, commands)
 
 
@@ -91,30 +90,30 @@ def _compaction(
     members: Sequence[MemberFacts], full: MemberFacts, keys: KeySpace | None, shell: Shell
 ) -> tuple[str, list[str]]:
     """Return the advice, and a compaction unless it is useless. If that is unknown, a backup precedes it."""
-    in_use = _bytes_in_use(full)
-    if all(_bytes_in_use(one) < _ROOMY_SHARE * one.quota_bytes for one in members if one.status):
+    in_use, quota = _bytes_in_use(full), full.report.quota_bytes
+    if all(_bytes_in_use(one) < _ROOMY_SHARE * one.report.quota_bytes for one in members if one.status):
         return "The data fits in the quota, so the commands keep all keys and their history.", []
     revision = max(one.status.revision for one in members if one.status)
-    if keys is None or not full.quota_bytes:
-        is_useless = any(problem.kind == "quota-live-data-critical" for problem in full.problems)
+    if keys is None or quota <= 0:
+        is_useless = bool(full.problem_of("quota-live-data-critical"))
     elif keys.history_bytes is None:  # etcd's other pages hold history, but also its own overhead
-        is_useless = keys.current_bytes >= limits.QUOTA_WARNING_SHARE * min(in_use, full.quota_bytes)
+        is_useless = keys.current_bytes >= limits.QUOTA_WARNING_SHARE * min(in_use, quota)
     else:
-        margin = _MARGIN_SHARE * full.quota_bytes
-        is_urgent = in_use >= limits.QUOTA_ACTION_SHARE * full.quota_bytes
-        ends_outage = is_urgent and keys.history_bytes >= margin + max(0, in_use - full.quota_bytes)
-        is_useless = keys.history_bytes < _USEFUL_SHARE * full.quota_bytes and not ends_outage
-    if is_useless or revision <= max(1, *(one.compact_revision for one in members)):
+        margin = _MARGIN_SHARE * quota
+        is_urgent = in_use >= limits.QUOTA_ACTION_SHARE * quota
+        ends_outage = is_urgent and keys.history_bytes >= margin + max(0, in_use - quota)
+        is_useless = keys.history_bytes < _USEFUL_SHARE * quota and not ends_outage
+    if is_useless or revision <= max(1, *(one.report.compact_revision for one in members)):
         return f"Current data fills the space, so a compaction would not help. First {_MAKE_ROOM}", []
     compaction = shell.ctl("compaction", "--physical", str(revision), timeout=_PATIENT)
-    loss = _HISTORY_IS_LOST.format(revision)
+    loss = compact_history(revision)
     if keys is not None and keys.history_bytes is not None:
         return f"The commands show what fills the space, and compact the history. {loss}", [compaction]
     voters = [one for one in members if one.status and not one.member.is_learner]
     source = max(voters, key=lambda one: one.status.revision if one.status else 0, default=full).endpoint
     backup = shell.ctl("snapshot", "save", f"before-compaction-{revision}.db", endpoint=source)
     advice = (
-        f"The size of the history is unknown, so the commands save a backup before they compact. {loss} If"
+        f"The size of the history is unknown, so save a backup first, as the commands do. {loss} If"
         f" the first command shows that current data fills the space, do not compact, but {_MAKE_ROOM}"
     )
     return advice, [f"{backup} && {compaction}"]
@@ -123,25 +122,21 @@ def _compaction(
 def _bytes_in_use(member: MemberFacts) -> int:
     """Return what would count for the quota after a defragmentation."""
     if member.is_kvorum or member.status is None:
-        return member.used_bytes
-    return member.status.size_in_use_bytes or member.used_bytes
+        return member.report.quota_used_bytes
+    return member.status.size_in_use_bytes or member.report.quota_used_bytes
 
 
 def lease_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Trouble]:
     """Yield a finding if many leases have no keys, long before they fill the quota."""
-    most = max(members, key=lambda one: one.keyless_leases)
-    if most.keyless_leases >= limits.LEAKED_LEASES:
+    most = max(members, key=lambda one: one.report.keyless_leases)
+    if most.report.keyless_leases >= limits.LEAKED_LEASES:
         find = [shell.ctl("top", "--once")] if most.is_kvorum else []
         about, prune = _pruning(members, shell)
+        count = f"{'' if most.is_kvorum else 'At least '}{most.report.keyless_leases:,}"
+        evidence = f"{count} leases have no keys. Each takes memory and space until it expires."
+        advice = f"Find the client that calls LeaseGrant, and let it reuse or revoke its leases.{about}"
         yield Trouble(
-            "warning",
-            "leases",
-            "",
-            "A client seems to leak leases",
-            f"{'' if most.is_kvorum else 'At least '}{most.keyless_leases:,} leases have no keys."
-            " Each takes memory and space until it expires.",
-            f"Find the client that calls LeaseGrant, and let it reuse or revoke its leases.{about}",
-            [*find, *prune],
+            "warning", "leases", "", "A client seems to leak leases", evidence, advice, [*find, *prune]
         )
 
 
@@ -165,29 +160,20 @@ def history_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[T
     """Yield a finding if the history is long, and nothing seems to compact it."""
     revision = max((one.status.revision for one in members if one.status), default=0)
     known = [one for one in members if one.status and "history" not in one.unchecked]
-    compacted = max((one.compact_revision for one in known), default=0)
-    idle_seconds = min((one.uncompacted_seconds for one in known), default=0.0)
+    compacted = max((one.report.compact_revision for one in known), default=0)
+    idle_seconds = min((one.report.uncompacted_seconds for one in known), default=0.0)
     kept = revision - compacted
     if kept < limits.LONG_HISTORY_REVISIONS or idle_seconds <= (
         limits.UNCOMPACTED_SECONDS if compacted else 0
     ):
         return
     last = f"The last compaction was at revision {compacted}." if compacted else "It was never compacted."
-    yield Trouble(
-        "warning",
-        "history",
-        "",
-        "Nothing compacts the history",
-        f"The history has {kept:,} revisions. {last}",
-        "Start the members with --auto-compaction-retention=1h, or compact once with this command. "
-        + _HISTORY_IS_LOST.format(revision - limits.KEPT_REVISIONS),
-        [shell.ctl("compaction", str(revision - limits.KEPT_REVISIONS))],
-    )
-
-
-def _reports_live_data(one: MemberFacts) -> bool:
-    return any(problem.kind == "quota-live-data" for problem in one.problems)
+    revision -= limits.KEPT_REVISIONS
+    summary, evidence = "Nothing compacts the history", f"The history has {kept:,} revisions. {last}"
+    advice = f"Use --auto-compaction-retention=1h, or compact once. {compact_history(revision)}"
+    commands = [shell.ctl("compaction", str(revision))]
+    yield Trouble("warning", "history", "", summary, evidence, advice, commands, cause="long-history")
 
 
 def _quota_share(one: MemberFacts) -> float:
-    return one.used_bytes / one.quota_bytes if one.quota_bytes else 0.0
+    return one.report.quota_used_bytes / one.report.quota_bytes if one.report.quota_bytes > 0 else 0.0

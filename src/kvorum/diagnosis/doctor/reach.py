@@ -2,11 +2,9 @@
 
 Through a tunnel or one published port, all other members are out of reach although they are healthy. So their
 silence proves nothing. A linearizable read proves a quorum, and the members know their own connections.
-A member at its connection limit refuses gRPC, but still serves its metrics, which name that cause.
 """
 
 import asyncio
-import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -15,10 +13,10 @@ from typing import Final, NamedTuple, final
 from kvorum.base.fault_tolerance import BrokenLink, fault_tolerance, links_among
 from kvorum.client import AsyncClient, EtcdError, Tls
 from kvorum.client.address import Address, parse_address
-from kvorum.diagnosis import inspect, limits, member_http, metric_lines
+from kvorum.diagnosis import inspect, limits, metric_lines
+from kvorum.diagnosis.doctor.probes import EndpointProbe, read_once
 from kvorum.diagnosis.member_http import NoResponseError
-from kvorum.diagnosis.members import LocatedMember, is_denied
-from kvorum.proto import rpc_pb2 as pb
+from kvorum.diagnosis.members import LocatedMember
 
 _BROKEN_LINKS_FIELD: Final = 26
 
@@ -41,8 +39,6 @@ class Reach:
     """Whether a linearizable read has succeeded."""
     connections: Mapping[int, frozenset[int]] = field(default_factory=dict)
     """For each voter that has served such a read and reports its connections: the peers that it reaches."""
-    full: Mapping[int, str] = field(default_factory=dict)
-    """The members that do not answer because they are at their connection limit, each with an endpoint."""
     broken: Sequence[BrokenLink] = ()
 
     def is_connected(self, member_id: int) -> bool | None:
@@ -129,56 +125,11 @@ def unanswered(
     return [at for at in addresses if all(at.endpoint != one.endpoint for one in located)]
 
 
-async def full_members(
-    located: Sequence[LocatedMember], endpoints: Sequence[Address], tls: Tls | None
-) -> dict[int, str]:
-    """Return ``Reach.full``."""
-    full: dict[int, str] = {}
-
-    async def ask(endpoint: str) -> None:
-        with suppress(NoResponseError):
-            lines = await metric_lines.read(endpoint, tls)
-            if lines.has_problem("connections"):
-                full.setdefault(lines.member_id(), endpoint)
-
-    await asyncio.gather(*map(ask, {one.endpoint for one in unanswered(located, endpoints, tls)}))
-    return full
-
-
-async def health_at(addresses: Sequence[Address], tls: Tls | None) -> dict[str, str]:
-    """Return the endpoints that respond to ``/health``, each with the reason why it is unhealthy, or "".
-
-    Such a response shows that the network is not why an endpoint fails to serve gRPC.
-    """
-    health: dict[str, str] = {}
-
-    async def ask(address: Address) -> None:
-        with suppress(NoResponseError, ValueError, KeyError, TypeError):
-            response = await member_http.request(address, tls, "GET", "/health", limits.STATUS_SECONDS)
-            page = json.loads(response.body)
-            is_healthy = page["health"] == "true"
-            health[address.endpoint] = "" if is_healthy else str(page.get("reason") or "unhealthy")
-
-    await asyncio.gather(*map(ask, dict.fromkeys(addresses)))
-    return health
-
-
 async def _can_read(client: AsyncClient, found: LocatedMember) -> bool:
-    """Return whether a member serves a linearizable read.
-
-    The list of members needs no permission, and no rate limit refuses it. But etcd 3.4 lists the members
-    without a quorum. It checks the permission for a key after it has confirmed the quorum.
-    """
-    endpoint = found.endpoint
-    if found.status and found.status.version.startswith(("3.3.", "3.4.")):
-        try:
-            await client.call("KV/Range", pb.RangeRequest(key=b"\0"), pb.RangeResponse, endpoint=endpoint)
-        except EtcdError as error:
-            return is_denied(error.message)
-        return True
+    """Return whether a member serves a linearizable read. Only etcd 3.4 lists members without a quorum."""
+    is_old = bool(found.status and found.status.version.startswith(("3.3.", "3.4.")))
     with suppress(EtcdError):
-        request = pb.MemberListRequest(linearizable=True)
-        await client.call("Cluster/MemberList", request, pb.MemberListResponse, endpoint=endpoint)
+        await read_once(client, EndpointProbe(found.endpoint, is_restricted=not is_old))
         return True
     return False
 

@@ -8,7 +8,7 @@ from kvorum.base.golang import human_bytes
 from kvorum.base.limits import MAX_RECENT_REPAIRS
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import Facts
-from kvorum.diagnosis.doctor.findings import Trouble, printable, reported_by
+from kvorum.diagnosis.doctor.findings import Level, Trouble, reported_by
 from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting, has_flags
 from kvorum.proto.checkup_pb2 import RepairStatus, WaitingMember
 from kvorum.telemetry.problem_kinds import EXPIRY_KINDS
@@ -35,29 +35,24 @@ def repair_findings(facts: Facts) -> Iterator[Trouble]:
         if status.former_id:
             yield _empty_join(status)
         if status.force_new_cluster and has_flags(status) and status.leader_id:
-            name, evidence = printable(status.name), "The flag is meant for one start."
+            name, evidence = status.name, "The flag is meant for one start."
             advice = "Remove it from the member's settings. The member need not be restarted for that."
-            yield Trouble("warning", "flags", name, f"{name} has --force-new-cluster", evidence, advice, [])
+            yield Trouble("warning", "flags", name, f"{name} has --force-new-cluster", evidence, advice)
     yield from _different_flags(statuses)
 
 
 def _unseen(wait: WaitingMember) -> Trouble:
     """Return the finding for a process that only the members have heard from, such as a new one."""
-    name = printable(wait.name)
-    return Trouble(
-        "warning" if wait.age_seconds < limits.USUAL_JOIN_SECONDS else "action",
-        "join",
-        name,
-        f"A member named {name} waits to join the cluster",
-        f"It has told the members so for {wait.age_seconds:.0f} s: {wait.cause.rstrip('.')}.",
-        "It retries by itself. Remove the obstacle, or stop that process if it should not join.",
-        [],
-    )
+    name = wait.name
+    level: Level = "warning" if wait.age_seconds < limits.USUAL_JOIN_SECONDS else "action"
+    evidence = f"It has told the members so for {wait.age_seconds:.0f} s: {wait.cause.rstrip('.')}."
+    advice = "It retries by itself. Remove the obstacle, or stop that process if it should not join."
+    return Trouble(level, "join", name, f"A member named {name} waits to join the cluster", evidence, advice)
 
 
 def _waiting(sighting: Sighting, told_cause: str) -> Iterator[Trouble]:
     """Yield what a member says that serves no clients, or that cannot check the caller's login."""
-    status, name = sighting.status, printable(sighting.status.name)
+    status, name = sighting.status, sighting.status.name
     for problem in status.problems:
         cause = "" if problem.kind in EXPIRY_KINDS else told_cause.removesuffix(f". {problem.advice}")
         found = reported_by(name, problem, cause or _NO_CAUSE)
@@ -68,12 +63,12 @@ def _waiting(sighting: Sighting, told_cause: str) -> Iterator[Trouble]:
         reason = "has no data" if status.state == BLANK else "cannot continue with its files"
         evidence = f"It responds at {sighting.endpoint}, and {reason}."
         advice = "It does that by itself, and reports any obstacle. Run doctor again in a minute."
-        yield Trouble("warning", "join", name, f"{name} is joining the cluster", evidence, advice, [])
+        yield Trouble("warning", "join", name, f"{name} is joining the cluster", evidence, advice)
 
 
 def _past_repairs(status: RepairStatus) -> Iterator[Trouble]:
     """Yield a finding, because a successful repair would otherwise hide a failing disk."""
-    name, count = printable(status.name), status.recent_repairs
+    name, count = status.name, status.recent_repairs
     copies = (
         f"Copies of its former files: {status.set_aside_copies}, with {human_bytes(status.set_aside_bytes)},"
         f" in {status.set_aside_path or 'the folder set-aside of its data directory'}."
@@ -93,16 +88,14 @@ def _past_repairs(status: RepairStatus) -> Iterator[Trouble]:
         )
         if status.set_aside_copies:
             evidence, advice = f"{evidence} {copies}", f"{advice} {deletion}"
-        yield Trouble(
-            "warning", "repaired", name, f"{name} was damaged, and was repaired", evidence, advice, []
-        )
+        yield Trouble("warning", "repaired", name, f"{name} was damaged, and was repaired", evidence, advice)
     elif status.set_aside_copies:
-        yield Trouble("warning", "set-aside", name, f"{name} keeps its former files", copies, deletion, [])
+        yield Trouble("warning", "set-aside", name, f"{name} keeps its former files", copies, deletion)
 
 
 def _empty_join(status: RepairStatus) -> Trouble:
     """Return a finding, because the member may now run on the disk below its mount point."""
-    name = printable(status.name)
+    name = status.name
     return Trouble(
         "warning",
         "repaired",
@@ -113,7 +106,6 @@ def _empty_join(status: RepairStatus) -> Trouble:
         "A missing mount looks like a lost disk, so check that its volume is mounted. If it is not, the"
         " volume has older files than the member: stop the member, mount the volume, and start it again, one"
         " member at a time and only while the others have a quorum.",
-        [],
     )
 
 
@@ -123,15 +115,13 @@ def _different_flags(statuses: Sequence[RepairStatus]) -> Iterator[Trouble]:
         flags = ["--auto-repair"] if one.auto_repair else ["--auto-join"] if one.auto_join else []
         if one.auto_remove_after_seconds:
             flags.append(f"--auto-remove-after={duration_text(one.auto_remove_after_seconds)}")
-        groups.setdefault(" ".join(flags) or "none", []).append(printable(one.name))
+        groups.setdefault(" ".join(flags) or "none", []).append(one.name)
     if len(groups) > 1:
-        yield Trouble(
-            "warning",
-            "flags",
-            "",
-            "The members have different flags for self-repair",
-            " ".join(f"{', '.join(names)}: {flags}." for flags, names in groups.items()),
+        evidence = " ".join(f"{', '.join(names)}: {flags}." for flags, names in groups.items())
+        advice = (
             "Give all members the same flags, with a rolling restart. Whether a member rejoins depends on "
-            "its own flags, and only the leader's --auto-remove-after takes effect.",
-            [],
+            "its own flags, and only the leader's --auto-remove-after takes effect."
+        )
+        yield Trouble(
+            "warning", "flags", "", "The members have different flags for self-repair", evidence, advice
         )

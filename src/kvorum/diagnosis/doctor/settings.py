@@ -15,7 +15,6 @@ _EFFECTS: Final = {
     "auth-token": "A token that one member issues is invalid at another.",
     "archive-url": "Continuous backup stops while the members that have the flag are down.",
 }
-_ALIGN: Final = "Give all members the same value, with a rolling restart."
 _HEARTBEATS_PER_TIMEOUT: Final = 5
 """The ratio that each member requires of its own flags."""
 
@@ -26,23 +25,32 @@ def settings_findings(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
     for flag, effect in _EFFECTS.items():
         groups: dict[str, list[MemberFacts]] = {}
         for member in members:
-            if value := member.settings.get(flag):
+            if value := _value(member, flag):
                 groups.setdefault(value, []).append(member)
         if len(groups) > 1:
             evidence = " ".join(f"{names_of(group)}: {value}." for value, group in groups.items())
             yield _difference(flag, evidence, effect)
-    yield from _timing([member for member in members if member.election_timeout_ms])
+    yield from _timing([member for member in members if member.report.election_timeout_ms])
+
+
+def _value(member: MemberFacts, flag: str) -> str:
+    report = member.report
+    if flag == "quota-backend-bytes":  # for etcd, 0 means that the quota is unknown
+        is_unlimited = report.quota_bytes < 0 or (member.is_kvorum and not report.quota_bytes)
+        return "no limit" if is_unlimited else str(report.quota_bytes or "")
+    if flag == "archive-url":
+        return ("set" if report.archive_max_lag_seconds else "not set") if member.is_kvorum else ""
+    name = "auth_token_type" if flag == "auth-token" else flag.replace("-", "_")
+    return str(getattr(report, name)) if report.election_timeout_ms else ""  # older releases send none
 
 
 def _token(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
     """Rely on the members' own comparison, because even a hash would reveal a token that is a word."""
+    pairs = {(one.member.id, peer) for one in members for peer in one.report.peers_with_other_token}
+    pairs |= {(second, first) for first, second in pairs}
 
     def differing(member: MemberFacts) -> list[MemberFacts]:
-        return [
-            other
-            for other in members
-            if other.member.id in member.other_tokens or member.member.id in other.other_tokens
-        ]
+        return [other for other in members if (member.member.id, other.member.id) in pairs]
 
     odd = max(members, key=lambda member: len(differing(member)), default=None)
     if odd is not None and (others := differing(odd)):
@@ -55,16 +63,18 @@ def _timing(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
     """Accept different values as long as any leader's heartbeats are frequent enough for any follower."""
     if not members:
         return
-    sender = max(members, key=lambda member: member.heartbeat_interval_ms)
-    receiver = min(members, key=lambda member: member.election_timeout_ms)
-    if _HEARTBEATS_PER_TIMEOUT * sender.heartbeat_interval_ms > receiver.election_timeout_ms:
+    sender = max(members, key=lambda member: member.report.heartbeat_interval_ms)
+    receiver = min(members, key=lambda member: member.report.election_timeout_ms)
+    interval, timeout = sender.report.heartbeat_interval_ms, receiver.report.election_timeout_ms
+    if _HEARTBEATS_PER_TIMEOUT * interval > timeout:
         evidence = (
-            f"That of {name_of(receiver)} is {receiver.election_timeout_ms} ms, but the"
-            f" --heartbeat-interval of {name_of(sender)} is {sender.heartbeat_interval_ms} ms."
+            f"That of {name_of(receiver)} is {timeout} ms, but the --heartbeat-interval of {name_of(sender)}"
+            f" is {interval} ms."
         )
         yield _difference("election-timeout", evidence, "A follower may otherwise give up a healthy leader.")
 
 
 def _difference(flag: str, evidence: str, effect: str) -> Trouble:
     summary = f"The members have different values of --{flag}"
-    return Trouble("warning", "settings", "", summary, evidence, f"{_ALIGN} {effect}", [])
+    advice = f"Give all members the same --{flag}, with a rolling restart. {effect}"
+    return Trouble("warning", "settings", "", summary, evidence, advice)

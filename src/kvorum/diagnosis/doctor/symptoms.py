@@ -6,23 +6,22 @@ A symptom is a finding whether or not its cause is known. ``client_work.py`` has
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from kvorum.base.procedures import choose_history
 from kvorum.diagnosis.doctor.balancers import BEHIND_BALANCER, SOME_CONNECTIONS
-from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
-from kvorum.diagnosis.doctor.findings import Trouble, backup_command, keys_text, name_of
+from kvorum.diagnosis.doctor.facts import Facts
+from kvorum.diagnosis.doctor.findings import Trouble, backup_command, keys_text, name_at, name_of, observed_at
 from kvorum.diagnosis.doctor.probes import DIFFERENT_HISTORIES, EndpointProbe
 from kvorum.diagnosis.members import ALARM, is_among, is_denied
 from kvorum.diagnosis.shell import Shell
 
-_STOPS_CLUSTER: Final = ("quorum", "alarm")
-_STOPS_MEMBER: Final = ("member", "connections", "join", "directory", "lost-log", "quorum", "repair")
-"""The checks whose findings already say that the cluster, or a member, does not serve."""
+_LOOK: Final = "The member runs, so check its log, its disk and its load. To try it again:"
+_CHECK_ENDPOINT: Final = (
+    "Check the address, and the member or proxy behind it. If it is a mistake, or belongs to a former member,"
+    " remove it from the endpoints, also for your clients."
+)
 _CHOOSE: Final = (
     "Each side may have writes that exist nowhere else, and a higher revision does not show which is right."
-    " Stop the clients, and save a backup of each with the commands below. Then choose the side to keep, and"
-    " copy the keys that you need from the others. Replace their members one at a time: stop the member, move"
-    " its data directory aside, and add it to the side that you keep, after 'member remove' if that side"
-    " still lists it. If that side cannot have a quorum without them, restore its backup on all hosts"
-    " instead."
+    f" {choose_history()} The commands below save the backups."
 )
 
 
@@ -51,7 +50,8 @@ def conflict_findings(facts: Facts, shell: Shell) -> Iterator[Trouble]:
             "Stop the clients, because their writes go to different clusters. Then run doctor with the"
             " address of each server behind the load balancer or host name, so that it can show each side."
         )
-    yield Trouble("action", check, "", summary, evidence, advice, backups)
+    cause = "split" if facts.probed.has_hidden_split else check
+    yield Trouble("action", check, "", summary, evidence, advice, backups, cause=cause)
 
 
 def _side(probe: EndpointProbe) -> str:
@@ -68,67 +68,37 @@ def _side(probe: EndpointProbe) -> str:
     return f"At {probe.endpoint}: {', '.join(parts)}."
 
 
-def safe_despite_conflict(facts: Facts, cause: Trouble) -> Trouble:
-    """Withhold a remedy that assumes one cluster, because it might discard the only copy of some writes."""
-    if facts.probed.has_hidden_split and (cause.commands or cause.check == "survivor"):
-        return cause._replace(advice="Resolve the first finding, and then run doctor again.", commands=[])
-    return cause
-
-
-def read_findings(facts: Facts, causes: Sequence[Trouble], shell: Shell) -> Iterator[Trouble]:
-    """Yield a finding for each endpoint that serves no read, unless one of ``causes`` already says so."""
-    if any(one.level == "action" and one.check in _STOPS_CLUSTER for one in causes):
-        return
-    stopped = {one.member for one in causes if one.member and one.check in _STOPS_MEMBER}
+def read_findings(facts: Facts, shell: Shell) -> Iterator[Trouble]:
+    """Yield a finding for each endpoint that serves no read, and for each check that has failed."""
+    for probe in (probe for probe in facts.probed.probes if probe.problem):
+        at, problem = probe.endpoint, probe.problem.rstrip(".")
+        name = "" if problem.startswith(SOME_CONNECTIONS) else name_at(facts, at).removeprefix(at)
+        advice, commands = _LOOK, [shell.ctl("endpoint", "health", endpoint=at)]
+        if is_denied(problem):
+            advice, commands = "The cluster requires authentication, so run doctor again with --user.", []
+        elif problem.startswith(SOME_CONNECTIONS):
+            advice, commands = "Check the load balancer's health checks. It must use only ready voters.", []
+        summary, evidence = f"Reads fail at {name or at}: {problem}", f"Two attempts were made at {at}."
+        yield Trouble("action", "read", name, summary, evidence, advice, commands)
+    advertised = [url for one in facts.members if not one.status for url in one.member.client_urls]
     waiting = {seen.endpoint: seen.status.name for seen in facts.sightings}
-    failures = {probe.endpoint: probe.problem for probe in facts.probed.probes if probe.problem}
-    for endpoint, problem in (failures | dict(facts.silent)).items():
-        member = None if problem.startswith(SOME_CONNECTIONS) else _member_at(facts, endpoint)
-        name = name_of(member) if member else waiting.get(endpoint, "")
-        if name not in stopped and endpoint not in facts.reach.full.values():
-            yield _failed_read(endpoint, name, problem, shell)
+    for at, seen in facts.silent.items():
+        if facts.probed.probes and at not in facts.only_http and not is_among(at, advertised):
+            name = next((name_of(one) for one in facts.members if one.member.id == seen.member_id), "")
+            advice = seen.sign.advice if seen.sign.shows_process else _CHECK_ENDPOINT
+            yield observed_at("read", name or waiting.get(at, ""), at, seen)._replace(advice=advice)
+    for one in (one for one in facts.members if one.failed):
+        summary = f"{name_of(one)} fails doctor's checks: {next(iter(one.failed.values()))}"
+        evidence = f"Nothing is known about: {', '.join(one.failed)}."
+        commands = [shell.ctl("endpoint", "status", endpoint=one.endpoint)]
+        yield Trouble("action", "check", name_of(one), summary, evidence, _LOOK, commands)
     if not facts.members:
         yield from _alarms_behind_proxy(facts.probed.probes)
-
-
-def _member_at(facts: Facts, endpoint: str) -> MemberFacts | None:
-    for one in facts.members:
-        if is_among(endpoint, [one.endpoint] if one.status else one.member.client_urls):
-            return one
-    return None
-
-
-def _failed_read(endpoint: str, name: str, problem: str, shell: Shell) -> Trouble:
-    advice = "If no other finding explains it, look for the cause in the member's log."
-    if is_denied(problem):
-        advice = "The cluster requires authentication, so run doctor again with --user."
-    elif problem.startswith(SOME_CONNECTIONS):
-        advice = "Check the servers and health checks of the load balancer. It must use only ready voters."
-    elif not name:
-        advice = (
-            "Check the address, and the member or proxy behind it. If it is a mistake, or belongs to a former"
-            " member, remove it from the endpoints, also for your clients."
-        )
-    return Trouble(
-        "action",
-        "read",
-        name,
-        f"{name or endpoint} does not serve clients",
-        f"A linearizable read at {endpoint} has failed: {problem.rstrip('.')}.",
-        f"{advice} To try it again:" if name else advice,
-        [shell.ctl("endpoint", "health", endpoint=endpoint)] if name else [],
-    )
 
 
 def _alarms_behind_proxy(probes: Sequence[EndpointProbe]) -> Iterator[Trouble]:
     errors = (error for probe in probes if probe.status for error in probe.status.errors)
     for alarm in sorted({found[2] for found in map(ALARM.match, errors) if found}):
-        yield Trouble(
-            "action",
-            "quota" if alarm == "NOSPACE" else "alarm",
-            "",
-            f"The alarm {alarm} is raised",
-            "The cluster behind the proxy refuses writes.",
-            "Run doctor with the endpoints of the members, which it needs to find the remedy.",
-            [],
-        )
+        check, evidence = "quota" if alarm == "NOSPACE" else "alarm", "The cluster refuses writes."
+        advice = "Run doctor with the endpoints of the members, which it needs to find the remedy."
+        yield Trouble("action", check, "", f"The alarm {alarm} is raised behind the proxy", evidence, advice)

@@ -23,4 +23,4 @@ def upgrade_findings(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
             " one at a time, and wait until each is healthy again, because the others must keep a quorum."
             " A member keeps its release until it restarts."
         )
-        yield Trouble("warning", "upgrade", "", summary, evidence, advice, [])
+        yield Trouble("warning", "upgrade", "", summary, evidence, advice)

@@ -61,6 +61,7 @@ def _lines(report: Diagnosis) -> Iterator[str]:
         yield f"  {finding.evidence}"
         yield f"  {finding.advice}"
         yield from (f"    {command}" for command in finding.commands)
+        yield from (f"  Also: {one.summary}. {one.evidence}" for one in finding.symptoms)
         yield ""
     if report.members:
         answering = sum(one.state == "up" for one in report.members)
@@ -77,6 +78,7 @@ def _lines(report: Diagnosis) -> Iterator[str]:
         yield f"Quota: {human_bytes(full.used_bytes)} of {human_bytes(full.quota_bytes)} ({share:.0%})."
     if report.other_data:
         yield f"Besides keys, the database has {', '.join(map(str, report.other_data))}."
+    yield from report.shown
     for checks, members, reason in report.unchecked:
         yield f"Not checked on {', '.join(members)}: {', '.join(checks)} ({reason})."
     if not report.needs_action:

@@ -1,0 +1,91 @@
+"""Orders the findings, and puts each below the cause that explains it, so that one cause is one finding."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from kvorum.diagnosis.doctor.findings import Trouble
+from kvorum.diagnosis.doctor.observe import RENEW
+
+_PEERS: Final = "scrub scrub-overdue corruption-check compaction-hash-check remove-member elections"
+"""What fails on the others while one member does not take part."""
+_SLOW: Final = "read requests check lag job-waiting"
+_CUT_OFF: Final = f"{_PEERS} {_SLOW} cut-off waiting token snapshot-loop take-leadership promote-learner"
+_STOPPED: Final = f"{_CUT_OFF} stopped archive auto-compaction quota-compaction disarm-nospace v2-tree"
+_FILES: Final = (
+    "archive archive-changes archive-clock archive-hash archive-note archive-snapshot defragment peers-file"
+    " response-space revision-times scrub scrub-file check requests"
+)
+_ABSENT: Final = f"{_SLOW} member cut-off waiting client-urls reach"
+
+_EXPLAINS: Final = {
+    # A wrong step may lose data.
+    "split": (f"{_STOPPED} link history members-differ refusals", ""),
+    "endpoints": ("", ""),
+    "history": (f"{_CUT_OFF} link members-differ refusals", ""),
+    "last-copy": (f"{_STOPPED} {_FILES} {_ABSENT} quorum link join repair voters", "damage data-access"),
+    "deleted-files": (f"{_PEERS} link", f"{_ABSENT} {_FILES} damage data-access repair"),
+    "directory": (f"{_STOPPED} {_FILES}", _ABSENT),
+    "lost-log": (f"{_PEERS} snapshot-loop link", _ABSENT),
+    "unrestored-peer": (f"{_PEERS} link refusals", ""),
+    # The whole cluster may have stopped.
+    "expired": (f"{_CUT_OFF} link refusals", ""),
+    "link": (f"{_STOPPED} refusals", ""),
+    "quorum": (f"{_STOPPED} member", ""),
+    "alarm": (f"{_PEERS} {_SLOW} stopped members-differ damage", ""),
+    "NOSPACE": ("requests quota-live-data quota-live-data-critical quota-compaction long-history", ""),
+    "quota": ("quota-live-data quota-live-data-critical quota-compaction long-history", ""),
+    "quota-live-data-critical": ("quota quota-live-data long-history", ""),
+    # Some clients fail.
+    "token": (f"{_SLOW} stopped locked-out refusals", ""),
+    "data-access": ("archive", f"{_FILES} directory"),
+    "disk-space": ("", _FILES),
+    "damage": (_PEERS, _SLOW),
+    "disk": (f"{_PEERS} {_SLOW} stopped archive", _ABSENT),
+    "cpu": (f"{_PEERS} {_SLOW}", ""),
+    "stopped": (_STOPPED, ""),
+    "connections": ("", f"{_SLOW} member"),
+    "member": (_PEERS, _ABSENT),
+    "cut-off": (f"{_PEERS} token", _ABSENT),
+    "join": ("", _ABSENT),
+    "repair": ("", _ABSENT),
+    "client-urls": ("", "read"),
+    "requests": ("", _SLOW),
+    "read": ("", _SLOW),
+}
+"""The causes, the most serious first, with their symptoms on any member and on the same member."""
+
+
+def with_symptoms(findings: Iterable[Trouble]) -> list[Trouble]:
+    """Return the causes, the most serious first. No warning hides a finding that needs action."""
+    rank = {name: place for place, name in enumerate(_EXPLAINS)}
+    groups: list[list[Trouble]] = []
+    for found in sorted(findings, key=lambda one: (one.level != "action", rank.get(_name(one), len(rank)))):
+        group = next((group for group in groups if any(_explains(one, found) for one in group)), None)
+        groups.append([found]) if group is None else group.append(found)
+    return [_joined(*group) for group in groups]
+
+
+def _name(found: Trouble) -> str:
+    return found.cause or found.check
+
+
+def _explains(cause: Trouble, other: Trouble) -> bool:
+    anywhere, at_member = _EXPLAINS.get(_name(cause), ("", ""))
+    if _name(cause) == "expired" and RENEW in other.advice:
+        return True
+    is_here = bool(cause.member) and cause.member == other.member and _name(other) in at_member.split()
+    return is_here or _name(other) in anywhere.split() or _is_same(cause, other)
+
+
+def _is_same(one: Trouble, other: Trouble) -> bool:
+    return (one.check, one.advice) == (other.check, other.advice)
+
+
+def _joined(first: Trouble, *rest: Trouble) -> Trouble:
+    same = [one for one in rest if _is_same(first, one) and one.level == first.level]
+    others = dict.fromkeys(one.member for one in same if one.member not in ("", first.member))
+    return first._replace(
+        summary=first.summary + (f" (also {', '.join(others)})" if others and not first.cause else ""),
+        commands=list(dict.fromkeys(command for one in (first, *same) for command in one.commands)),
+        symptoms=[part for one in (first, *rest) for part in (one._replace(symptoms=()), *one.symptoms)][1:],
+    )

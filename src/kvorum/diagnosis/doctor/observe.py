@@ -1,0 +1,102 @@
+"""Finds out over HTTP, which needs no login, what is at an address that does not serve gRPC."""
+
+import asyncio
+import json
+import re
+from contextlib import suppress
+from enum import Enum
+from typing import Final, NamedTuple, final
+
+from kvorum.client import Tls
+from kvorum.client.address import Address
+from kvorum.diagnosis import limits, member_http
+from kvorum.diagnosis.member_http import NoResponseError
+from kvorum.diagnosis.metric_lines import MetricLines
+
+RENEW: Final = (
+    "Find what has expired or will expire with `kvorumutl cert list DIR`, sign it again with `kvorumutl cert"
+    " renew`, and replace the files. Members of Kvorum load them without a restart."
+)
+START: Final = "Check on the host whether it runs. If not, start it; otherwise check the address and network."
+_CHECK_TLS: Final = "Check --cacert, --cert and --key, the names in the certificates, and the clocks."
+_CHECK_PROCESS: Final = (
+    "The process runs, so check its log, and whether it is paused or overloaded, its disk hangs, or it waits"
+    " for a quorum."
+)
+
+
+class Sign(Enum):
+    """What was observed, in words with a place for the members, and the advice."""
+
+    REFUSED = "connections to {} are refused", START
+    UNKNOWN_HOST = "the host name of {} does not resolve", START
+    NO_ROUTE = "connections to {} time out or have no route", START
+    CLOSED = "connections to {} are closed without an answer, as by a tunnel or a port with TLS", START
+    OTHER = "another member responds at the address of {}", START
+    SILENT = "connections to {} open, but requests time out", _CHECK_PROCESS
+    ONLY_HTTP = "doctor's requests fail at {}, although HTTP works there", _CHECK_PROCESS
+    EXPIRED = "a certificate has expired, so TLS fails at {}", RENEW
+    UNTRUSTED = "the certificate of {} is not valid here", _CHECK_TLS
+    REJECTED = "the client certificate is missing or refused at {}", _CHECK_TLS
+    WRONG_SCHEME = "the URL of {} has the wrong scheme", "Use https for a port with TLS, and otherwise http."
+    FULL = (
+        "the connection limit is reached at {}, so new clients are refused",
+        "Find the client that leaks connections: the member's log names the host that has the most. Or raise"
+        " the hard limit of open files (LimitNOFILE, ulimit -Hn) and restart the member.",
+    )
+
+    def __init__(self, words: str, advice: str) -> None:
+        self.words, self.advice = words, advice
+        self.shows_process = advice != START
+
+
+_SIGN_OF_ERROR: Final = {
+    r"(x509|tls): .*expired": Sign.EXPIRED,
+    r"x509: ": Sign.UNTRUSTED,
+    r"remote error: tls": Sign.REJECTED,
+    r"does not look like a TLS": Sign.WRONG_SCHEME,
+    r"connection refused|no such file": Sign.REFUSED,
+    r"no such host|not known|name resolution|getaddrinfo|no address": Sign.UNKNOWN_HOST,
+}
+
+
+@final
+class Observation(NamedTuple):
+    """``detail`` is the error, or the reason that ``/health`` gives. The metrics add the other fields."""
+
+    sign: Sign = Sign.NO_ROUTE
+    detail: str = ""
+    is_healthy: bool = False
+    member_id: int = 0
+    has_leader: bool | None = None
+
+
+async def observe(address: Address, tls: Tls | None, *, is_peer: bool = False) -> Observation:
+    """Ask for ``/health`` and the metrics, or for ``/version`` at a peer URL."""
+    first, health = await asyncio.gather(
+        _page(address, tls, "/version" if is_peer else "/metrics"),
+        asyncio.sleep(0, b"") if is_peer else _page(address, tls, "/health"),
+    )
+    if isinstance(first, Observation):
+        return first
+    if b"HTTP request to an HTTPS server" in first:
+        return Observation(Sign.WRONG_SCHEME, "the port expects TLS")
+    lines = MetricLines(first.decode("latin-1"))
+    found = Observation(Sign.FULL if lines.has_problem("connections") else Sign.ONLY_HTTP)
+    if lines.member_id():
+        has_leader = bool(lines.total("etcd_server_has_leader"))
+        is_unknown = has_leader and lines.total("etcd_server_is_learner")  # a learner never forgets a leader
+        found = found._replace(member_id=lines.member_id(), has_leader=None if is_unknown else has_leader)
+    with suppress(ValueError, KeyError, TypeError):
+        page = json.loads(health if isinstance(health, bytes) else b"")
+        found = found._replace(is_healthy=page["health"] == "true", detail=str(page.get("reason") or ""))
+    return found
+
+
+async def _page(address: Address, tls: Tls | None, path: str) -> bytes | Observation:
+    try:
+        return bytes((await member_http.request(address, tls, "GET", path, limits.STATUS_SECONDS)).body)
+    except NoResponseError as error:
+        signs = (sign for words, sign in _SIGN_OF_ERROR.items() if re.search(words, error.reason, re.I))
+        otherwise = Sign.SILENT if error.reason == member_http.TIMEOUT else Sign.CLOSED
+        return Observation(next(signs, otherwise if error.has_connected else Sign.NO_ROUTE), error.reason)

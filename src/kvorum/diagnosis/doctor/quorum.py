@@ -1,0 +1,223 @@
+"""The finding about a lost quorum, and the member from which the cluster could continue.
+
+The last resort never has a command to paste, because it has a condition that only the operator can check.
+``base/survivors.py`` has the rule and the words, which the members use too.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from kvorum.base.procedures import repair_files
+from kvorum.base.survivors import FIRST_START, RETURN_TO_NEWER_FILES, Survivor, last_resort, ranked
+from kvorum.diagnosis.doctor.facts import Facts
+from kvorum.diagnosis.doctor.findings import Trouble, name_of, names_of, observed_at
+from kvorum.diagnosis.doctor.membership import Membership
+from kvorum.diagnosis.doctor.observe import START, Observation, Sign
+from kvorum.diagnosis.repair_status import BLANK, RETIRED
+from kvorum.diagnosis.shell import Shell
+from kvorum.proto.checkup_pb2 import RepairStatus
+
+_HERE: Final = "The members that respond have no quorum"
+_NETWORK: Final = "Check the network between the peer URLs."
+_OTHERS: Final = (
+    "Check on their hosts whether the other members run, and start those that are down. If they run, repair"
+    " the network between the members."
+)
+_CONCLUSIONS: Final = re.compile(
+    "has no quorum|electing a leader|best survivor|force.new.cluster|restore.(a )?backup|repair-files"
+)
+"""What a waiting member may conclude about the cluster. It reports this only as text."""
+_FIRST_TERM: Final = 1
+"""The term of a founding or a restore. It has no leader."""
+
+
+def quorum_findings(facts: Facts, membership: Membership, shell: Shell) -> Iterator[Trouble]:
+    """Yield a finding unless a quorum is proven, or only voters that refuse the caller are missing."""
+    voters, following = membership.voters, membership.following
+    if facts.is_behind_proxy or membership.has_quorum or (voters and all(one.is_hidden for one in voters)):
+        return
+    if not facts.members:
+        yield _without_members(facts, shell)
+    elif not voters:
+        yield _only_learners(facts)
+    else:
+        silent = [one for one in voters if not one.status]
+        evidence = (
+            f"Voters that respond and have a leader: {len(following)} of {len(voters)}. Writes need"
+            f" {membership.quorum}."
+        )
+        summary = "The cluster has no quorum" if len(following) + len(silent) < membership.quorum else _HERE
+        if len(following) >= membership.quorum:
+            summary, silent = f"The leader does not serve reads for {names_of(following)}", []
+        missing = {name_of(one): one.seen for one in silent if one.seen and not one.is_locked}
+        down = [name_of(one) for one in silent if not membership.is_running(one)]
+        may_be_lost = len(voters) - len(down) < membership.quorum
+        advice = _NETWORK if not following else "Check the leader's log, disk and network."
+        yield _lost(
+            facts, Trouble("action", "quorum", "", summary, evidence, advice), missing, down, may_be_lost
+        )
+
+
+def _without_members(facts: Facts, shell: Shell) -> Trouble:
+    """Judge without a member list, which needs a login, and therefore a quorum."""
+    leaders = {at: seen.has_leader for at, seen in facts.silent.items()}
+    leaders |= {one.endpoint: bool(one.status.leader_id) for one in facts.sightings}
+    leaderless, led = ([at for at in leaders if leaders[at] is wanted] for wanted in (False, True))
+    missing = {at: seen for at, seen in facts.silent.items() if at not in leaderless}
+    down = [at for at, seen in missing.items() if not seen.sign.shows_process]
+    evidence = f"There is no leader at {', '.join(leaderless)}."
+    if leaderless and led:
+        summary, evidence = evidence[:-1], f"There is a leader at {', '.join(led)}, so there may be a quorum."
+        commands = [shell.ctl("doctor", endpoint=",".join(led))]
+        advice = f"{_NETWORK} To examine the members that have a leader:"
+        return Trouble("action", "member", "", summary, evidence, advice, commands, cause="cut-off")
+    found = Trouble("action", "quorum", "", _HERE, evidence, _OTHERS)
+    if not leaderless:
+        found = found._replace(summary="No member responds", evidence=facts.problem)
+    if missing and all(seen.sign is Sign.FULL for seen in missing.values()) and not leaderless:
+        return observed_at("connections", "", ", ".join(missing), next(iter(missing.values())))
+    return _lost(facts, found, missing, down, bool(leaderless))
+
+
+def _only_learners(facts: Facts) -> Trouble:
+    """Return a finding in any case: a learner may report its last leader until there is a new one."""
+    evidence = f"Only learners respond: {names_of(facts.members)}."
+    advice = "Add the endpoints of the voters, and run doctor again."
+    if facts.silent or not all(one.status and one.status.leader_id for one in facts.members):
+        found = Trouble("action", "quorum", "", "No voter responds", evidence, f"{_OTHERS} {advice}")
+        down = [at for at, seen in facts.silent.items() if not seen.sign.shows_process]
+        return _lost(facts, found, dict(facts.silent), down, len(down) == len(facts.silent))
+    evidence += " A learner reports its last leader, which does not prove a quorum."
+    return Trouble("warning", "quorum", "", "The voters were not examined", evidence, advice)
+
+
+def _lost(
+    facts: Facts, found: Trouble, missing: dict[str, Observation], down: list[str], may_be_lost: bool
+) -> Trouble:
+    """Add what was observed of the missing members, and the last resort if a majority may be gone."""
+    signs = dict.fromkeys(seen.sign for seen in missing.values())
+    places = {sign: ", ".join(at for at in missing if missing[at].sign is sign) for sign in signs}
+    words = [sign.words.format(places[sign]) for sign in signs]
+    steps = [f"For {', '.join(down)}: {START}"] * bool(down)
+    steps += [f"For {places[sign]}: {sign.advice}" for sign in signs if sign.shows_process]
+    summary = ": ".join(filter(None, (found.summary, "; ".join(words))))
+    found = found._replace(summary=summary, advice=" ".join(steps) or found.advice)
+    if not may_be_lost:
+        return found if missing or down else found._replace(cause="stopped")
+    if instead := _better_way(facts):
+        return found._replace(advice=f"{instead} {found.advice}")
+    survivor = _best_survivor(facts)
+    return (
+        found._replace(advice=f"{found.advice} {survivor.advice}", symptoms=[survivor]) if survivor else found
+    )
+
+
+def without_own_conclusion(found: Trouble) -> Trouble:
+    """Correct a waiting member's report, because to a member that is cut off, the others look lost."""
+    if found.check not in ("join", "quorum", "repair") or not found.member:
+        return found
+    if not _CONCLUSIONS.search(f"{found.evidence} {found.advice}"):
+        return found._replace(cause=found.cause or "join")
+    advice = (
+        "Check its network to the other members. Do not rebuild the cluster from it, even if its log suggests"
+        " that, because it cannot tell lost members from unreachable ones."
+    )
+    return found._replace(
+        evidence=f"{found.member} has no connection to a leader.", advice=advice, cause="waiting"
+    )
+
+
+def _better_way(facts: Facts) -> str:
+    """Return what to do if a forced start or a restore would be needless, or lose writes that still exist."""
+    seen = _statuses(facts)
+    if not seen or _has_several_clusters(seen):
+        return ""
+    if any(one.problem_of("directory") for one in facts.members) or any(
+        problem.kind == "directory" for one in seen for problem in one.problems
+    ):
+        return "A member's directory was replaced, so follow that finding before you restart any member."
+    led = [
+        name_of(one)
+        for one in facts.members
+        if one.status and one.status.leader_id and not one.member.is_learner
+    ]
+    if led := led + [one.name for one in seen if one.leader_id and _votes(one)]:
+        return f"{led[0]} still has a leader, so check the network, and run doctor again."
+    newest = max(seen, key=lambda one: (one.last_term, one.last_index))
+    listed, present = {one.id for one in newest.members}, {one.member_id for one in seen}
+    absent = {one.name for one in newest.members if not one.is_learner and one.id not in present}
+    if outdated := [one for one in seen if one.name in absent and one.member_id not in {0, *listed}]:
+        names = ", ".join(one.name for one in outdated)
+        return f"{names} had newer files, under a later ID. {RETURN_TO_NEWER_FILES.format(names)}"
+    undescribed = [one for one in facts.members if one.repair is None]  # such as etcd
+    if ahead := [one for one in undescribed if one.status and one.status.raft_index > newest.last_index]:
+        return f"Keep the data of {names_of(ahead)}, which is newer, and base any recovery on it."
+    has_served = any(one.is_damaged or any(entry.client_urls for entry in one.members) for one in seen)
+    if newest.last_term == _FIRST_TERM and not has_served:
+        return f"The members that respond have never had a leader. {FIRST_START}"
+    return ""
+
+
+def _statuses(facts: Facts) -> list[RepairStatus]:
+    serving = [one.repair for one in facts.members if one.status and one.repair is not None]
+    return serving + [one.status for one in facts.sightings]
+
+
+def _has_several_clusters(seen: Sequence[RepairStatus]) -> bool:
+    return len({one.cluster_id for one in seen} - {0}) > 1
+
+
+def _best_survivor(facts: Facts) -> Trouble | None:
+    """Return the member with the most data, unless the members that have data may still form a quorum."""
+    seen = _statuses(facts)
+    logs = {
+        Survivor(one.name, one.last_term, one.last_index, one.is_damaged, _votes(one)): one
+        for one in seen
+        if one.last_index
+    }
+    order, advising = ranked(logs), [one for one in seen if one.advice]
+    evidence = " ".join(f"{one.name} {_data_of(one)}." for one in seen)
+    if not order and (damaged := [one.name for one in seen if one.is_damaged]):
+        advice = f"Only if no other member is intact, repair one. {repair_files(damaged[0], has_peers=True)}"
+        return Trouble("action", "survivor", "", "No member that responds has intact data", evidence, advice)
+    if not order or _has_several_clusters(seen) or (advising and not any(one.survivor for one in advising)):
+        return None  # the members know better, as of two histories
+    best, ids, names = logs[order[0]], {one.member_id for one in seen}, {one.name for one in seen}
+    voters = {one.id for one in best.members if not one.is_learner}
+    able = {one.member.id for one in facts.members if one.status}
+    able |= {one.member_id for one in seen if one.state not in (BLANK, RETIRED)}
+    if len(able & voters) > len(voters) // 2:
+        return None
+    name, summary, advice = best.name, "is the best survivor", last_resort(order)
+    # Members may reach each other where doctor does not, so their choice stands unless doctor sees more data.
+    if told := next(
+        (one for one in advising if one.survivor == name or one.survivor not in {"", *names}), None
+    ):
+        name, advice = told.survivor, told.advice
+        if "Procedure " not in advice:  # older releases omit steps
+            advice = last_resort(order) if name == best.name else f"Add {name} to --endpoints."
+    unseen = [
+        one.name or f"{one.id:x}" for one in best.members if one.id not in ids and one.name not in names
+    ]
+    if unseen and name == best.name:
+        summary += " of the members that respond"
+        evidence += f" Not compared: {', '.join(sorted(unseen))}. They may have newer writes."
+    if best.force_new_cluster and best.auto_join:
+        advice += (
+            " It has that flag now, which a second start in a row ignores: start it once without it first."
+        )
+    return Trouble("action", "survivor", name, f"{name} {summary}", evidence, advice)
+
+
+def _votes(status: RepairStatus) -> bool:
+    return any(one.id == status.member_id and not one.is_learner for one in status.members)
+
+
+def _data_of(status: RepairStatus) -> str:
+    log = f"has a log up to entry {status.last_index} of term {status.last_term}"
+    if status.is_damaged:
+        return f"{log}, but is damaged" if status.last_index else "is damaged"
+    if status.last_index:
+        return log
+    return "has no data" if status.state == BLANK else "does not report a log"
