@@ -11,6 +11,7 @@ from kvorum import embed
 from tests.support import process
 from tests.support.clients.console import Console
 from tests.support.cluster import LOOSE, forming
+from tests.support.waiting import wait_until
 from tests.system.browser.steps import check_layouts, expect, open_page
 
 
@@ -128,3 +129,22 @@ def test_an_all_clear_names_the_checks_that_etcd_cannot_answer(page: Page, etcd:
         page.goto(console.address)
         expect(page.get_by_role("heading", name="No problem found")).to_be_visible()
         expect(page.locator(".coverage")).to_contain_text(f"Not checked on {etcd.name}: ")
+
+
+def test_the_overview_has_what_was_shown_and_the_symptoms_of_a_cause(page: Page) -> None:
+    with embed.Cluster(3) as cluster, Console("--endpoints", ",".join(cluster.endpoints)) as console:
+        page.goto(console.address)
+        shown = wait_until(lambda: console.call("doctor")["shown"] or None)
+        expect(page.locator(".coverage li")).to_have_text(shown)
+        check_layouts(page)
+
+        def symptoms() -> list[dict[str, str]] | None:
+            findings = console.call("doctor")["findings"]
+            return next((one["symptoms"] for one in findings if one["check"] == "link"), None) or None
+
+        cluster.partition(next(one for one in cluster.members if one is not cluster.leader()))
+        symptom = wait_until(symptoms)[0]
+        expect(page.locator(".findings h3")).to_have_count(1)
+        expect(page.locator(".findings li").first).to_have_text(symptom["summary"] + symptom["evidence"])
+        expect(page.locator(".coverage li")).to_have_count(0)
+        check_layouts(page)
