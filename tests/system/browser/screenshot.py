@@ -56,7 +56,7 @@ def take_for_documents(page: Page, address: str, cluster: Cluster) -> None:
 
 
 def take_overview(page: Page, shop: incidents.Shop) -> None:
-    page.set_viewport_size({"width": 1280, "height": 1020})
+    page.set_viewport_size({"width": 1280, "height": 1280})
     page.emulate_media(color_scheme="light")
     shop.fill_quota(until_share=0.8)
     with shop.flood():
