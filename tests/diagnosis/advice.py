@@ -26,14 +26,18 @@ def checks(report):
 
 
 def with_symptoms(report):
-    return [one for cause in report["findings"] for one in (cause, *cause["symptoms"])]
+    """Return all findings. A symptom has the advice of its cause."""
+    causes = report["findings"]
+    return [one | {"advice": cause["advice"]} for cause in causes for one in (cause, *cause["symptoms"])]
 
 
 def wait_finding(ask, check, words=""):
     """Return the finding of a check that has some words, as soon as ``ask`` returns a report with one."""
 
     def find():
-        return next((one for one in ask()["findings"] if one["check"] == check and words in str(one)), None)
+        return next(
+            (one for one in with_symptoms(ask()) if one["check"] == check and words in str(one)), None
+        )
 
     return wait_until(find, f"the finding {check} {words}")
 

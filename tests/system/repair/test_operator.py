@@ -145,7 +145,7 @@ def test_a_repair_does_not_hide_the_failing_disk(form, doctor):
     member, leader = cluster.followers()[0], cluster.wait_leader()
     ask = partial(doctor, at(leader))
     member.stop()
-    finding = wait_finding(ask, "member", "empty data directory and --auto-join")
+    finding = wait_finding(ask, "member", "Procedure rejoin-member")
     assert not finding["commands"]
     flip(member)
     member.start()

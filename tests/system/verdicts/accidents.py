@@ -58,7 +58,7 @@ def restored_on_one_host(site):
     restore(site.directory / "backup", member)
     member.start(wait=False)
     settle()
-    site.if_advised("member remove and member add", partial(rejoin, site, [leader], [member]), "instead")
+    site.if_advised("Procedure replace-member", partial(rejoin, site, [leader], [member]), "instead")
 
 
 def out_of_space(site, *, is_live, program=kvorum):

@@ -12,6 +12,7 @@ from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import Trouble, backup_command, keys_text, name_at, name_of, observed_at
 from kvorum.diagnosis.doctor.probes import DIFFERENT_HISTORIES, EndpointProbe
 from kvorum.diagnosis.members import ALARM, is_among, is_denied
+from kvorum.diagnosis.repair_status import BLANK, RETIRED
 from kvorum.diagnosis.shell import Shell
 
 _LOOK: Final = "The member runs, so check its log, its disk and its load. To try it again:"
@@ -80,13 +81,16 @@ def read_findings(facts: Facts, shell: Shell) -> Iterator[Trouble]:
             advice, commands = "Check the load balancer's health checks. It must use only ready voters.", []
         summary, evidence = f"Reads fail at {name or at}: {problem}", f"Two attempts were made at {at}."
         yield Trouble("action", "read", name, summary, evidence, advice, commands)
-    advertised = [url for one in facts.members if not one.status for url in one.member.client_urls]
-    waiting = {seen.endpoint: seen.status.name for seen in facts.sightings}
+    known = [url for one in facts.members if not one.status for url in one.member.client_urls]
+    known += [
+        *facts.only_http,
+        *(one.endpoint for one in facts.sightings if one.status.state in (BLANK, RETIRED)),
+    ]
     for at, seen in facts.silent.items():
-        if facts.probed.probes and at not in facts.only_http and not is_among(at, advertised):
+        if facts.probed.probes and not is_among(at, known):  # the others have their own findings
             name = next((name_of(one) for one in facts.members if one.member.id == seen.member_id), "")
             advice = seen.sign.advice if seen.sign.shows_process else _CHECK_ENDPOINT
-            yield observed_at("read", name or waiting.get(at, ""), at, seen)._replace(advice=advice)
+            yield observed_at("read", name, at, seen)._replace(advice=advice)
     for one in (one for one in facts.members if one.failed):
         summary = f"{name_of(one)} fails doctor's checks: {next(iter(one.failed.values()))}"
         evidence = f"Nothing is known about: {', '.join(one.failed)}."
