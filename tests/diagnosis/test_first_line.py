@@ -11,8 +11,11 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from kvorum.client import Client, EtcdError
 from kvorum.diagnosis.doctor.causes import with_symptoms
 from kvorum.diagnosis.doctor.findings import Trouble
+from kvorum.diagnosis.doctor.observe import Observation, Sign
+from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.embed import Cluster
 from kvorum.errors import ERR_PERMISSION_DENIED, INTERNAL, PERMISSION_DENIED, UNIMPLEMENTED
+from kvorum.proto.checkup_pb2 import LastingRefusal
 from tests.client.root import enable_root
 from tests.console.operating import CHEAP_PASSWORDS, STEADY
 from tests.diagnosis.advice import at, checks, wait_checks, wait_finding
@@ -78,7 +81,7 @@ def test_a_paused_member_is_neither_started_nor_removed(server, tmp_path, doctor
         ask = partial(doctor, at_all(cluster))
         paused.pause()
         (first,) = urgent(judged := ask())
-        assert first["summary"] == f"Connections to {paused.name} open, but requests time out"
+        assert first["summary"].startswith(f"Requests to {paused.name} time out on open connections")
         assert_left_running(judged)
         killed.kill()
         (first,) = urgent(judged := ask())
@@ -210,3 +213,20 @@ def test_a_token_is_taken_to_each_member(server, tmp_path, doctor):
             judged = doctor(endpoints, ROOT)
             assert [one["check"] for one in urgent(judged)] == ["token"], checks(judged)
             assert_left_running(judged)
+
+
+def test_a_load_balancer_that_all_members_advertise_needs_no_action():
+    unseen = {"status": None, "seen": Observation(Sign.OTHER), "seen_as_peer": Observation(Sign.ONLY_HTTP)}
+    members = [member(1), member(2, **unseen), member(3, **unseen)]
+    for one in members:
+        one.member = replace(one.member, client_urls=["http://balancer:2379"])
+    judged = report(*members, reach=Reach(True, {0xA1: {0xA2, 0xA3}}))
+    assert [(one.level, one.check) for one in judged.findings] == [("warning", "reach")]
+
+
+def test_a_refused_peer_comes_before_the_member_that_it_keeps_out():
+    refusal = LastingRefusal(port="peer", summary="keeps refusing peers", is_urgent=True, client="10.0.0.3")
+    waiting = member(3, status=None, seen=Observation(Sign.UNJOINED))
+    (finding,) = report(member(1, refusals=[refusal]), member(2), waiting).findings
+    assert finding.summary == "m1 keeps refusing peers, from 10.0.0.3"
+    assert [one.member for one in finding.symptoms] == ["m3"]

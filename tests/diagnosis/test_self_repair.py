@@ -143,6 +143,14 @@ def test_the_survivor_is_a_part_of_the_finding_about_the_quorum(flags):
     assert "force-new-cluster" not in str(findings([alone, frozen, member(3, status=None)]))
 
 
+def test_members_that_run_without_data_do_not_hide_the_survivor():
+    alone = member(1, status=replace(STATUS, leader_id=0), repair=with_log(1, 3, 9, voters=3))
+    empty = [member(number, status=None, seen=Observation(Sign.ONLY_HTTP)) for number in (2, 3)]
+    quorum = findings([alone, *empty], [blank(2), blank(3)])[0]
+    assert quorum.summary.endswith("there is no usable data on m2, m3")
+    assert force_new_cluster("m1") in quorum.advice
+
+
 def test_a_member_that_returns_by_itself_gets_no_commands():
     two, apart = [running(1), running(2)], {0xA1: {0xA2}, 0xA2: {0xA1}}
     lost = [*two, member(3, status=None)]

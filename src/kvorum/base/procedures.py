@@ -13,8 +13,8 @@ COMPARE_SIDES: Final = (
     " verify DATA_DIR`."
 )
 _ADD: Final = (
-    "run `kvorumctl member add NAME --learner --peer-urls URL`, start the member with the printed settings,"
-    " and run `kvorumctl member promote --wait NEW_ID`."
+    "run `kvorumctl member add NAME --learner --peer-urls URL` (retry while it says 'unhealthy cluster'),"
+    " start the member with the printed settings, and run `kvorumctl member promote --wait NEW_ID`."
 )
 
 

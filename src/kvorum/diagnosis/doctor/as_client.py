@@ -41,6 +41,9 @@ async def try_advertised(
     )
     if seen and (seen.member_id not in (0, member.id) or "another member responds" in found.problem):
         seen = Observation(Sign.OTHER, "another member responds")
+    elif seen and seen.sign is Sign.SILENT and as_peer and as_peer.sign.shows_process:
+        is_own = as_peer.sign in (Sign.EXPIRED, Sign.SILENT)  # doctor need not have the peers' CA
+        seen = as_peer if is_own else seen._replace(sign=Sign.UNJOINED)
     return seen, as_peer
 
 

@@ -19,18 +19,19 @@ _ABSENT: Final = f"{_SLOW} member cut-off waiting client-urls reach"
 
 _EXPLAINS: Final = {
     # A wrong step may lose data.
-    "split": (f"{_STOPPED} link history members-differ refusals", ""),
-    "endpoints": ("", ""),
-    "history": (f"{_CUT_OFF} link members-differ refusals", ""),
+    "split": (f"{_STOPPED} link history members-differ refused-peers", ""),
+    "endpoints": ("displaced refused-peers", ""),
+    "history": (f"{_CUT_OFF} link members-differ refused-peers", ""),
     "last-copy": (f"{_STOPPED} {_FILES} {_ABSENT} quorum link join repair voters", "damage data-access"),
     "deleted-files": (f"{_PEERS} link", f"{_ABSENT} {_FILES} damage data-access repair"),
     "directory": (f"{_STOPPED} {_FILES}", _ABSENT),
     "lost-log": (f"{_PEERS} snapshot-loop link", _ABSENT),
-    "unrestored-peer": (f"{_PEERS} link refusals", ""),
+    "unrestored-peer": (f"{_PEERS} link refused-peers", ""),
     # The whole cluster may have stopped.
-    "expired": (f"{_CUT_OFF} link refusals", ""),
-    "link": (f"{_STOPPED} refusals", ""),
-    "quorum": (f"{_STOPPED} member", ""),
+    "expired": (f"{_CUT_OFF} link refusals refused-peers", ""),
+    "refused-peers": (f"{_STOPPED} link", ""),
+    "link": (_STOPPED, ""),
+    "quorum": (f"{_STOPPED} member displaced", ""),
     "alarm": (f"{_PEERS} {_SLOW} stopped members-differ damage", ""),
     "NOSPACE": ("requests quota-live-data quota-live-data-critical quota-compaction long-history", ""),
     "quota": ("quota-live-data quota-live-data-critical quota-compaction long-history", ""),
@@ -44,8 +45,9 @@ _EXPLAINS: Final = {
     "cpu": (f"{_PEERS} {_SLOW}", ""),
     "stopped": (_STOPPED, ""),
     "connections": ("", f"{_SLOW} member"),
-    "member": (_PEERS, _ABSENT),
-    "cut-off": (f"{_PEERS} token", _ABSENT),
+    "member": (f"{_PEERS} refused-peers", _ABSENT),
+    "displaced": (_PEERS, _ABSENT),
+    "cut-off": (f"{_PEERS} token refused-peers", _ABSENT),
     "join": ("", _ABSENT),
     "repair": ("", _ABSENT),
     "client-urls": ("", "read"),
@@ -71,7 +73,7 @@ def _name(found: Trouble) -> str:
 
 def _explains(cause: Trouble, other: Trouble) -> bool:
     anywhere, at_member = _EXPLAINS.get(_name(cause), ("", ""))
-    if _name(cause) == "expired" and RENEW in other.advice:
+    if _name(cause) in ("expired", "refused-peers") and RENEW in other.advice:
         return True
     is_here = bool(cause.member) and cause.member == other.member and _name(other) in at_member.split()
     return is_here or _name(other) in anywhere.split() or _is_same(cause, other)
@@ -85,7 +87,8 @@ def _joined(first: Trouble, *rest: Trouble) -> Trouble:
     same = [one for one in rest if _is_same(first, one) and one.level == first.level]
     others = dict.fromkeys(one.member for one in same if one.member not in ("", first.member))
     return first._replace(
-        summary=first.summary + (f" (also {', '.join(others)})" if others and not first.cause else ""),
+        summary=first.summary
+        + (f" (also {', '.join(others)})" if others and first.cause != "expired" else ""),
         commands=list(dict.fromkeys(command for one in (first, *same) for command in one.commands)),
         symptoms=[part for one in (first, *rest) for part in (one._replace(symptoms=()), *one.symptoms)][1:],
     )

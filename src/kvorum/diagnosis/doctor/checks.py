@@ -32,7 +32,6 @@ from kvorum.diagnosis.doctor.self_repair import repair_findings
 from kvorum.diagnosis.doctor.settings import settings_findings
 from kvorum.diagnosis.doctor.symptoms import conflict_findings, read_findings
 from kvorum.diagnosis.doctor.syncs import sync_trouble
-from kvorum.diagnosis.doctor.upgrade import upgrade_findings
 from kvorum.diagnosis.other_data import OtherData
 from kvorum.diagnosis.shell import Shell
 from kvorum.net.tls.expiry.dates import CertificateExpiry
@@ -124,7 +123,6 @@ def judge(facts: Facts, shell: Shell) -> Diagnosis:
         *repair_findings(facts),
         *(_Cluster(facts, shell, membership).findings() if facts.members else ()),
         *settings_findings(facts.members),
-        *upgrade_findings(facts.members),
         *_certificates(facts.own_certificates, "", facts.now),
         *read_findings(facts, shell),
         *(found for one in facts.members if one.status for found in work_findings(one, shell)),
@@ -169,10 +167,9 @@ def _shown(facts: Facts, findings: Sequence[Trouble], unchecked: Sequence[Unchec
 def _summary(one: MemberFacts, membership: Membership) -> MemberSummary:
     role = "learner" if one.member.is_learner else "leader" if one is membership.leader else "follower"
     state = membership.state_of(one)
-    used, quota = one.report.quota_used_bytes, max(0, one.report.quota_bytes)
-    return MemberSummary(
-        f"{one.member.id:x}", name_of(one), role, state, used, quota, *map(printable, one.release)
-    )
+    sizes = one.report.quota_used_bytes, max(0, one.report.quota_bytes)
+    release = map(printable, one.release)
+    return MemberSummary(f"{one.member.id:x}", name_of(one), role, state, *sizes, *release)
 
 
 @final
@@ -212,9 +209,7 @@ class _Cluster:
         if one.behind_entries and one.status and one.status.leader_id:
             is_far = one.behind_entries >= limits.FAR_BEHIND_ENTRIES and not one.member.is_learner
             name, seconds = name_of(one), limits.CATCH_UP_SECONDS
-            evidence = (
-                f"It has not applied {one.behind_entries:,} entries that were committed {seconds:g} s before."
-            )
+            evidence = f"After {seconds:g} s, it has not applied {one.behind_entries:,} committed entries."
             advice = "Check its disk, CPU and network. After a start, it catches up by itself. To watch it:"
             commands = [self._ctl("endpoint", "status", endpoint=endpoints_of(self._facts.members))]
             level: Level = "action" if is_far else "warning"
@@ -226,27 +221,20 @@ class _Cluster:
         others = [other for other in self._membership.following if not sync_trouble(other)]
         if one is self._membership.leader and others:
             best = min(others, key=lambda other: other.behind_entries)
-            move = self._ctl("move-leader", f"{best.member.id:x}", endpoint=one.endpoint)
-            found = found._replace(
-                advice=f"{found.advice} Until then, let {name_of(best)} lead:", commands=[move]
-            )
-        elif one.is_kvorum:
-            advice = f"{found.advice} To see the requests that it delays:"
-            found = found._replace(advice=advice, commands=[self._ctl("slow")])
-        yield found
+            advice = f" Until then, let {name_of(best)} lead:"
+            commands = [self._ctl("move-leader", f"{best.member.id:x}", endpoint=one.endpoint)]
+        else:
+            advice, commands = " To see the requests that it delays:", [self._ctl("slow")] * one.is_kvorum
+        yield found._replace(advice=found.advice + advice * bool(commands), commands=commands)
 
     def _elections(self) -> Iterator[Trouble]:
         most = max(self._facts.members, key=lambda one: one.report.elections)
         if most.report.elections >= limits.FREQUENT_ELECTIONS:
-            name, minutes = name_of(most), RECENT_ELECTION_SECONDS / 60
+            name, summary, minutes = name_of(most), "The leader changes often", RECENT_ELECTION_SECONDS / 60
             evidence = f"{name} has seen {most.report.elections} elections in the last {minutes:g} minutes."
-            advice = (
-                "Check disks and CPUs, and for lost packets. On a slow network, raise --election-timeout."
-            )
+            advice = "Look for slow disks, busy CPUs and lost packets. Otherwise raise --election-timeout."
             commands = [self._ctl("slow"), self._ctl("top", "--once")] if most.is_kvorum else []
-            yield Trouble(
-                "warning", "elections", name, "The leader changes often", evidence, advice, commands
-            )
+            yield Trouble("warning", "elections", name, summary, evidence, advice, commands)
 
     def _downgrade(self) -> Iterator[Trouble]:
         """Advise a cancellation only while no member is known to run the older release."""
@@ -274,14 +262,10 @@ class _Cluster:
         lag, allowed = best.report.archive_lag_seconds, best.report.archive_max_lag_seconds
         if lag >= limits.ARCHIVE_WARNING_LAGS * allowed:
             level: Level = "action" if lag >= limits.ARCHIVE_ACTION_LAGS * allowed else "warning"
-            evidence = (
-                f"The last {lag:.0f} s cannot be restored, although --archive-max-lag is {allowed:g} s."
-            )
+            name, evidence = name_of(best), f"The changes of the last {lag:.0f} s cannot be restored."
             advice = "The leader's log says why uploads fail. Until they work, save backups:"
             commands = [backup_command(self._shell, best.endpoint, self._facts.now)]
-            yield Trouble(
-                level, "archive", name_of(best), "The archive lags behind", evidence, advice, commands
-            )
+            yield Trouble(level, "archive", name, "The archive lags behind", evidence, advice, commands)
 
     def _archive_encryption(self) -> Iterator[Trouble]:
         archiving = [one for one in self._facts.members if one.report.archive_max_lag_seconds]
@@ -341,9 +325,8 @@ def _lost_audit_lines(one: MemberFacts) -> Iterator[Trouble]:
     if lost and age < limits.LOST_AUDIT_SECONDS and not one.problem_of("audit-log"):
         evidence = f"Lines lost since its start: {lost:,}. The last loss was {age / 60:.0f} min ago."
         advice = "Writing works again. The member's log has the cause; give the file a disk of its own."
-        yield Trouble(
-            "warning", "audit-log", name, f"The audit log of {name} is incomplete", evidence, advice
-        )
+        summary = f"The audit log of {name} is incomplete"
+        yield Trouble("warning", "audit-log", name, summary, evidence, advice)
 
 
 def _certificates(certificates: Sequence[CertificateExpiry], member: str, now: float) -> Iterator[Trouble]:
@@ -351,18 +334,15 @@ def _certificates(certificates: Sequence[CertificateExpiry], member: str, now: f
     uses: dict[CertificateExpiry, list[str]] = {}
     for one in certificates:
         uses.setdefault(one._replace(use="", kind=""), []).append(one.use)
-    for one, used_for in uses.items():
+    for one, used_for in ((one, used_for) for one, used_for in uses.items() if one.is_due(now)):
         days = (one.end_seconds - now) / _DAY_SECONDS
-        if not one.is_due(now):
-            continue
         hours = f"{days * 24:.0f} hours" if days >= 1 / 12 else "under 2 hours"
         left = f"{days:.0f} days" if days >= 2 else hours
         whose = f"{member}'s " if member else "the "
         when = f"expires in {left}" if days > 0 else "has expired"
         summary = f"The certificate of {whose}{' and '.join(used_for)} {when}"
-        evidence = (
-            f"{' in '.join(filter(None, (one.subject, one.file))) or 'It'} is valid until {one.end_text}."
-        )
+        named = " in ".join(filter(None, (one.subject, one.file))) or "It"
+        evidence = f"{named} is valid until {one.end_text}."
         level: Level = "action" if one.is_urgent(now) else "warning"
         yield Trouble(level, "certificate", member, summary, evidence, RENEW, cause="expired" * (days <= 0))
 
@@ -377,19 +357,16 @@ def _unchecked(facts: Facts, membership: Membership, findings: Sequence[Trouble]
         reasons = dict(one.unchecked)
         if one.status:
             reasons["requests"] = why_unchecked(one)
-            is_tunnel = one.seen and not any(found.check == "client-urls" for found in findings)
-            reasons["client-urls"] = "they do not work from here, as through a tunnel" if is_tunnel else ""
+            if one.seen and not any(found.check == "client-urls" for found in findings):
+                reasons["client-urls"] = "they do not work from here, as through a tunnel"
             reasons.setdefault("hash", "" if one.member.is_learner else facts.probed.why_unhashed)
         elif not reasons and membership.state_of(one) == "unreachable":
             reasons = dict.fromkeys(("read", "hash", "requests"), "it does not respond here")
         for reason in filter(None, dict.fromkeys(reasons.values())):
             checks = tuple(check for check, why in reasons.items() if why == reason)
             groups.setdefault((checks, printable(reason)), []).append(name_of(one))
-    for probe in facts.probed.probes:
-        if not (probe.problem or probe.members or probe.revision):
-            groups.setdefault((("read",), "the user may not read all keys"), []).append(
-                printable(probe.endpoint)
-            )
+    if denied := [one for one in facts.probed.probes if not (one.problem or one.members or one.revision)]:
+        groups[("read",), "the user may not read all keys"] = [printable(one.endpoint) for one in denied]
     if facts.only_http:
         groups[("read",), "it passes /health, but does not serve gRPC"] = [*map(printable, facts.only_http)]
     return [Unchecked(checks, names, reason) for (checks, reason), names in groups.items()]

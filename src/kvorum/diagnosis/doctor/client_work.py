@@ -83,8 +83,9 @@ def _refusals(one: MemberFacts) -> Iterator[Trouble]:
         who = ": ".join(filter(None, (found.client, found.detail)))
         evidence += f", from {who}." if who else ". Only root may see where they come from."
         level: Level = "action" if found.is_urgent and last <= _ACTION_SECONDS else "warning"
-        name = name_of(one)
-        yield Trouble(level, "refusals", name, f"{name} {found.summary}", evidence, found.advice)
+        name, cause = name_of(one), "refused-peers" if found.port == "peer" else ""
+        summary = f"{name} {found.summary}" + (f", from {found.client}" if cause and found.client else "")
+        yield Trouble(level, "refusals", name, summary, evidence, found.advice, cause=cause)
 
 
 def _reports_work(one: MemberFacts) -> bool:

@@ -38,7 +38,7 @@ _BY_ITSELF: Final = "Do not remove or add it by hand."
 _RUNS: Final = "Its process runs, so check its log, its --listen-client-urls, and the network."
 _COPY_FIRST: Final = "Before you stop it, copy the keys out of its open file with `kvorumctl make-mirror`."
 _HOST_ANSWERS: Final = (Sign.REFUSED, Sign.OTHER, Sign.UNTRUSTED, Sign.WRONG_SCHEME)
-_SHOW_FAILURE: Final = (Sign.SILENT, Sign.ONLY_HTTP, Sign.FULL, Sign.EXPIRED, Sign.REJECTED)
+_SHOW_FAILURE: Final = (Sign.SILENT, Sign.UNJOINED, Sign.ONLY_HTTP, Sign.FULL, Sign.EXPIRED, Sign.REJECTED)
 """What the member itself is to blame for, and not its URL."""
 _ADVERTISE: Final = (
     "Clients that ask for the member list, such as Patroni, connect to these URLs. Restart the members one at"
@@ -90,10 +90,13 @@ class Membership:
         """Return whether a member's process is known to exist."""
         peers = (other.report.peers for other in self._facts.members)
         has_peer = any(peer.id == one.member.id and peer.is_connected for known in peers for peer in known)
-        is_seen = any(seen and seen.sign.shows_process for seen in (one.seen, one.seen_as_peer))
-        if has_peer and not (one.seen_as_peer and one.seen_as_peer.sign is Sign.REFUSED):
-            return True
+        signs = [seen.sign for seen in (one.seen, one.seen_as_peer) if seen]
+        is_seen = any(sign.shows_process for sign in signs) or (has_peer and Sign.REFUSED not in signs[1:])
         return bool(one.status or one.is_hidden or is_seen or self._is_connected(one) or self._sighting(one))
+
+    def is_empty(self, one: MemberFacts) -> bool:
+        """Return whether a process waits to get a member's data anew."""
+        return bool((seen := self._sighting(one)) and seen.status.state in (BLANK, RETIRED))
 
     def _is_failing(self, one: MemberFacts) -> bool:
         """Return whether a member without a status fails at an address where it should serve."""
@@ -120,15 +123,16 @@ class Membership:
         """Yield the findings about each member, and the alarm CORRUPT."""
         yield from self._corruption()
         for one in self._facts.members:
-            is_joining = self._is_joining(one)
-            if is_joining:
+            if is_joining := self._is_joining(one):
                 yield from self._joining(one)
             if one.status:
-                yield from (*self._cut_off(one), *self._damage(one), *self._advertised(one, one.seen))
-            elif is_joining or ((seen := self._sighting(one)) and seen.status.state in (BLANK, RETIRED)):
+                if self.has_quorum and not one.status.leader_id:
+                    yield _without_leader(one, "It responds, but it has no leader.")
+                yield from (*self._damage(one), *self._advertised(one, one.seen))
+            elif is_joining or self.is_empty(one):
                 continue  # it reports itself
             elif not one.is_hidden or self._is_connected(one) is False:
-                yield from self._absence(one)
+                yield from self._absence(one) if one.member.client_urls else [self._not_started(one)]
         yield from self._missing_vote()
 
     def _missing_vote(self) -> Iterator[Trouble]:
@@ -155,22 +159,23 @@ class Membership:
 
     # --- one member ---------------------------------------------------------------------------------------
 
-    def _cut_off(self, one: MemberFacts) -> Iterator[Trouble]:
-        if one.status and not one.status.leader_id and self.has_quorum:
-            yield _without_leader(one, "It responds, but it has no leader.")
-
     def _advertised(self, one: MemberFacts, seen: Observation | None) -> Iterator[Trouble]:
         """Yield a finding for a running member whose advertised URLs fail, unless a tunnel explains that."""
         name, urls, peer_urls = name_of(one), ", ".join(one.member.client_urls), one.member.peer_urls
         level: Level = "action" if len(self._facts.members) > 1 else "warning"
         has_only_local = is_local(*one.member.client_urls)
         is_near = bool(one.seen_as_peer and one.seen_as_peer.sign.shows_process)
+        sharing = [at for at in self._facts.members if at.member.client_urls == one.member.client_urls]
+        is_balanced = not (one.status or has_only_local) and any(other.status for other in sharing)
         if urls and has_only_local and not is_local(*peer_urls, one.endpoint):
             summary = f"{name} advertises only {urls}, which other hosts cannot use"
             yield Trouble(level, "client-urls", name, summary, f"Its peer URL is {peer_urls[0]}.", _ADVERTISE)
-        elif seen and (is_near or (seen.sign in _HOST_ANSWERS and not has_only_local)):
+        elif seen and not is_balanced and (is_near or (seen.sign in _HOST_ANSWERS and not has_only_local)):
+            if seen.sign not in _HOST_ANSWERS and is_local(*self._facts.given.verified):
+                level = "warning"  # the names of containers are often unknown where their ports are published
             summary = f"{name} runs, but its advertised URL fails: {seen.sign.words.format(urls)}"
-            yield Trouble(level, "client-urls", name, summary, f"From here: {seen.detail}.", _ADVERTISE)
+            found = observed_at("client-urls", name, urls, seen)
+            yield found._replace(level=level, summary=summary, advice=_ADVERTISE)
         elif seen and not one.status:
             summary = f"{name} cannot be reached from here"
             evidence = f"It runs, because its peers are connected to it. From here: {one.problem}"
@@ -206,20 +211,17 @@ class Membership:
 
     def _absence(self, one: MemberFacts) -> Iterator[Trouble]:
         """Say what was observed. Only a member of which there is no trace may be started or replaced."""
-        member, name = one.member, name_of(one)
-        if not member.client_urls:
-            yield self._not_started(one)
-            return
-        seen, is_failing = one.seen or Observation(detail=one.problem), self._is_failing(one)
-        found = observed_at("member", name, member.client_urls[0], seen)._replace(level=_level_of(one))
+        seen, urls = one.seen or Observation(detail=one.problem), one.member.client_urls
+        found = observed_at("member", name_of(one), urls[0], seen)._replace(level=_level_of(one))
         if seen.has_leader is False and self.has_quorum:
             yield _without_leader(one, found.evidence)
         elif one.is_locked:
             yield found._replace(evidence=f"From here: {one.problem}.", cause="locked-out")
-        elif self._is_connected(one) and not is_failing:
+        elif self._is_connected(one) and not self._is_failing(one):
             yield from self._advertised(one, seen)
         elif self.is_running(one):
-            yield found._replace(advice=seen.sign.advice if seen.sign.shows_process else _RUNS)
+            cause = {Sign.OTHER: "displaced", Sign.UNJOINED: "cut-off"}.get(seen.sign, "")
+            yield found._replace(advice=seen.sign.advice if seen.sign.shows_process else _RUNS, cause=cause)
         else:
             advice, commands = self._if_lost(one)
             yield found._replace(advice=f"{START} {advice}".rstrip(), commands=commands)

@@ -20,8 +20,10 @@ RENEW: Final = (
 START: Final = "Check on the host whether it runs. If not, start it; otherwise check the address and network."
 _CHECK_TLS: Final = "Check --cacert, --cert and --key, the names in the certificates, and the clocks."
 _CHECK_PROCESS: Final = (
-    "The process runs, so check its log, and whether it is paused or overloaded, its disk hangs, or it waits"
-    " for a quorum."
+    "The process runs, so check its log, its disk, and whether it is paused or overloaded."
+)
+_CHECK_PEERS: Final = (
+    "The process runs, so check its log, its peer certificate, and the network to its peers."
 )
 
 
@@ -33,7 +35,9 @@ class Sign(Enum):
     NO_ROUTE = "connections to {} time out or have no route", START
     CLOSED = "connections to {} are closed without an answer, as by a tunnel or a port with TLS", START
     OTHER = "another member responds at the address of {}", START
-    SILENT = "connections to {} open, but requests time out", _CHECK_PROCESS
+    SILENT = "requests to {} time out on open connections, as with a pause or a hung disk", _CHECK_PROCESS
+    UNJOINED = "only the peer port answers at {}, as before a member has reached its peers", _CHECK_PEERS
+    EMPTY = "there is no usable data on {}", "Check that its volume is mounted."
     ONLY_HTTP = "doctor's requests fail at {}, although HTTP works there", _CHECK_PROCESS
     EXPIRED = "a certificate has expired, so TLS fails at {}", RENEW
     UNTRUSTED = "the certificate of {} is not valid here", _CHECK_TLS

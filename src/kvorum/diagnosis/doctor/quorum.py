@@ -50,13 +50,16 @@ def quorum_findings(facts: Facts, membership: Membership, shell: Shell) -> Itera
         summary = "The cluster has no quorum" if len(following) + len(silent) < membership.quorum else _HERE
         if len(following) >= membership.quorum:
             summary, silent = f"The leader does not serve reads for {names_of(following)}", []
-        missing = {name_of(one): one.seen for one in silent if one.seen and not one.is_locked}
-        down = [name_of(one) for one in silent if not membership.is_running(one)]
-        may_be_lost = len(voters) - len(down) < membership.quorum
+        missing, down = {}, []
+        for one in (one for one in silent if not one.is_locked):
+            name = name_of(one) if one.member.name else f"the new member at {', '.join(one.member.peer_urls)}"
+            if seen := Observation(Sign.EMPTY) if membership.is_empty(one) else one.seen or one.seen_as_peer:
+                missing[name] = seen
+            down += [name] * (not membership.is_running(one))
+        lost = len(down) + sum(map(membership.is_empty, silent))
         advice = _NETWORK if not following else "Check the leader's log, disk and network."
-        yield _lost(
-            facts, Trouble("action", "quorum", "", summary, evidence, advice), missing, down, may_be_lost
-        )
+        found = Trouble("action", "quorum", "", summary, evidence, advice)
+        yield _lost(facts, found, missing, down, len(voters) - lost < membership.quorum)
 
 
 def _without_members(facts: Facts, shell: Shell) -> Trouble:
@@ -105,43 +108,36 @@ def _lost(
     found = found._replace(summary=summary, advice=" ".join(steps) or found.advice)
     if not may_be_lost:
         return found if missing or down else found._replace(cause="stopped")
-    if instead := _better_way(facts):
+    seen = [one.repair for one in facts.members if one.status and one.repair is not None]
+    seen += [one.status for one in facts.sightings]
+    if not seen or len({one.cluster_id for one in seen} - {0}) > 1:
+        return found
+    if instead := _better_way(facts, seen):
         return found._replace(advice=f"{instead} {found.advice}")
-    survivor = _best_survivor(facts)
-    return (
-        found._replace(advice=f"{found.advice} {survivor.advice}", symptoms=[survivor]) if survivor else found
-    )
+    best = _best_survivor(facts, seen)
+    return found._replace(advice=f"{found.advice} {best.advice}", symptoms=[best]) if best else found
 
 
 def without_own_conclusion(found: Trouble) -> Trouble:
     """Correct a waiting member's report, because to a member that is cut off, the others look lost."""
-    if found.check not in ("join", "quorum", "repair") or not found.member:
-        return found
-    if not _CONCLUSIONS.search(f"{found.evidence} {found.advice}"):
-        return found._replace(cause=found.cause or "join")
+    is_waiting = found.member and found.check in ("join", "quorum", "repair")
+    if not (is_waiting and _CONCLUSIONS.search(f"{found.evidence} {found.advice}")):
+        return found._replace(cause="join") if is_waiting else found
+    evidence = f"{found.member} has no connection to a leader."
     advice = (
         "Check its network to the other members. Do not rebuild the cluster from it, even if its log suggests"
         " that, because it cannot tell lost members from unreachable ones."
     )
-    return found._replace(
-        evidence=f"{found.member} has no connection to a leader.", advice=advice, cause="waiting"
-    )
+    return found._replace(evidence=evidence, advice=advice, cause="waiting")
 
 
-def _better_way(facts: Facts) -> str:
+def _better_way(facts: Facts, seen: Sequence[RepairStatus]) -> str:
     """Return what to do if a forced start or a restore would be needless, or lose writes that still exist."""
-    seen = _statuses(facts)
-    if not seen or _has_several_clusters(seen):
-        return ""
-    if any(one.problem_of("directory") for one in facts.members) or any(
-        problem.kind == "directory" for one in seen for problem in one.problems
-    ):
+    reports = (*(one.report.problems for one in facts.members), *(one.problems for one in seen))
+    if any(problem.kind == "directory" for problems in reports for problem in problems):
         return "A member's directory was replaced, so follow that finding before you restart any member."
-    led = [
-        name_of(one)
-        for one in facts.members
-        if one.status and one.status.leader_id and not one.member.is_learner
-    ]
+    voters = [one for one in facts.members if not one.member.is_learner]
+    led = [name_of(one) for one in voters if one.status and one.status.leader_id]
     if led := led + [one.name for one in seen if one.leader_id and _votes(one)]:
         return f"{led[0]} still has a leader, so check the network, and run doctor again."
     newest = max(seen, key=lambda one: (one.last_term, one.last_index))
@@ -159,18 +155,8 @@ def _better_way(facts: Facts) -> str:
     return ""
 
 
-def _statuses(facts: Facts) -> list[RepairStatus]:
-    serving = [one.repair for one in facts.members if one.status and one.repair is not None]
-    return serving + [one.status for one in facts.sightings]
-
-
-def _has_several_clusters(seen: Sequence[RepairStatus]) -> bool:
-    return len({one.cluster_id for one in seen} - {0}) > 1
-
-
-def _best_survivor(facts: Facts) -> Trouble | None:
+def _best_survivor(facts: Facts, seen: Sequence[RepairStatus]) -> Trouble | None:
     """Return the member with the most data, unless the members that have data may still form a quorum."""
-    seen = _statuses(facts)
     logs = {
         Survivor(one.name, one.last_term, one.last_index, one.is_damaged, _votes(one)): one
         for one in seen
@@ -181,7 +167,7 @@ def _best_survivor(facts: Facts) -> Trouble | None:
     if not order and (damaged := [one.name for one in seen if one.is_damaged]):
         advice = f"Only if no other member is intact, repair one. {repair_files(damaged[0], has_peers=True)}"
         return Trouble("action", "survivor", "", "No member that responds has intact data", evidence, advice)
-    if not order or _has_several_clusters(seen) or (advising and not any(one.survivor for one in advising)):
+    if not order or (advising and not any(one.survivor for one in advising)):
         return None  # the members know better, as of two histories
     best, ids, names = logs[order[0]], {one.member_id for one in seen}, {one.name for one in seen}
     voters = {one.id for one in best.members if not one.is_learner}
@@ -191,22 +177,17 @@ def _best_survivor(facts: Facts) -> Trouble | None:
         return None
     name, summary, advice = best.name, "is the best survivor", last_resort(order)
     # Members may reach each other where doctor does not, so their choice stands unless doctor sees more data.
-    if told := next(
-        (one for one in advising if one.survivor == name or one.survivor not in {"", *names}), None
-    ):
+    told = next((one for one in advising if one.survivor == name or one.survivor not in {"", *names}), None)
+    if told is not None:
         name, advice = told.survivor, told.advice
         if "Procedure " not in advice:  # older releases omit steps
             advice = last_resort(order) if name == best.name else f"Add {name} to --endpoints."
-    unseen = [
-        one.name or f"{one.id:x}" for one in best.members if one.id not in ids and one.name not in names
-    ]
+    unseen = [at.name or f"{at.id:x}" for at in best.members if at.id not in ids and at.name not in names]
     if unseen and name == best.name:
         summary += " of the members that respond"
         evidence += f" Not compared: {', '.join(sorted(unseen))}. They may have newer writes."
     if best.force_new_cluster and best.auto_join:
-        advice += (
-            " It has that flag now, which a second start in a row ignores: start it once without it first."
-        )
+        advice += " Start it once without that flag first, because a second start in a row ignores it."
     return Trouble("action", "survivor", name, f"{name} {summary}", evidence, advice)
 
 

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import Final, NamedTuple, final
+from typing import NamedTuple, final
 
 from kvorum.base.fault_tolerance import BrokenLink, fault_tolerance, links_among
 from kvorum.client import AsyncClient, EtcdError, Tls
@@ -17,8 +17,6 @@ from kvorum.diagnosis import inspect, limits, metric_lines
 from kvorum.diagnosis.doctor.probes import EndpointProbe, read_once
 from kvorum.diagnosis.member_http import NoResponseError
 from kvorum.diagnosis.members import LocatedMember
-
-_BROKEN_LINKS_FIELD: Final = 26
 
 
 @final
@@ -147,7 +145,8 @@ async def _view_of(client: AsyncClient, endpoint: str, tls: Tls | None) -> PeerV
         if (vitals := await inspect.vitals(client, endpoint)).peers:
             connected = frozenset(peer.id for peer in vitals.peers if peer.is_connected)
             broken = [BrokenLink(link.source, link.target, link.stalls) for link in vitals.broken_links]
-            return PeerView(connected, broken if vitals.last_field >= _BROKEN_LINKS_FIELD else None)
+            has_links = vitals.last_field >= vitals.BROKEN_LINKS_FIELD_NUMBER
+            return PeerView(connected, broken if has_links else None)
     with suppress(NoResponseError):
         return PeerView((await metric_lines.read(endpoint, tls)).active_peers())
     return None

@@ -95,18 +95,15 @@ def _past_repairs(status: RepairStatus) -> Iterator[Trouble]:
 
 def _empty_join(status: RepairStatus) -> Trouble:
     """Return a finding, because the member may now run on the disk below its mount point."""
-    name = status.name
-    return Trouble(
-        "warning",
-        "repaired",
-        name,
-        f"{name} started without its files, and was repaired",
-        f"It joined with an empty data directory {status.empty_join_age_seconds / 60:.0f} min ago, in place"
-        f" of its former ID {status.former_id:x}.",
+    name, minutes = status.name, status.empty_join_age_seconds / 60
+    summary = f"{name} started without its files, and was repaired"
+    evidence = f"It joined with an empty directory {minutes:.0f} min ago, in place of {status.former_id:x}."
+    advice = (
         "A missing mount looks like a lost disk, so check that its volume is mounted. If it is not, the"
         " volume has older files than the member: stop the member, mount the volume, and start it again, one"
-        " member at a time and only while the others have a quorum.",
+        " member at a time and only while the others have a quorum."
     )
+    return Trouble("warning", "repaired", name, summary, evidence, advice)
 
 
 def _different_flags(statuses: Sequence[RepairStatus]) -> Iterator[Trouble]:

@@ -1,4 +1,4 @@
-"""The doctor's check of the settings that must agree. A member that does not report one is not compared."""
+"""The doctor's check of the releases and settings that must agree, as far as the members report them."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -21,7 +21,7 @@ _HEARTBEATS_PER_TIMEOUT: Final = 5
 
 def settings_findings(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
     """Yield a finding for each setting that differs."""
-    yield from _token(members)
+    yield from (*_releases(members), *_token(members))
     for flag, effect in _EFFECTS.items():
         groups: dict[str, list[MemberFacts]] = {}
         for member in members:
@@ -72,6 +72,26 @@ def _timing(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
             f" is {interval} ms."
         )
         yield _difference("election-timeout", evidence, "A follower may otherwise give up a healthy leader.")
+
+
+def _releases(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
+    """Yield a finding if the members are known to run different releases. etcd is not compared."""
+    releases = sorted({one.release for one in members if one.release.version})
+    versions = {release.version for release in releases}
+    # All commits of a released version have the same source, unlike those of a development version.
+    commits = {release.commit for release in releases if release.commit and ".dev" in release.version}
+    if len(versions) > 1 or len(commits) > 1:
+        evidence = " ".join(
+            f"{names_of(one for one in members if one.release == release)}: {release}."
+            for release in releases
+        )
+        summary = "A rolling upgrade is unfinished: the members run different releases of Kvorum"
+        advice = (
+            "Install the same release on all hosts. Once all members are healthy, restart the remaining ones"
+            " one at a time, and wait until each is healthy again, because the others must keep a quorum."
+            " A member keeps its release until it restarts."
+        )
+        yield Trouble("warning", "upgrade", "", summary, evidence, advice)
 
 
 def _difference(flag: str, evidence: str, effect: str) -> Trouble:

@@ -17,8 +17,8 @@ from kvorum.diagnosis.shell import Shell
 
 _LOOK: Final = "The member runs, so check its log, its disk and its load. To try it again:"
 _CHECK_ENDPOINT: Final = (
-    "Check the address, and the member or proxy behind it. If it is a mistake, or belongs to a former member,"
-    " remove it from the endpoints, also for your clients."
+    "The cluster has no member there. If one has exited, its log says why, and whether its data is needed. If"
+    " the address is a mistake, or its proxy is gone, remove it from the endpoints, also for your clients."
 )
 _CHOOSE: Final = (
     "Each side may have writes that exist nowhere else, and a higher revision does not show which is right."
