@@ -108,7 +108,9 @@ def test_without_a_quorum_nothing_destructive_is_advised(server, tmp_path, docto
             one.kill()
         ask = partial(doctor, at(left))
         finding = wait_finding(ask, "quorum", "The members that respond have no quorum")
-        assert not any(words in str(ask()) for words in ("force-new-cluster", "member remove"))
+        commands = str([one["commands"] for one in ask()["findings"]])
+        assert not any(words in commands for words in ("force-new-cluster", "member remove"))
+        assert "force-new" not in finding["advice"].partition("Only if a majority")[0]
         cluster.heal()
         paste(finding["commands"])
         wait_healthy(ask, 1)

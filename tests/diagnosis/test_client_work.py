@@ -124,10 +124,17 @@ def test_logins_that_hang_or_that_clients_give_up(tmp_path, doctor, kvorumctl):
     with Member(process.kvorum(), tmp_path / "m", flags=["--bcrypt-cost=12"]) as member:
         for words in ("user add root:p", "auth enable"):
             assert kvorumctl(at(member), *words.split()).status == 0
-        with ThreadPoolExecutor(40) as threads:
-            login = partial(send, member, "/v3/auth/authenticate", seconds=1.5)
-            assert 0 in list(threads.map(login, [{"name": "root", "password": f"{n}"} for n in range(40)]))
-        finding = wait_finding(partial(doctor, at(member), "--user=root:p"), "requests", "logins")
+
+        def ask():
+            """Repeat the logins, because failures in the second of an election do not count."""
+            with ThreadPoolExecutor(40) as threads:
+                login = partial(send, member, "/v3/auth/authenticate", seconds=1.5)
+                assert 0 in list(
+                    threads.map(login, [{"name": "root", "password": f"{n}"} for n in range(40)])
+                )
+            return doctor(at(member), "--user=root:p")
+
+        finding = wait_finding(ask, "requests", "logins")
         assert "given up by the client" in finding["evidence"]
 
 

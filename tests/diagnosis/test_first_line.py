@@ -222,6 +222,9 @@ def test_a_load_balancer_that_all_members_advertise_needs_no_action():
         one.member = replace(one.member, client_urls=["http://balancer:2379"])
     judged = report(*members, reach=Reach(True, {0xA1: {0xA2, 0xA3}}))
     assert [(one.level, one.check) for one in judged.findings] == [("warning", "reach")]
+    for one in members:  # the setting of one member was copied to the others
+        one.member = replace(one.member, client_urls=["http://m1:2379"])
+    assert report(*members, reach=Reach(True, {0xA1: {0xA2, 0xA3}})).needs_action
 
 
 def test_a_refused_peer_comes_before_the_member_that_it_keeps_out():

@@ -172,6 +172,6 @@ def test_a_member_at_its_connection_limit(tmp_path, doctor):
                 flood.enter_context(watch_as_json(full.client_port))
             full.wait_log("has reached its connection limit")
             for asked, name in ((other, full.name), (full, "")):
-                finding = wait_finding(partial(doctor, at(asked)), "connections", "Its metrics at")
+                finding = wait_finding(partial(doctor, at(asked)), "connections", "its metrics report")
                 assert (finding["level"], finding["member"]) == ("action", name)
             assert not {"reach", "member"} & {one["check"] for one in doctor(at(other))["findings"]}

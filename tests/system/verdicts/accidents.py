@@ -34,7 +34,7 @@ def killed(site, count=1):
 def paused(site):
     site.form()[0].pause()
     settle()
-    site.if_advised(f"{START}|whether it runs", site.cluster.heal, "instead")
+    site.if_advised("whether it is paused", site.cluster.heal, "instead")
 
 
 def wiped(site):

@@ -15,7 +15,7 @@ from tests.system.verdicts.remedy import EXPORT, rejoin, restore
 def _split(site, kept, others):
     """Note the side that the operator chooses, if the advice is to let the others join it."""
     site.has_two_histories = True
-    site.if_advised("Procedure choose-history", partial(rejoin, site, kept, others))
+    site.if_advised("Procedure (choose-history|replace-member)", partial(rejoin, site, kept, others))
 
 
 def three_clusters_of_one(site):

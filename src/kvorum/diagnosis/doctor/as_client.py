@@ -15,10 +15,14 @@ from kvorum.diagnosis.members import LocatedMember, is_among
 from kvorum.errors import ERR_INVALID_AUTH_TOKEN
 
 
+def hosts_of(*urls: str) -> set[str]:
+    """Return the hosts that some URLs name."""
+    return {address.host for address in usable_addresses(urls, (), None) if not address.path}
+
+
 def is_local(*urls: str) -> bool:
     """Return whether none of these URLs can be used from another host."""
-    hosts = [address.host for address in usable_addresses(urls, (), None) if not address.path]
-    return all(is_loopback(host) or not host.strip("0.:") for host in hosts)  # or 0.0.0.0, or ::
+    return all(is_loopback(host) or not host.strip("0.:") for host in hosts_of(*urls))  # or 0.0.0.0, or ::
 
 
 async def try_advertised(
@@ -42,8 +46,10 @@ async def try_advertised(
     if seen and (seen.member_id not in (0, member.id) or "another member responds" in found.problem):
         seen = Observation(Sign.OTHER, "another member responds")
     elif seen and seen.sign is Sign.SILENT and as_peer and as_peer.sign.shows_process:
-        is_own = as_peer.sign in (Sign.EXPIRED, Sign.SILENT)  # doctor need not have the peers' CA
-        seen = as_peer if is_own else seen._replace(sign=Sign.UNJOINED)
+        if as_peer.sign is Sign.EXPIRED:
+            seen = Observation(Sign.EXPIRED, f"{seen.detail}, and at its peer URL: {as_peer.detail}")
+        elif as_peer.sign is not Sign.SILENT:  # a TLS error counts, because doctor may lack the peers' CA
+            seen = seen._replace(sign=Sign.UNJOINED)
     return seen, as_peer
 
 

@@ -25,7 +25,7 @@ _EXPLAINS: Final = {
     "last-copy": (f"{_STOPPED} {_FILES} {_ABSENT} quorum link join repair voters", "damage data-access"),
     "deleted-files": (f"{_PEERS} link", f"{_ABSENT} {_FILES} damage data-access repair"),
     "directory": (f"{_STOPPED} {_FILES}", _ABSENT),
-    "lost-log": (f"{_PEERS} snapshot-loop link", _ABSENT),
+    "lost-log": (f"{_PEERS} snapshot-loop link unrestored-peer", _ABSENT),
     "unrestored-peer": (f"{_PEERS} link refused-peers", ""),
     # The whole cluster may have stopped.
     "expired": (f"{_CUT_OFF} link refusals refused-peers", ""),

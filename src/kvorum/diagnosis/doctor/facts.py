@@ -25,7 +25,7 @@ from kvorum.client import (
 )
 from kvorum.client.address import Address, parse_address
 from kvorum.diagnosis import inspect, leases, limits, metric_lines, other_data, repair_status
-from kvorum.diagnosis.doctor.as_client import try_advertised, try_token
+from kvorum.diagnosis.doctor.as_client import hosts_of, try_advertised, try_token
 from kvorum.diagnosis.doctor.balancers import look_behind
 from kvorum.diagnosis.doctor.key_space import KeySpace, measure_keys
 from kvorum.diagnosis.doctor.observe import Observation, observe
@@ -413,11 +413,9 @@ def add_metrics(
 
 async def _add_etcds_access(client: AsyncClient, facts: MemberFacts, tls: Tls | None) -> None:
     """Try a read if the caller is anonymous. etcd would add a log entry for ``AuthStatus``."""
-    urls = [url for url in facts.member.client_urls if _is_remote(url)]
-    peer_urls = facts.member.peer_urls
-    facts.report.open_peer_urls.extend(
-        url for url in peer_urls if url.startswith("http:") and _is_remote(url)
-    )
+    urls = [url for url in facts.member.client_urls if not all(map(is_loopback, hosts_of(url)))]
+    peer_urls = [url for url in facts.member.peer_urls if not all(map(is_loopback, hosts_of(url)))]
+    facts.report.open_peer_urls.extend(url for url in peer_urls if url.startswith("http:"))
     if not urls or client._session._token:
         return
     if tls and tls.cert:
@@ -431,7 +429,3 @@ async def _add_etcds_access(client: AsyncClient, facts: MemberFacts, tls: Tls | 
             facts.note(error, "access")
     else:
         facts.report.open_client_urls.extend(urls)
-
-
-def _is_remote(url: str) -> bool:
-    return any(not at.path and not is_loopback(at.host) for at in usable_addresses([url], (), None))

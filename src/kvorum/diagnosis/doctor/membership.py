@@ -12,7 +12,7 @@ from typing import Final, final
 from kvorum.base.findings import DELETED
 from kvorum.base.limits import FEWEST_VOTERS_AFTER_REMOVAL
 from kvorum.base.procedures import choose_history, rejoin_member, remove_member, repair_files, replace_member
-from kvorum.diagnosis.doctor.as_client import is_local
+from kvorum.diagnosis.doctor.as_client import hosts_of, is_local
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
 from kvorum.diagnosis.doctor.findings import (
     Level,
@@ -67,7 +67,9 @@ class Membership:
         located = [LocatedMember(member.member, status=member.status) for member in facts.members]
         failing = [one.member.id for one in self.voters if one.endpoint in stuck or self._is_failing(one)]
         self.can_lose: Final = facts.reach.can_lose(located, failing)
-        self.broken_links: Final = facts.reach.broken_links(located)
+        # The peers of a member that has just stopped answering still count its connections as open.
+        awake = (at for at, one in zip(located, facts.members, strict=True) if not _is_silent(one))
+        self.broken_links: Final = facts.reach.broken_links(list(awake))
         leader_id = leader_of(located)
         self.leader: Final = next((one for one in facts.members if one.member.id == leader_id), None)
         self._learners: Final = [one for one in facts.members if one.member.is_learner]
@@ -165,8 +167,10 @@ class Membership:
         level: Level = "action" if len(self._facts.members) > 1 else "warning"
         has_only_local = is_local(*one.member.client_urls)
         is_near = bool(one.seen_as_peer and one.seen_as_peer.sign.shows_process)
+        # A URL that several members share is a load balancer, unless it names the host of one of them.
         sharing = [at for at in self._facts.members if at.member.client_urls == one.member.client_urls]
-        is_balanced = not (one.status or has_only_local) and any(other.status for other in sharing)
+        is_copied = any(hosts_of(*one.member.client_urls) & hosts_of(*at.member.peer_urls) for at in sharing)
+        is_balanced = not (one.status or has_only_local or is_copied) and any(at.status for at in sharing)
         if urls and has_only_local and not is_local(*peer_urls, one.endpoint):
             summary = f"{name} advertises only {urls}, which other hosts cannot use"
             yield Trouble(level, "client-urls", name, summary, f"Its peer URL is {peer_urls[0]}.", _ADVERTISE)
@@ -399,6 +403,10 @@ def _without_leader(one: MemberFacts, evidence: str) -> Trouble:
 def _contents(one: MemberFacts) -> str:
     keys = "" if one.keys is None else f" and {keys_text(one.keys)}"
     return f" {name_of(one)} has revision {one.status.revision:,}{keys}." if one.status else ""
+
+
+def _is_silent(one: MemberFacts) -> bool:
+    return not one.status and one.seen is not None and one.seen.sign is Sign.SILENT
 
 
 def _level_of(one: MemberFacts) -> Level:

@@ -86,7 +86,9 @@ async def observe(address: Address, tls: Tls | None, *, is_peer: bool = False) -
     if b"HTTP request to an HTTPS server" in first:
         return Observation(Sign.WRONG_SCHEME, "the port expects TLS")
     lines = MetricLines(first.decode("latin-1"))
-    found = Observation(Sign.FULL if lines.has_problem("connections") else Sign.ONLY_HTTP)
+    if lines.has_problem("connections"):
+        return Observation(Sign.FULL, "its metrics report that", member_id=lines.member_id())
+    found = Observation(Sign.ONLY_HTTP)
     if lines.member_id():
         has_leader = bool(lines.total("etcd_server_has_leader"))
         is_unknown = has_leader and lines.total("etcd_server_is_learner")  # a learner never forgets a leader
