@@ -8,7 +8,7 @@ import pytest
 from kvorum.client import ListedMember, Status
 from kvorum.diagnosis.doctor.checks import judge
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts, _add_kvorums, add_metrics
-from kvorum.diagnosis.doctor.observe import Observation, Sign
+from kvorum.diagnosis.doctor.observe import AtAddress, Sign
 from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.diagnosis.leases import LeaseSample
 from kvorum.diagnosis.members import GivenEndpoints
@@ -21,7 +21,7 @@ from tests.support.certificates import DAY, Authority
 
 NOW = 1_800_000_000
 STATUS = Status(0, 0xA1, "3.7.1", 500_000, 2, 9, 9, 100, 100, False, ())
-FAR = Observation(Sign.NO_ROUTE, "timeout")
+FAR = AtAddress(Sign.NO_ROUTE, "timeout")
 
 
 def member(number, *, name="", learner=False, status=STATUS, **facts):
@@ -30,7 +30,7 @@ def member(number, *, name="", learner=False, status=STATUS, **facts):
     )
     own = status and replace(status, member_id=listed.id, is_learner=learner)
     reported = {name: facts.pop(name) for name in list(facts) if name not in MemberFacts.__annotations__}
-    seen = None if status else Observation(Sign.REFUSED, "connection refused")
+    seen = None if status else AtAddress(Sign.REFUSED, "connection refused")
     return MemberFacts(
         listed, f"http://m{number}:2379", own, **{"report": VitalsResponse(**reported), "seen": seen, **facts}
     )

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from kvorum.client import Client, EtcdError
 from kvorum.diagnosis.doctor.causes import with_symptoms
 from kvorum.diagnosis.doctor.findings import Trouble
-from kvorum.diagnosis.doctor.observe import Observation, Sign
+from kvorum.diagnosis.doctor.observe import AtAddress, Sign
 from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.embed import Cluster
 from kvorum.errors import ERR_PERMISSION_DENIED, INTERNAL, PERMISSION_DENIED, UNIMPLEMENTED
@@ -216,7 +216,7 @@ def test_a_token_is_taken_to_each_member(server, tmp_path, doctor):
 
 
 def test_a_load_balancer_that_all_members_advertise_needs_no_action():
-    unseen = {"status": None, "seen": Observation(Sign.OTHER), "seen_as_peer": Observation(Sign.ONLY_HTTP)}
+    unseen = {"status": None, "seen": AtAddress(Sign.OTHER), "seen_as_peer": AtAddress(Sign.ONLY_HTTP)}
     members = [member(1), member(2, **unseen), member(3, **unseen)]
     for one in members:
         one.member = replace(one.member, client_urls=["http://balancer:2379"])
@@ -229,7 +229,7 @@ def test_a_load_balancer_that_all_members_advertise_needs_no_action():
 
 def test_a_refused_peer_comes_before_the_member_that_it_keeps_out():
     refusal = LastingRefusal(port="peer", summary="keeps refusing peers", is_urgent=True, client="10.0.0.3")
-    waiting = member(3, status=None, seen=Observation(Sign.UNJOINED))
+    waiting = member(3, status=None, seen=AtAddress(Sign.UNJOINED))
     (finding,) = report(member(1, refusals=[refusal]), member(2), waiting).findings
     assert finding.summary == "m1 keeps refusing peers, from 10.0.0.3"
     assert [one.member for one in finding.symptoms] == ["m3"]

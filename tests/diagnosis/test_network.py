@@ -10,7 +10,7 @@ from kvorum.base.fault_tolerance import BrokenLink, fault_tolerance
 from kvorum.cluster.peer.link_state import StreamState, decode_report, encode_report
 from kvorum.diagnosis.doctor.checks import judge
 from kvorum.diagnosis.doctor.facts import Facts
-from kvorum.diagnosis.doctor.observe import Observation, Sign
+from kvorum.diagnosis.doctor.observe import AtAddress, Sign
 from kvorum.diagnosis.doctor.reach import PeerView, Reach, combine_views
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import CurrentProblem
@@ -77,7 +77,7 @@ def test_no_survivor_is_named_while_all_members_run_apart():
 
 
 def test_a_failed_login_at_a_cut_off_member_proves_no_loss_of_the_quorum():
-    silent = {f"m{n}:2379": Observation(Sign.ONLY_HTTP, has_leader=n != 2) for n in (1, 2, 3)}
+    silent = {f"m{n}:2379": AtAddress(Sign.ONLY_HTTP, has_leader=n != 2) for n in (1, 2, 3)}
     facts = Facts(NOW, (), silent=silent)
     (finding,) = judge(facts, Shell()).findings
     assert finding.commands == ["kvorumctl --endpoints=m1:2379,m3:2379 doctor"]

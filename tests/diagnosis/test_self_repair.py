@@ -7,7 +7,7 @@ import pytest
 from kvorum.base.procedures import force_new_cluster
 from kvorum.diagnosis.doctor.checks import judge
 from kvorum.diagnosis.doctor.facts import Facts
-from kvorum.diagnosis.doctor.observe import Observation, Sign
+from kvorum.diagnosis.doctor.observe import AtAddress, Sign
 from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.diagnosis.repair_status import Sighting
 from kvorum.diagnosis.shell import Shell
@@ -139,13 +139,13 @@ def test_the_survivor_is_a_part_of_the_finding_about_the_quorum(flags):
         ("member", "m3"),
     ]
     assert force_new_cluster("m1") in quorum.advice
-    frozen = member(2, status=None, seen=Observation(Sign.SILENT))
+    frozen = member(2, status=None, seen=AtAddress(Sign.SILENT))
     assert "force-new-cluster" not in str(findings([alone, frozen, member(3, status=None)]))
 
 
 def test_members_that_run_without_data_do_not_hide_the_survivor():
     alone = member(1, status=replace(STATUS, leader_id=0), repair=with_log(1, 3, 9, voters=3))
-    empty = [member(number, status=None, seen=Observation(Sign.ONLY_HTTP)) for number in (2, 3)]
+    empty = [member(number, status=None, seen=AtAddress(Sign.ONLY_HTTP)) for number in (2, 3)]
     quorum = findings([alone, *empty], [blank(2), blank(3)])[0]
     assert quorum.summary.endswith("there is no usable data on m2, m3")
     assert force_new_cluster("m1") in quorum.advice

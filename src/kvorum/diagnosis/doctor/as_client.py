@@ -9,7 +9,7 @@ from kvorum.client import AsyncClient, EtcdError, Tls
 from kvorum.client.address import Address
 from kvorum.client.transport.session import MORE_FIELDS, path_of
 from kvorum.diagnosis import limits
-from kvorum.diagnosis.doctor.observe import Observation, Sign, observe
+from kvorum.diagnosis.doctor.observe import AtAddress, Sign, observe
 from kvorum.diagnosis.doctor.reach import usable_addresses
 from kvorum.diagnosis.members import LocatedMember, is_among
 from kvorum.errors import ERR_INVALID_AUTH_TOKEN
@@ -27,7 +27,7 @@ def is_local(*urls: str) -> bool:
 
 async def try_advertised(
     client: AsyncClient, found: LocatedMember, addresses: Sequence[Address], tls: Tls | None
-) -> tuple[Observation | None, Observation | None]:
+) -> tuple[AtAddress | None, AtAddress | None]:
     """Return what is at a member's client URL and at its peer URL, unless one of its ``addresses`` works."""
     member, known = found.member, found.status
     if known and (not addresses or is_among(found.endpoint, member.client_urls)):
@@ -44,10 +44,10 @@ async def try_advertised(
         observe(peers[0], tls, is_peer=True) if peers else asyncio.sleep(0),
     )
     if seen and (seen.member_id not in (0, member.id) or "another member responds" in found.problem):
-        seen = Observation(Sign.OTHER, "another member responds")
+        seen = AtAddress(Sign.OTHER, "another member responds")
     elif seen and seen.sign is Sign.SILENT and as_peer and as_peer.sign.shows_process:
         if as_peer.sign is Sign.EXPIRED:
-            seen = Observation(Sign.EXPIRED, f"{seen.detail}, and at its peer URL: {as_peer.detail}")
+            seen = AtAddress(Sign.EXPIRED, f"{seen.detail}, and at its peer URL: {as_peer.detail}")
         elif as_peer.sign is not Sign.SILENT:  # a TLS error counts, because doctor may lack the peers' CA
             seen = seen._replace(sign=Sign.UNJOINED)
     return seen, as_peer

@@ -28,7 +28,7 @@ from kvorum.diagnosis import inspect, leases, limits, metric_lines, other_data, 
 from kvorum.diagnosis.doctor.as_client import hosts_of, try_advertised, try_token
 from kvorum.diagnosis.doctor.balancers import look_behind
 from kvorum.diagnosis.doctor.key_space import KeySpace, measure_keys
-from kvorum.diagnosis.doctor.observe import Observation, observe
+from kvorum.diagnosis.doctor.observe import AtAddress, observe
 from kvorum.diagnosis.doctor.probes import DIFFERENT_HISTORIES, ProbeResults, compare, is_excused
 from kvorum.diagnosis.doctor.reach import Reach, reach_of, unanswered, usable_addresses
 from kvorum.diagnosis.leases import LeaseSample
@@ -82,9 +82,9 @@ class MemberFacts:
     """Whether the caller's settings or permissions cause the problem, so that the member may be healthy."""
     is_given: bool = False
     """Whether ``endpoint`` is one of the caller's endpoints."""
-    seen: Observation | None = None
+    seen: AtAddress | None = None
     """What is at its advertised client URL, or at its endpoint, if it serves at no advertised URL."""
-    seen_as_peer: Observation | None = None
+    seen_as_peer: AtAddress | None = None
     """What is at its peer URL in that case."""
     is_kvorum: bool = False
     release: MemberRelease = field(default_factory=MemberRelease)
@@ -138,7 +138,7 @@ class Facts(NamedTuple):
     sightings: Sequence[Sighting] = ()
     """The members that answer only over HTTP, because they wait, or because no login is possible."""
     probed: ProbeResults = ProbeResults()
-    silent: Mapping[str, Observation] = MappingProxyType({})
+    silent: Mapping[str, AtAddress] = MappingProxyType({})
     """What is at the caller's endpoints that do not serve gRPC."""
     without_files: Sequence[str] = ()
     """The endpoints whose ``/health`` reports deleted files. Such members refuse the logins of others."""
@@ -211,12 +211,12 @@ async def gather(
     return Facts(time.time(), members, own, "", reach, given, seen, probed, silent, deleted, accepts)
 
 
-async def _observe_all(addresses: Sequence[Address], tls: Tls | None) -> dict[str, Observation]:
+async def _observe_all(addresses: Sequence[Address], tls: Tls | None) -> dict[str, AtAddress]:
     found = await asyncio.gather(*(observe(address, tls) for address in addresses))
     return {address.endpoint: one for address, one in zip(addresses, found, strict=True)}
 
 
-def _without_files(observed: Mapping[str, Observation]) -> list[str]:
+def _without_files(observed: Mapping[str, AtAddress]) -> list[str]:
     return [at for at, seen in observed.items() if FILES_ARE_DELETED in seen.detail]
 
 

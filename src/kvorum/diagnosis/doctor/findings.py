@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final, Literal, NamedTuple, TypeAlias, final
 
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
-from kvorum.diagnosis.doctor.observe import Observation, Sign
+from kvorum.diagnosis.doctor.observe import AtAddress, Sign
 from kvorum.diagnosis.members import is_among
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import CurrentProblem
@@ -81,10 +81,10 @@ def printable(text: str) -> str:
     return re.sub(r"[^ -~]", lambda char: char[0] if char[0].isprintable() else ascii(char[0])[1:-1], text)
 
 
-def observed_at(check: str, name: str, address: str, seen: Observation) -> Trouble:
+def observed_at(check: str, name: str, address: str, seen: AtAddress) -> Trouble:
     """Return the finding that says what was observed at an address, which may belong to a member."""
     words = seen.sign.words.format(name or address)
-    evidence = f"At {address}: {seen.detail.rstrip('.') or 'gRPC gets no answer'}."
+    evidence = f"At {address}: {seen.detail.rstrip('.') or 'gRPC gets no response'}."
     check = "connections" if seen.sign is Sign.FULL else check
     return Trouble("action", check, name, words[0].upper() + words[1:], evidence, seen.sign.advice)
 

@@ -25,7 +25,7 @@ from kvorum.diagnosis.doctor.findings import (
     observed_at,
     reported_by,
 )
-from kvorum.diagnosis.doctor.observe import START, Observation, Sign
+from kvorum.diagnosis.doctor.observe import START, AtAddress, Sign
 from kvorum.diagnosis.doctor.self_repair import duration_text
 from kvorum.diagnosis.members import LocatedMember, alarms_of, is_among, is_corrupt, leader_of
 from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting, has_flags
@@ -161,7 +161,7 @@ class Membership:
 
     # --- one member ---------------------------------------------------------------------------------------
 
-    def _advertised(self, one: MemberFacts, seen: Observation | None) -> Iterator[Trouble]:
+    def _advertised(self, one: MemberFacts, seen: AtAddress | None) -> Iterator[Trouble]:
         """Yield a finding for a running member whose advertised URLs fail, unless a tunnel explains that."""
         name, urls, peer_urls = name_of(one), ", ".join(one.member.client_urls), one.member.peer_urls
         level: Level = "action" if len(self._facts.members) > 1 else "warning"
@@ -215,7 +215,7 @@ class Membership:
 
     def _absence(self, one: MemberFacts) -> Iterator[Trouble]:
         """Say what was observed. Only a member of which there is no trace may be started or replaced."""
-        seen, urls = one.seen or Observation(detail=one.problem), one.member.client_urls
+        seen, urls = one.seen or AtAddress(detail=one.problem), one.member.client_urls
         found = observed_at("member", name_of(one), urls[0], seen)._replace(level=_level_of(one))
         if seen.has_leader is False and self.has_quorum:
             yield _without_leader(one, found.evidence)

@@ -33,10 +33,10 @@ class Sign(Enum):
     REFUSED = "connections to {} are refused", START
     UNKNOWN_HOST = "the host name of {} does not resolve", START
     NO_ROUTE = "connections to {} time out or have no route", START
-    CLOSED = "connections to {} are closed without an answer, as by a tunnel or a port with TLS", START
+    CLOSED = "connections to {} are closed without a response, as by a tunnel or a port with TLS", START
     OTHER = "another member responds at the address of {}", START
     SILENT = "requests to {} time out on open connections, as with a pause or a hung disk", _CHECK_PROCESS
-    UNJOINED = "only the peer port answers at {}, as before a member has reached its peers", _CHECK_PEERS
+    UNJOINED = "only the peer port responds at {}, as before a member has reached its peers", _CHECK_PEERS
     EMPTY = "there is no usable data on {}", "Check that its volume is mounted."
     ONLY_HTTP = "doctor's requests fail at {}, although HTTP works there", _CHECK_PROCESS
     EXPIRED = "a certificate has expired, so TLS fails at {}", RENEW
@@ -65,7 +65,7 @@ _SIGN_OF_ERROR: Final = {
 
 
 @final
-class Observation(NamedTuple):
+class AtAddress(NamedTuple):
     """``detail`` is the error, or the reason that ``/health`` gives. The metrics add the other fields."""
 
     sign: Sign = Sign.NO_ROUTE
@@ -75,20 +75,20 @@ class Observation(NamedTuple):
     has_leader: bool | None = None
 
 
-async def observe(address: Address, tls: Tls | None, *, is_peer: bool = False) -> Observation:
+async def observe(address: Address, tls: Tls | None, *, is_peer: bool = False) -> AtAddress:
     """Ask for ``/health`` and the metrics, or for ``/version`` at a peer URL."""
     first, health = await asyncio.gather(
         _page(address, tls, "/version" if is_peer else "/metrics"),
         asyncio.sleep(0, b"") if is_peer else _page(address, tls, "/health"),
     )
-    if isinstance(first, Observation):
+    if isinstance(first, AtAddress):
         return first
     if b"HTTP request to an HTTPS server" in first:
-        return Observation(Sign.WRONG_SCHEME, "the port expects TLS")
+        return AtAddress(Sign.WRONG_SCHEME, "the port expects TLS")
     lines = MetricLines(first.decode("latin-1"))
     if lines.has_problem("connections"):
-        return Observation(Sign.FULL, "its metrics report that", member_id=lines.member_id())
-    found = Observation(Sign.ONLY_HTTP)
+        return AtAddress(Sign.FULL, "its metrics report that", member_id=lines.member_id())
+    found = AtAddress(Sign.ONLY_HTTP)
     if lines.member_id():
         has_leader = bool(lines.total("etcd_server_has_leader"))
         is_unknown = has_leader and lines.total("etcd_server_is_learner")  # a learner never forgets a leader
@@ -99,10 +99,10 @@ async def observe(address: Address, tls: Tls | None, *, is_peer: bool = False) -
     return found
 
 
-async def _page(address: Address, tls: Tls | None, path: str) -> bytes | Observation:
+async def _page(address: Address, tls: Tls | None, path: str) -> bytes | AtAddress:
     try:
         return bytes((await member_http.request(address, tls, "GET", path, limits.STATUS_SECONDS)).body)
     except NoResponseError as error:
         signs = (sign for words, sign in _SIGN_OF_ERROR.items() if re.search(words, error.reason, re.I))
         otherwise = Sign.SILENT if error.reason == member_http.TIMEOUT else Sign.CLOSED
-        return Observation(next(signs, otherwise if error.has_connected else Sign.NO_ROUTE), error.reason)
+        return AtAddress(next(signs, otherwise if error.has_connected else Sign.NO_ROUTE), error.reason)

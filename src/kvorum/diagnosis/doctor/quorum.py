@@ -13,7 +13,7 @@ from kvorum.base.survivors import FIRST_START, RETURN_TO_NEWER_FILES, Survivor, 
 from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import Trouble, name_of, names_of, observed_at
 from kvorum.diagnosis.doctor.membership import Membership
-from kvorum.diagnosis.doctor.observe import START, Observation, Sign
+from kvorum.diagnosis.doctor.observe import START, AtAddress, Sign
 from kvorum.diagnosis.repair_status import BLANK, RETIRED
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import RepairStatus
@@ -53,7 +53,7 @@ def quorum_findings(facts: Facts, membership: Membership, shell: Shell) -> Itera
         missing, down = {}, []
         for one in (one for one in silent if not one.is_locked):
             name = name_of(one) if one.member.name else f"the new member at {', '.join(one.member.peer_urls)}"
-            if seen := Observation(Sign.EMPTY) if membership.is_empty(one) else one.seen or one.seen_as_peer:
+            if seen := AtAddress(Sign.EMPTY) if membership.is_empty(one) else one.seen or one.seen_as_peer:
                 missing[name] = seen
             down += [name] * (not membership.is_running(one))
         lost = len(down) + sum(map(membership.is_empty, silent))
@@ -96,7 +96,7 @@ def _only_learners(facts: Facts) -> Trouble:
 
 
 def _lost(
-    facts: Facts, found: Trouble, missing: dict[str, Observation], down: list[str], may_be_lost: bool
+    facts: Facts, found: Trouble, missing: dict[str, AtAddress], down: list[str], may_be_lost: bool
 ) -> Trouble:
     """Add what was observed of the missing members, and the last resort if a majority may be gone."""
     signs = dict.fromkeys(seen.sign for seen in missing.values())
