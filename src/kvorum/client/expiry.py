@@ -27,6 +27,27 @@ if TYPE_CHECKING:
 Ttl: TypeAlias = float | timedelta
 """A time to live, in seconds or as a ``timedelta``."""
 
+Seconds: TypeAlias = float | timedelta
+"""Any other duration, in seconds or as a ``timedelta``."""
+
+
+def seconds_of(duration: Seconds | None, name: str = "wait_seconds") -> float | None:
+    """Return a duration in seconds, or None for None. The errors have the name of the argument.
+
+    Raises:
+        TypeError: It is neither a number nor a timedelta.
+        ValueError: It is NaN.
+    """
+    if duration is None:
+        return None
+    if isinstance(duration, timedelta):
+        return duration.total_seconds()
+    if not isinstance(duration, int | float | Real):
+        raise TypeError(f"{name} is a number of seconds, a timedelta or None, not {type(duration).__name__}")
+    if math.isnan(duration):
+        raise ValueError(f"{name} is a number of seconds, a timedelta or None, not NaN")
+    return duration
+
 
 def ttl_seconds(ttl: Ttl) -> int:
     """Return a TTL in whole seconds, rounded up so that nothing expires early.

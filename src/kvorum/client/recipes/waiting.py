@@ -15,6 +15,7 @@ from kvorum.client.errors import (
     EtcdError,
     FutureRevisionError,
 )
+from kvorum.client.expiry import Seconds, seconds_of
 from kvorum.client.keys import Keys, Text
 from kvorum.client.transport.connection import NO_TLS
 from kvorum.client.transport.ends import is_unavailable
@@ -38,9 +39,10 @@ def now() -> float:
     return asyncio.get_running_loop().time()
 
 
-def end_of(wait_seconds: float | None) -> float:
+def end_of(wait_seconds: Seconds | None) -> float:
     """Return when a wait ends, by the clock of ``now``. None is a wait without an end."""
-    return math.inf if wait_seconds is None else now() + wait_seconds
+    seconds = seconds_of(wait_seconds)
+    return math.inf if seconds is None else now() + seconds
 
 
 def shown(name: Text) -> str:
@@ -73,7 +75,7 @@ class Wait:
         wait_seconds: The limit, or None.
     """
 
-    def __init__(self, client: "AsyncClient", subject: str, wait_seconds: float | None = None) -> None:
+    def __init__(self, client: "AsyncClient", subject: str, wait_seconds: Seconds | None = None) -> None:
         self._client: Final = client
         self._subject: Final = subject
         self.until: Final = end_of(wait_seconds)
