@@ -1,9 +1,7 @@
 """``AsyncClient``, the client for asyncio. ``Client`` offers the same to other programs."""
 
 import json
-import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
-from numbers import Real
 from operator import index
 from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar, final, overload
 
@@ -12,7 +10,7 @@ from google.protobuf.message import Message
 from kvorum.client import limits
 from kvorum.client.address import parse_endpoints
 from kvorum.client.admin import AsyncLeases, AsyncMaintenance, AsyncMembers, AsyncRoles, AsyncUsers
-from kvorum.client.expiry import Ttl, put_expiring
+from kvorum.client.expiry import Seconds, Ttl, put_expiring, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
 from kvorum.client.lease import AsyncLease
@@ -80,7 +78,7 @@ class AsyncClient:
         password: str = "",
         token: str = "",
         tls: Tls | None = None,
-        timeout: float | None = limits.CALL_SECONDS,
+        timeout: Seconds | None = limits.CALL_SECONDS,
         max_message_bytes: int = limits.MESSAGE_BYTES,
         tracer: "Tracer | None" = None,
         namespace: Text = "",
@@ -111,8 +109,8 @@ class AsyncClient:
             raise TypeError("tls must be a kvorum.client.Tls; an https endpoint needs none")
         if not isinstance(namespace, str | bytes):
             raise TypeError(f'namespace is str or bytes, such as "/app/", not {type(namespace).__name__}')
-        _check_timeout(timeout)
-        if timeout is not None and timeout <= 0:
+        seconds = seconds_of(timeout, "timeout")
+        if seconds is not None and seconds <= 0:
             warn(f"with timeout={timeout}, calls have no time for a response. Use timeout=None for no limit")
         if password and not user:
             warn("the password is ignored without a user")
@@ -133,7 +131,7 @@ class AsyncClient:
                 namespace=encode(namespace),
             )
         )
-        self._timeout = timeout
+        self._timeout = seconds
         self._is_copy = False
 
     def __repr__(self) -> str:
@@ -164,13 +162,12 @@ class AsyncClient:
         """Whether the client was closed."""
         return self._session.closed
 
-    def with_timeout(self, seconds: float | None) -> "AsyncClient":
+    def with_timeout(self, seconds: Seconds | None) -> "AsyncClient":
         """Return a client with another timeout: ``etcd.with_timeout(1).get("a")``.
 
         The two clients share their connections. Closing one of them closes both.
         """
-        _check_timeout(seconds)
-        return self._of(self._session, seconds)
+        return self._of(self._session, seconds_of(seconds, "timeout"))
 
     @staticmethod
     def _of(session: ClientSession, timeout_seconds: float | None) -> "AsyncClient":
@@ -468,7 +465,13 @@ class AsyncClient:
     # -- recipes -------------------------------------------------------------------------------------------
 
     def lock(
-        self, name: Text, *, ttl: int = 10, value: Text = "", wait_seconds: float | None = None
+        self,
+        name: Text,
+        *,
+        ttl: Ttl = 10,
+        value: Text = "",
+        wait_seconds: Seconds | None = None,
+        hold_seconds: Seconds | None = None,
     ) -> AsyncLock:
         """Return a lock, which one client at a time can hold.
 
@@ -479,21 +482,41 @@ class AsyncClient:
             value: What ``contenders`` shows of this client, such as its host name.
             wait_seconds: How long the beginning of the block waits for other owners before it raises
                 ``WaitTimeoutError``. 0 only tries, and None means no limit.
+            hold_seconds: The longest holding time. After it, the lock is ``lost`` and no longer renewed, so
+                that another client gets it within ``ttl``. None means no limit.
         """
-        return AsyncLock(self, name, ttl, value, wait_seconds)
+        return AsyncLock(self, name, ttl, value, wait_seconds, hold_seconds)
 
-    def semaphore(self, name: Text, count: int, *, ttl: int = 10) -> AsyncSemaphore:
-        """Return a semaphore, which ``count`` clients at a time can hold. ``ttl`` is as in ``lock``."""
-        return AsyncSemaphore(self, name, count, ttl)
+    def semaphore(
+        self,
+        name: Text,
+        count: int,
+        *,
+        ttl: Ttl = 10,
+        wait_seconds: Seconds | None = None,
+        hold_seconds: Seconds | None = None,
+    ) -> AsyncSemaphore:
+        """Return a semaphore, which ``count`` clients at a time can hold. The times are as in ``lock``."""
+        return AsyncSemaphore(self, name, count, ttl, wait_seconds, hold_seconds)
 
-    def election(self, name: Text, *, ttl: int = 10) -> AsyncElection:
+    def election(
+        self,
+        name: Text,
+        *,
+        ttl: Ttl = 10,
+        wait_seconds: Seconds | None = None,
+        hold_seconds: Seconds | None = None,
+    ) -> AsyncElection:
         """Return an election, in which one of several clients becomes the leader.
 
         Args:
             name: The election's name. As in etcd, candidates of ``a/b`` also take part in ``a``.
             ttl: After how many seconds there is another leader if the present one dies.
+            wait_seconds: How long each campaign waits, also those of ``run_as_leader``. None means no limit.
+            hold_seconds: The longest time as the leader. After it, the leadership is ``lost`` and no longer
+                renewed, and ``run_as_leader`` campaigns again. None means no limit.
         """
-        return AsyncElection(self, name, ttl)
+        return AsyncElection(self, name, ttl, wait_seconds, hold_seconds)
 
     def queue(self, name: Text) -> AsyncQueue:
         """Return a queue of work for any number of processes. Its keys begin with the name."""
@@ -508,13 +531,17 @@ class AsyncClient:
         return AsyncRegistry(self, name)
 
     @overload
-    def cached(self, start: Text, *, wait_seconds: float | None = None) -> AsyncCached[str]: ...
+    def cached(self, start: Text, *, wait_seconds: Seconds | None = None) -> AsyncCached[str]: ...
     @overload
     def cached(
-        self, start: Text, decode: Callable[[bytes], T], *, wait_seconds: float | None = None
+        self, start: Text, decode: Callable[[bytes], T], *, wait_seconds: Seconds | None = None
     ) -> AsyncCached[T]: ...
     def cached(
-        self, start: Text, decode: Callable[[bytes], Any] = bytes.decode, *, wait_seconds: float | None = None
+        self,
+        start: Text,
+        decode: Callable[[bytes], Any] = bytes.decode,
+        *,
+        wait_seconds: Seconds | None = None,
     ) -> AsyncCached[Any]:
         """Return the keys that begin with ``start``, as a mapping that follows the store.
 
@@ -525,7 +552,7 @@ class AsyncClient:
             wait_seconds: How long ``open`` or the beginning of the block waits during an outage before it
                 raises an EtcdError. None means no limit.
         """
-        return AsyncCached(self, start, decode, wait_seconds)
+        return AsyncCached(self, start, decode, seconds_of(wait_seconds))
 
     async def transact(
         self,
@@ -631,13 +658,3 @@ class AsyncClient:
 
     async def _range(self, request: pb.RangeRequest) -> pb.RangeResponse:
         return await self._session.call("KV/Range", request, pb.RangeResponse, self._timeout, repeatable=True)
-
-
-def _check_timeout(seconds: object) -> None:
-    """Raise an error for a timeout that would fail only at the first call, with an obscure message."""
-    if seconds is None:
-        return
-    if not isinstance(seconds, int | float | Real):
-        raise TypeError(f"timeout is a number of seconds or None, not {type(seconds).__name__}")
-    if math.isnan(seconds):
-        raise ValueError("timeout is a number of seconds or None, not NaN")

@@ -18,7 +18,7 @@ from kvorum.client.blocking.recipes.registry import Registry
 from kvorum.client.blocking.recipes.semaphore import Semaphore
 from kvorum.client.blocking.recipes.transaction import Transaction
 from kvorum.client.blocking.watch import Watch
-from kvorum.client.expiry import Ttl
+from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.keys import Keys, Text
 from kvorum.client.mistakes import NOT_GRANTED, warn, warn_not_granted, warn_of_all_keys, warn_of_single_key
 from kvorum.client.operations import Comparison, Operation, SortBy
@@ -67,7 +67,7 @@ class Client(Blocking[AsyncClient]):
         password: str = "",
         token: str = "",
         tls: Tls | None = None,
-        timeout: float | None = limits.CALL_SECONDS,
+        timeout: Seconds | None = limits.CALL_SECONDS,
         max_message_bytes: int = limits.MESSAGE_BYTES,
         tracer: "Tracer | None" = None,
         namespace: Text = "",
@@ -127,7 +127,7 @@ class Client(Blocking[AsyncClient]):
         """Whether the client was closed."""
         return self._inner.closed
 
-    def with_timeout(self, seconds: float | None) -> "Client":
+    def with_timeout(self, seconds: Seconds | None) -> "Client":
         """Return a client with another timeout: ``etcd.with_timeout(1).get("a")``.
 
         The two clients share their connections. Closing one of them closes both.
@@ -399,7 +399,15 @@ class Client(Blocking[AsyncClient]):
         """
         return Lease.wrap(self._portal, self._inner.lease(ttl))
 
-    def lock(self, name: Text, *, ttl: int = 10, value: Text = "", wait_seconds: float | None = None) -> Lock:
+    def lock(
+        self,
+        name: Text,
+        *,
+        ttl: Ttl = 10,
+        value: Text = "",
+        wait_seconds: Seconds | None = None,
+        hold_seconds: Seconds | None = None,
+    ) -> Lock:
         """Return a lock, which one client at a time can hold.
 
         Args:
@@ -409,23 +417,52 @@ class Client(Blocking[AsyncClient]):
             value: What ``contenders`` shows of this client, such as its host name.
             wait_seconds: How long the beginning of the block waits for other owners before it raises
                 ``WaitTimeoutError``. 0 only tries, and None means no limit.
+            hold_seconds: The longest holding time. After it, the lock is ``lost`` and no longer renewed, so
+                that another client gets it within ``ttl``. None means no limit.
         """
         return Lock.wrap(
-            self._portal, self._inner.lock(name, ttl=ttl, value=value, wait_seconds=wait_seconds)
+            self._portal,
+            self._inner.lock(
+                name, ttl=ttl, value=value, wait_seconds=wait_seconds, hold_seconds=hold_seconds
+            ),
         )
 
-    def semaphore(self, name: Text, count: int, *, ttl: int = 10) -> Semaphore:
-        """Return a semaphore, which ``count`` clients at a time can hold. ``ttl`` is as in ``lock``."""
-        return Semaphore.wrap(self._portal, self._inner.semaphore(name, count, ttl=ttl))
+    def semaphore(
+        self,
+        name: Text,
+        count: int,
+        *,
+        ttl: Ttl = 10,
+        wait_seconds: Seconds | None = None,
+        hold_seconds: Seconds | None = None,
+    ) -> Semaphore:
+        """Return a semaphore, which ``count`` clients at a time can hold. The times are as in ``lock``."""
+        return Semaphore.wrap(
+            self._portal,
+            self._inner.semaphore(name, count, ttl=ttl, wait_seconds=wait_seconds, hold_seconds=hold_seconds),
+        )
 
-    def election(self, name: Text, *, ttl: int = 10) -> Election:
+    def election(
+        self,
+        name: Text,
+        *,
+        ttl: Ttl = 10,
+        wait_seconds: Seconds | None = None,
+        hold_seconds: Seconds | None = None,
+    ) -> Election:
         """Return an election, in which one of several clients becomes the leader.
 
         Args:
             name: The election's name. As in etcd, candidates of ``a/b`` also take part in ``a``.
             ttl: After how many seconds there is another leader if the present one dies.
+            wait_seconds: How long each campaign waits, also those of ``run_as_leader``. None means no limit.
+            hold_seconds: The longest time as the leader. After it, the leadership is ``lost`` and no longer
+                renewed, and ``run_as_leader`` campaigns again. None means no limit.
         """
-        return Election.wrap(self._portal, self._inner.election(name, ttl=ttl))
+        return Election.wrap(
+            self._portal,
+            self._inner.election(name, ttl=ttl, wait_seconds=wait_seconds, hold_seconds=hold_seconds),
+        )
 
     def queue(self, name: Text) -> Queue:
         """Return a queue of work for any number of processes. Its keys begin with the name."""
@@ -440,15 +477,19 @@ class Client(Blocking[AsyncClient]):
         return Registry.wrap(self._portal, self._inner.registry(name))
 
     @overload
-    def cached(self, start: Text, *, wait_seconds: float | None = None) -> Cached[str]: ...
+    def cached(self, start: Text, *, wait_seconds: Seconds | None = None) -> Cached[str]: ...
 
     @overload
     def cached(
-        self, start: Text, decode: Callable[[bytes], T], *, wait_seconds: float | None = None
+        self, start: Text, decode: Callable[[bytes], T], *, wait_seconds: Seconds | None = None
     ) -> Cached[T]: ...
 
     def cached(
-        self, start: Text, decode: Callable[[bytes], Any] = bytes.decode, *, wait_seconds: float | None = None
+        self,
+        start: Text,
+        decode: Callable[[bytes], Any] = bytes.decode,
+        *,
+        wait_seconds: Seconds | None = None,
     ) -> Cached[Any]:
         """Return the keys that begin with ``start``, as a mapping that follows the store.
 

@@ -5,7 +5,14 @@ value stack. An exception unwinds that stack even if a traceback keeps the frame
 statement gets a callable of its own, to which nothing else refers, and a weak reference to that callable
 tells exactly when the statement has ended. It does not matter whether the program still refers to the recipe.
 
-Any other lookup gets the plain method, because a program that calls ``__enter__`` itself, or through an
+The end of that callable alone proves nothing, because compiled code has no frame, so its own lookups of
+``__exit__`` look like those of the statement that has called it. The guard therefore acts only if
+
+- the callable was called, which shows that its owner wanted to leave the block; or
+- the statement's frame drops it at the backward jump of a loop. Only an exception does that, and Python 3.13
+  skips ``__exit__`` there (python/cpython#130279).
+
+Other lookups get the plain method, because a program that calls ``__enter__`` itself, or through an
 ``ExitStack``, may keep what it has taken for as long as it likes.
 """
 
@@ -15,7 +22,7 @@ import sys
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial, wraps
+from functools import lru_cache, partial, wraps
 from opcode import opname
 from types import FrameType, FunctionType, MethodType
 from typing import Any, Final, TypeVar, final
@@ -31,22 +38,31 @@ _leaving: Final[set["asyncio.Future[Any]"]] = set()
 class _Block:
     """One execution of a ``with`` statement. It wraps the context for asyncio, and leaves that only once."""
 
-    __slots__ = ("__weakref__", "_alarm", "_has_left", "context", "statement")
+    __slots__ = ("__weakref__", "_alarm", "_exit", "_frame", "_has_left", "_is_over", "context", "statement")
 
     statement: "weakref.ref[partial[Any]]"
     """The callable that only the statement refers to."""
 
-    def __init__(self, context: Any) -> None:
+    def __init__(self, context: Any, frame: FrameType, leave: Callable[..., object]) -> None:
         self.context: Final = context
+        self._frame: Final = id(frame)
+        # This wrapper is C code, so it counts a call before a signal can interrupt that.
+        self._exit: Final = lru_cache(maxsize=0)(leave)
         self._alarm: object = None
-        self._has_left = False
+        self._has_left = self._is_over = False
+
+    def exit_for_statement(self, *arguments: object) -> "partial[Any]":
+        """Return the statement's callable. Unlike a bound method, it lives until its call returns."""
+        statement = partial(self._exit, *arguments)
+        self.statement = weakref.ref(statement)
+        return statement
 
     async def __aenter__(self) -> None:
         await self.context.__aenter__()
         self.guard_in_loop()
 
     async def __aexit__(self, *error: object) -> None:
-        if not self._has_left:
+        if not self._is_over:
             self._has_left, self._alarm = True, None
             await self.context.__aexit__(*error)
 
@@ -56,10 +72,14 @@ class _Block:
 
     def guard(self, cleanup: Callable[[], object]) -> None:
         """Call a function if the statement ends without having left the context."""
-        if (statement := self.statement()) is None:
-            cleanup()
-        else:
-            self._alarm = weakref.ref(statement, partial(_clean_up, cleanup, os.getpid()))
+        if (statement := self.statement()) is not None:
+            self._alarm = weakref.ref(statement, partial(_clean_up, self, cleanup, os.getpid()))
+
+    def has_ended(self, frame: FrameType | None) -> bool:
+        """Return whether the statement is proven to be over, when a frame drops its callable."""
+        self._alarm = None
+        is_at_jump = id(frame) == self._frame and _instruction(frame).startswith("JUMP_BACKWARD")
+        return is_at_jump or self._exit.cache_info().misses > 0
 
     def call_exit(self, method: Callable[..., object], *error: object) -> object:
         """Call ``__exit__`` or ``__aexit__`` in this thread."""
@@ -69,13 +89,24 @@ class _Block:
 
     def _leave(self) -> None:
         # No one waits for the result, and what cannot be given back expires.
-        left = asyncio.gather(self.__aexit__(asyncio.CancelledError, None, None), return_exceptions=True)
+        left = asyncio.gather(self._leave_once(), return_exceptions=True)
         _leaving.add(left)
         left.add_done_callback(_leaving.discard)
 
+    async def _leave_once(self) -> None:
+        """Leave unless the interrupted call has got that far. If it comes later, it does nothing."""
+        self._is_over = True
+        if not self._has_left:
+            await self.context.__aexit__(asyncio.CancelledError, None, None)
 
-def _clean_up(cleanup: Callable[[], object], process: int, _: object) -> None:
-    if process == os.getpid() and not sys.is_finalizing():  # a fork frees the frames of the other threads
+
+def _instruction(frame: FrameType | None) -> str:
+    return "" if frame is None else opname[frame.f_code.co_code[frame.f_lasti]]
+
+
+def _clean_up(block: _Block, cleanup: Callable[[], object], process: int, _: object) -> None:
+    is_alive = process == os.getpid() and not sys.is_finalizing()  # a fork frees the other threads' frames
+    if is_alive and block.has_ended(sys._getframe().f_back):
         with suppress(RuntimeError):  # the loop is closed, and renews no lease any more
             cleanup()
 
@@ -103,16 +134,15 @@ class _ExitMethod:
         if context is None:
             return self._method
         frame = sys._getframe().f_back
-        if frame is None or opname[frame.f_code.co_code[frame.f_lasti]] not in _WITH_INSTRUCTIONS:
+        if frame is None or _instruction(frame) not in _WITH_INSTRUCTIONS:
             return MethodType(self._method, context)
         return self._bind(context, frame)
 
 
-def _begin(block: _Block, frame: FrameType, statement: "partial[Any]") -> "partial[Any]":
-    """Keep a block for ``__enter__``. Unlike a bound method, a ``partial`` lives until its call returns."""
-    block.statement = weakref.ref(statement)
+def _begin(block: _Block, frame: FrameType, *arguments: object) -> "partial[Any]":
+    """Keep a block for ``__enter__``, and return the statement's callable."""
     _beginning[id(frame)] = weakref.ref(block)
-    return statement
+    return block.exit_for_statement(*arguments)
 
 
 def _begun_by(frame: FrameType | None, context: object) -> _Block | None:
@@ -128,8 +158,8 @@ def guarded(cls: type[C]) -> type[C]:
     enter, leave = kind.__enter__, kind.__exit__
 
     def bind(self: Any, frame: FrameType) -> "partial[Any]":
-        block = _Block(self._inner)
-        return _begin(block, frame, partial(leave, kind.wrap(self._portal, block)))
+        block = _Block(self._inner, frame, leave)
+        return _begin(block, frame, kind.wrap(self._portal, block))
 
     @wraps(enter)
     def guarded_enter(self: Any) -> object:
@@ -147,8 +177,8 @@ def guarded_async(cls: type[C]) -> type[C]:
     enter, leave = kind.__aenter__, kind.__aexit__
 
     def bind(self: object, frame: FrameType) -> "partial[Any]":
-        block = _Block(self)
-        return _begin(block, frame, partial(block.call_exit, leave))
+        block = _Block(self, frame, _Block.call_exit)
+        return _begin(block, frame, block, leave)
 
     @wraps(enter)
     async def guarded_enter(self: object) -> object:
@@ -169,15 +199,10 @@ def guarded_by(name: str) -> Callable[[type[C]], type[C]]:
         kind: Any = cls
         leave = kind.__exit__
 
-        def bind(self: object, _: FrameType) -> "partial[Any]":
-            block = _Block(self)
-            try:
-                statement = partial(block.call_exit, leave)
-                block.statement = weakref.ref(statement)
-                block.guard(getattr(self, name))
-            except BaseException:  # the traceback would keep the variable
-                getattr(self, name)()
-                raise
+        def bind(self: object, frame: FrameType) -> "partial[Any]":
+            block = _Block(self, frame, _Block.call_exit)
+            statement = block.exit_for_statement(block, leave)
+            block.guard(getattr(self, name))
             return statement
 
         kind.__exit__ = _ExitMethod(leave, bind)

@@ -6,11 +6,12 @@ from typing import TYPE_CHECKING, Final, TypeVar, final
 
 from kvorum.client import forks
 from kvorum.client.errors import CompactedError, FutureRevisionError
+from kvorum.client.expiry import Seconds, Ttl, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison, Get, Put
 from kvorum.client.recipes.leading import Run, run_task
-from kvorum.client.recipes.leases import lost
+from kvorum.client.recipes.leases import checked_hold, lost
 from kvorum.client.recipes.line import Place
 from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import Wait, shown
@@ -48,10 +49,19 @@ class AsyncElection:
     of etcd's Go client.
     """
 
-    def __init__(self, client: "AsyncClient", name: Text, ttl: int) -> None:
+    def __init__(
+        self,
+        client: "AsyncClient",
+        name: Text,
+        ttl: Ttl,
+        wait_seconds: Seconds | None = None,
+        hold_seconds: Seconds | None = None,
+    ) -> None:
         self._client: Final = client
         self._name: Final = name
         self._ttl: Final = ttl
+        self._wait_seconds: Final = seconds_of(wait_seconds)
+        self._hold_seconds: Final = checked_hold(hold_seconds)
         self._subject: Final = f"the election {shown(name)}"
         self._campaigns = False
         self._place: Place | None = None
@@ -105,7 +115,8 @@ class AsyncElection:
         return self._inherited if self._place is None else self._place.lost
 
     async def __aenter__(self) -> "AsyncElection":
-        self._reminder = asyncio.get_running_loop().call_later(self._ttl, self._warn_if_unused)
+        seconds = seconds_of(self._ttl, "ttl") or 0
+        self._reminder = asyncio.get_running_loop().call_later(seconds, self._warn_if_unused)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -141,8 +152,9 @@ class AsyncElection:
             The function's result, or None after ``stop``.
 
         Raises:
+            WaitTimeoutError: A campaign was not won within the ``wait_seconds`` of the election.
             EtcdError: The user may not use the keys, or the client was closed. Outages and alarms
-                raise nothing.
+                raise nothing before ``wait_seconds`` have passed.
         """
         return await run_task(self, function, value)
 
@@ -150,12 +162,13 @@ class AsyncElection:
         """End ``run_as_leader`` permanently: cancel its function, wait for the end of that, and resign."""
         await self._stop(asyncio.current_task())
 
-    async def campaign(self, value: Text, *, wait_seconds: float | None = None) -> bool:
+    async def campaign(self, value: Text, *, wait_seconds: Seconds | None = None) -> bool:
         """Become the leader.
 
         Args:
             value: What ``leader`` returns to all clients.
-            wait_seconds: How long to wait for other leaders to resign. None means no limit.
+            wait_seconds: How long to wait for other leaders to resign. None means the limit that
+                ``election`` was given, or else no limit.
 
         Returns:
             Whether the client is the leader.
@@ -210,9 +223,9 @@ class AsyncElection:
         self._used = True
         return AsyncLeaders(self._client, self._name)
 
-    async def _campaign(self, value: Text, wait_seconds: float | None) -> bool:
+    async def _campaign(self, value: Text, wait_seconds: Seconds | None) -> bool:
         self._used = True
-        wait = Wait(self._client, self._subject, wait_seconds)
+        wait = Wait(self._client, self._subject, self._wait_seconds if wait_seconds is None else wait_seconds)
         if self._was_in_doubt or self.lost:
             await self._leave(wait.cleanup_seconds)
         if self._campaigns:
@@ -222,7 +235,7 @@ class AsyncElection:
         try:
             if await place.take(wait, value):
                 self._place, self._was_in_doubt = place, False
-                place.guard()
+                place.guard(hold_seconds=self._hold_seconds)
         finally:
             self._campaigns = self._place is not None
         return self._campaigns

@@ -16,15 +16,17 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Final, TypeVar, final
 
 from kvorum.client import limits
-from kvorum.client.errors import EtcdError, LeaseNotFoundError, NoSpaceError
+from kvorum.client.errors import EtcdError, LeaseNotFoundError, NoSpaceError, WaitTimeoutError
+from kvorum.client.expiry import Seconds, seconds_of
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.interruptions.signals import Latch, discard_task, installed_handlers, is_from_handler
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
 from kvorum.client.portal import Blocking, Portal
 from kvorum.client.recipes.line import Place
+from kvorum.client.recipes.waiting import end_of, now
 from kvorum.client.renewals import clock
-from kvorum.errors import DATA_LOSS
+from kvorum.errors import DATA_LOSS, DEADLINE_EXCEEDED
 from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
@@ -75,9 +77,10 @@ class Leadership:
         """A condition for transactions: no other process has become the leader since this period began."""
         return self._place.held
 
-    def wait(self, seconds: float | None = None) -> bool:
+    def wait(self, seconds: Seconds | None = None) -> bool:
         """Sleep, but wake up as soon as the leadership is lost. Return ``lost``, like ``threading.Event``."""
-        until = math.inf if seconds is None else clock() + seconds
+        limit = seconds_of(seconds, "seconds")
+        until = math.inf if limit is None else clock() + limit
         while not self.lost and (left := until - clock()) > 0:
             self._ended.wait(min(left, limits.DOUBT_SECONDS))
         return self.lost
@@ -113,7 +116,7 @@ class Run:
         election._register(self)
         campaign = self._campaign = asyncio.create_task(self._pause_and_campaign())
         try:
-            await _wait_end(campaign, campaign.cancel)
+            await _wait_end(campaign, lambda _: campaign.cancel())
             if self.stopped:
                 return None
             campaign.result()
@@ -182,11 +185,14 @@ class Run:
             first, longest = limits.LONGEST_CALL_RETRY_SECONDS, limits.LONGEST_RESTART_SECONDS
             await asyncio.sleep(backoff(self._failures - 1, first, longest))
         election = self._election
+        until = end_of(election._wait_seconds)
         for attempt in count():
             try:
-                await election._campaign(self._value, None)
+                if await election._campaign(self._value, until - now()):
+                    return
             except EtcdError as error:  # an alarm ends, and so does an overload in which new leases expire
-                if not isinstance(error, NoSpaceError | LeaseNotFoundError) and error.code != DATA_LOSS:
+                may_end = isinstance(error, NoSpaceError | LeaseNotFoundError) or error.code == DATA_LOSS
+                if not may_end or now() >= until:
                     raise
                 if not attempt:
                     _LOGGER.warning(
@@ -194,7 +200,8 @@ class Run:
                     )
                 await asyncio.sleep(limits.LONGEST_CALL_RETRY_SECONDS)
             else:
-                return
+                text = f"{election._subject} was not won within {election._wait_seconds} s"
+                raise WaitTimeoutError(DEADLINE_EXCEEDED, text)
 
     async def _supervise(self, leadership: Leadership) -> None:
         """Tell the function to end when the leadership is in doubt, and report it if it does not."""
@@ -221,7 +228,7 @@ async def run_task(election: "AsyncElection", function: Callable[[], Awaitable[T
             task = _LeadingTask(function, leadership)
             run.cancel, run.caller = task.cancel_once, task.task
             try:
-                await _wait_end(task.task, task.cancel)
+                await _wait_end(task.task, task.pass_on)
             except asyncio.CancelledError:
                 if not task.task.cancelled() and (error := task.task.exception()) is not None:
                     _LOGGER.error("the function that leads %s has failed", election._subject, exc_info=error)
@@ -270,6 +277,15 @@ class _LeadingTask:
         if not self.is_told and not self.task.done():
             self.cancel()
 
+    def pass_on(self, cancellation: asyncio.CancelledError) -> None:
+        """Cancel the function for the caller's cancellation.
+
+        anyio repeats its cancellation, which has a message, in each turn of the loop. ``Task.cancel`` ignores
+        its shields, so a repetition would abort the function's cleanup.
+        """
+        if not (cancellation.args and self.is_told):
+            self.cancel()
+
     async def _run(self, function: Callable[[], Awaitable[T]]) -> T:
         await asyncio.sleep(0)  # an eager task would run before ``task`` is set
         if self._leadership.lost:
@@ -306,7 +322,7 @@ async def _awaited(work: Awaitable[T]) -> T:
     return await work
 
 
-async def _wait_end(task: "asyncio.Task[Any]", cancel: Callable[[], object]) -> None:
+async def _wait_end(task: "asyncio.Task[Any]", cancel: Callable[[asyncio.CancelledError], object]) -> None:
     """Wait until a task has ended. Pass a cancellation on to it, and raise that only after its end."""
     cancelled = None
     while not task.done():
@@ -314,7 +330,7 @@ async def _wait_end(task: "asyncio.Task[Any]", cancel: Callable[[], object]) -> 
             await asyncio.wait([task])
         except asyncio.CancelledError as error:
             cancelled = error
-            cancel()
+            cancel(error)
     if not task.cancelled():
         task.exception()  # asyncio would log it a second time
     if cancelled is not None:
@@ -379,8 +395,9 @@ class BlockingLeading:
             The function's result, or None after ``stop``.
 
         Raises:
+            WaitTimeoutError: A campaign was not won within the ``wait_seconds`` of the election.
             EtcdError: The user may not use the keys, or the client was closed. Outages and alarms
-                raise nothing.
+                raise nothing before ``wait_seconds`` have passed.
         """
         wanted = "a blocking function with one argument, the leadership"
         _check_arguments(function, (None,), wanted)

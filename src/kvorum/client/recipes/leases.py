@@ -2,11 +2,13 @@
 
 import asyncio
 import logging
+import math
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError
+from kvorum.client.expiry import Seconds, seconds_of
 from kvorum.client.recipes.waiting import is_outage
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import rpc_pb2 as pb
@@ -69,6 +71,24 @@ async def _retry(client: "AsyncClient", lease: "AsyncLease", tried: asyncio.Even
                 await asyncio.sleep(limits.LONGEST_CALL_RETRY_SECONDS)
                 continue
         return
+
+
+def checked_hold(hold_seconds: Seconds | None) -> float | None:
+    """Return the longest holding time in seconds. Raises TypeError or ValueError."""
+    seconds = seconds_of(hold_seconds, "hold_seconds")
+    if seconds is not None and seconds <= 0:
+        raise ValueError(f"hold_seconds must be positive, or None for no limit, not {hold_seconds!r}")
+    return None if seconds == math.inf else seconds
+
+
+def stop_renewing(client: "AsyncClient", lease: "AsyncLease", subject: str, seconds: float) -> None:
+    """End a hold that has reached its limit.
+
+    The lease is left to expire instead of being revoked, so that its holder can stop before another begins.
+    """
+    if lease._grant is not None and not lease.lost:
+        client._session.renewals.remove(lease._grant)
+        _LOGGER.warning("this process has lost %s: its hold_seconds of %g s have passed", subject, seconds)
 
 
 def lost(cause: str = "") -> LeaseNotFoundError:

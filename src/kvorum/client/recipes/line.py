@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import forks, limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, UnavailableError
+from kvorum.client.expiry import Ttl
 from kvorum.client.interruptions.signals import discard_task
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison, Get, Put, Txn, create_revision, missing
-from kvorum.client.recipes.leases import lost, lost_at_once, revoke, revoke_now
+from kvorum.client.recipes.leases import lost, lost_at_once, revoke, revoke_now, stop_renewing
 from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import Wait, is_deletion, is_outage, shown
 from kvorum.client.results import KeyValue, KeyValues, key_values, txn_result
@@ -33,7 +34,7 @@ class Place:
     """A client's place in a line, from ``take`` to ``leave``."""
 
     def __init__(
-        self, client: "AsyncClient", name: Text, ttl: int, *, turns: int = 1, kind: str = "lock"
+        self, client: "AsyncClient", name: Text, ttl: Ttl, *, turns: int = 1, kind: str = "lock"
     ) -> None:
         """Create a place.
 
@@ -51,6 +52,7 @@ class Place:
         self._lease = client.lease(ttl)
         self._value = b""
         self._guard: asyncio.Task[None] | None = None
+        self._limit: asyncio.TimerHandle | None = None
         self._ended: Final = asyncio.Event()
         """Set when the client has left the line, or has noticed that it has lost its turn."""
         self._is_deposed = False
@@ -79,8 +81,9 @@ class Place:
 
     @property
     def lost(self) -> bool:
-        """Whether the lease may have expired, or ``guard`` has seen that the key is gone."""
-        return self._lease.lost or self._ended.is_set()
+        """Whether the lease may have expired, or ``guard`` has seen that the key is gone, or has ended."""
+        guard = self._guard
+        return self._lease.lost or self._ended.is_set() or (guard is not None and guard.done())
 
     @property
     def has_ended(self) -> bool:
@@ -132,9 +135,14 @@ class Place:
         await self._join(self._client)
         await self.take(Wait(self._client, self.subject), value)
 
-    def guard(self, after_seconds: float = 0.0) -> None:
-        """Watch the key from some time on, so that ``lost`` notices its deletion. Log a loss of the turn."""
+    def guard(self, after_seconds: float = 0.0, hold_seconds: float | None = None) -> None:
+        """Watch the key from some time on, so that ``lost`` notices its deletion. Log a loss of the turn.
+
+        After ``hold_seconds``, the turn counts as lost, and its lease is no longer renewed.
+        """
         self._guard = self._client._session.renewals.spawn(self._watch_key(after_seconds))
+        if hold_seconds is not None:
+            self._limit = asyncio.get_running_loop().call_later(hold_seconds, self._end_hold, hold_seconds)
 
     async def leave(self, seconds: float | None = None) -> None:
         """Delete the key. During an outage, or after ``seconds``, that continues in the background."""
@@ -168,7 +176,13 @@ class Place:
             return  # the tasks are those of the parent's event loop
         self._ended.set()
         discard_task(self._guard)
-        self._guard = None
+        if self._limit is not None:
+            self._limit.cancel()
+        self._guard = self._limit = None
+
+    def _end_hold(self, seconds: float) -> None:
+        stop_renewing(self._client, self._lease, self.subject, seconds)
+        self._stop_guard()
 
     async def _wait_ended(self, seconds: float) -> None:
         with suppress(TimeoutError):

@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import forks, limits
 from kvorum.client.errors import WaitTimeoutError, cleanup_errors
+from kvorum.client.expiry import Seconds, Ttl, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison
-from kvorum.client.recipes.leases import lost
+from kvorum.client.recipes.leases import checked_hold, lost
 from kvorum.client.recipes.line import Place
 from kvorum.client.recipes.misuse import caller, log_once, warn_if_unused
 from kvorum.client.recipes.waiting import Wait, shown
@@ -46,21 +47,29 @@ class AsyncLock:
     - ``release`` and the end of the block raise ``LeaseNotFoundError`` if the lock may have been lost. If the
       block ends with an exception, that exception is raised instead.
 
-    A ``with`` statement releases the lock wherever it is interrupted. ``ExitStack``, ``contextmanager`` and
-    other wrappers cannot promise that, because a signal can interrupt their own code. With asyncio or gevent,
-    a signal handler can also interrupt the client's event loop, so cancel the task or use ``gevent.Timeout``.
+    A ``with`` statement in Python code releases the lock wherever it is interrupted. Compiled code,
+    ``ExitStack`` and other wrappers cannot promise that, and a thread may hang. ``hold_seconds`` frees the
+    lock in all these cases, although not for the other users of this same object. With asyncio or gevent, a
+    signal handler can also interrupt the client's event loop, so cancel the task or use ``gevent.Timeout``.
 
     The lock also excludes ``etcdctl lock``, the Lock service, and ``concurrency.Mutex`` of etcd's Go client.
     """
 
     def __init__(
-        self, client: "AsyncClient", name: Text, ttl: int, value: Text = "", wait_seconds: float | None = None
+        self,
+        client: "AsyncClient",
+        name: Text,
+        ttl: Ttl,
+        value: Text = "",
+        wait_seconds: Seconds | None = None,
+        hold_seconds: Seconds | None = None,
     ) -> None:
         self._client: Final = client
         self._name: Final = name
         self._ttl: Final = ttl
         self._value: Final = encode(value)
-        self._wait_seconds: Final = wait_seconds
+        self._wait_seconds: Final = seconds_of(wait_seconds)
+        self._hold_seconds: Final = checked_hold(hold_seconds)
         self._sharing = asyncio.Lock()
         """Makes the users of this object wait for each other, so that ``_place`` belongs to one of them."""
         self._place: Place | None = None
@@ -103,7 +112,7 @@ class AsyncLock:
         with cleanup_errors(error):
             await self.release()
 
-    async def acquire(self, *, wait_seconds: float | None = None) -> bool:
+    async def acquire(self, *, wait_seconds: Seconds | None = None) -> bool:
         """Acquire the lock.
 
         Args:
@@ -117,15 +126,15 @@ class AsyncLock:
             EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``.
         """
         self._unused.cancel()
-        wait_seconds = self._wait_seconds if wait_seconds is None else wait_seconds
+        seconds = self._wait_seconds if wait_seconds is None else seconds_of(wait_seconds)
         place = Place(self._client, self._name, self._ttl)
-        wait = Wait(self._client, place.subject, wait_seconds)
+        wait = Wait(self._client, place.subject, seconds)
         name = self._owned_name
-        if wait_seconds is None and (owned := _OWNED.get(name)) is not None and owned._owner is caller():
+        if seconds is None and (owned := _OWNED.get(name)) is not None and owned._owner is caller():
             text = "a task or thread that has %s asks for it again; the lock is not reentrant, so it waits"
             log_once(self._client, text, place.subject)
         try:
-            async with timeouts.after(wait_seconds):
+            async with timeouts.after(seconds):
                 await self._sharing.acquire()
         except TimeoutError:
             if self._place is None:  # the other user of this object may be waiting for an outage to end
@@ -134,7 +143,7 @@ class AsyncLock:
         try:
             if await place.take(wait, self._value):
                 self._place, self._owner, _OWNED[name] = place, caller(), self
-                place.guard(limits.UNWATCHED_SECONDS)
+                place.guard(limits.UNWATCHED_SECONDS, self._hold_seconds)
         finally:
             if self._place is None:
                 self._sharing.release()
@@ -161,8 +170,8 @@ class AsyncLock:
             self._sharing.release()
         if is_lost:
             raise lost(
-                f"Another client may have had {place.subject}: its key was deleted, or its lease was revoked"
-                " or not renewed in time."
+                f"Another client may have had {place.subject}: its key was deleted, its lease was revoked or"
+                " not renewed in time, or its hold_seconds have passed."
             )
 
     async def contenders(self) -> KeyValues:

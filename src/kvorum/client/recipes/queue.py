@@ -7,6 +7,8 @@ import math
 import traceback
 from collections.abc import Awaitable, Mapping, Sequence
 from contextlib import suppress
+from datetime import timedelta
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import forks, limits
@@ -17,13 +19,13 @@ from kvorum.client.errors import (
     UnavailableError,
     WaitTimeoutError,
 )
-from kvorum.client.expiry import write_expiring
+from kvorum.client.expiry import Seconds, Ttl, seconds_of, write_expiring
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text, prefix
 from kvorum.client.operations import Comparison, Get, Put, Txn, lease_of, version
 from kvorum.client.recipes.idle import IdleWorker
 from kvorum.client.recipes.items import Items
-from kvorum.client.recipes.leases import lost, lost_at_once, revoke, revoke_now
+from kvorum.client.recipes.leases import checked_hold, lost, lost_at_once, revoke, revoke_now, stop_renewing
 from kvorum.client.recipes.waiting import Wait, now, shown
 from kvorum.client.results import KeyValue, key_value
 from kvorum.errors import DEADLINE_EXCEEDED
@@ -91,7 +93,7 @@ class AsyncQueue:
         """Add an item as JSON. Raises TypeError or ValueError if JSON cannot express it."""
         await self.put(json.dumps(value, allow_nan=False), priority=priority)
 
-    async def get(self, *, wait_seconds: float | None = None) -> KeyValue | None:
+    async def get(self, *, wait_seconds: Seconds | None = None) -> KeyValue | None:
         """Take an item, at most once.
 
         Args:
@@ -122,7 +124,7 @@ class AsyncQueue:
             await worker.leave(wait.cleanup_seconds if item is None else 0)
         return None if item is None else item._replace(key=self._items.first_key(item.key))
 
-    async def get_json(self, default: Any = None, *, wait_seconds: float | None = None) -> Any:
+    async def get_json(self, default: Any = None, *, wait_seconds: Seconds | None = None) -> Any:
         """Take an item like ``get``, and return it parsed as JSON, or ``default`` if there was none in time.
 
         Raises:
@@ -130,17 +132,18 @@ class AsyncQueue:
         """
         return (await self._get_parsed(default, wait_seconds))[1]
 
-    async def _get_parsed(self, default: Any, wait_seconds: float | None) -> tuple[KeyValue | None, Any]:
+    async def _get_parsed(self, default: Any, wait_seconds: Seconds | None) -> tuple[KeyValue | None, Any]:
         item = await self.get(wait_seconds=wait_seconds)
         return item, default if item is None else item.json()
 
     def job(
         self,
         *,
-        ttl: int = 10,
-        wait_seconds: float | None = None,
+        ttl: Ttl = 10,
+        wait_seconds: Seconds | None = None,
         attempts: int | None = None,
-        retry_seconds: float = 0,
+        retry_seconds: Seconds = 0,
+        hold_seconds: Seconds | None = None,
     ) -> "AsyncJob":
         """Return a job, which takes an item with ``async with``, at least once.
 
@@ -151,10 +154,13 @@ class AsyncQueue:
                 died or were cancelled count, too. None means no limit.
             retry_seconds: How long no worker gets an item after its block has raised an ``Exception``. Later
                 items pass it. The time is rounded up like a TTL, to at least 2 s by default. 0 is no delay.
+            hold_seconds: After how long the item counts as ``lost`` although its block has not ended. Another
+                worker gets it within ``ttl`` after that. None means no limit.
         """
         if attempts is not None and attempts < 1:
             raise ValueError(f"attempts must be at least 1, not {attempts}")
-        if not 0 <= retry_seconds < math.inf:
+        delay = retry_seconds.total_seconds() if isinstance(retry_seconds, timedelta) else retry_seconds
+        if not 0 <= delay < math.inf:
             raise ValueError(f"retry_seconds must be finite and not negative, not {retry_seconds}")
         return AsyncJob(
             self._client,
@@ -162,7 +168,8 @@ class AsyncQueue:
             ttl,
             wait_seconds,
             attempts=attempts,
-            retry_seconds=math.ceil(retry_seconds),
+            retry_seconds=math.ceil(delay),
+            hold_seconds=hold_seconds,
         )
 
     async def failed(self) -> list[KeyValue]:
@@ -243,17 +250,20 @@ class AsyncJob:
         self,
         client: "AsyncClient",
         items: Items,
-        ttl: int,
-        wait_seconds: float | None,
+        ttl: Ttl,
+        wait_seconds: Seconds | None,
         *,
         attempts: int | None = None,
         retry_seconds: int = 0,
+        hold_seconds: Seconds | None = None,
     ) -> None:
         self._client: Final = client
         self._items: Final = items
         self._ttl: Final = ttl
         self._lease = client.lease(ttl)
-        self._wait_seconds: Final = wait_seconds
+        self._wait_seconds: Final = seconds_of(wait_seconds)
+        self._hold_seconds: Final = checked_hold(hold_seconds)
+        self._limit: asyncio.TimerHandle | None = None
         self._attempts: Final = math.inf if attempts is None else attempts
         self._retry_seconds: Final = retry_seconds
         self._counts: Final = attempts is not None or retry_seconds > 0
@@ -303,6 +313,10 @@ class AsyncJob:
         except BaseException:
             self._in_use = False
             raise
+        if (seconds := self._hold_seconds) is not None:
+            subject = f"its item of {self._items.subject}"
+            stop = partial(stop_renewing, self._client, self._lease, subject, seconds)
+            self._limit = asyncio.get_running_loop().call_later(seconds, stop)
         return self
 
     async def __aexit__(self, error: type[BaseException] | None = None, *_: object) -> None:
@@ -315,6 +329,8 @@ class AsyncJob:
                 await self._fail(_describe(error, exception))
         finally:
             self._in_use = False
+            if self._limit is not None and not self._lease._inherited:
+                self._limit.cancel()
             await revoke(self._client, self._lease, wait.cleanup_seconds)
 
     async def _take(self, wait: Wait) -> bool:

@@ -4,11 +4,15 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import forks, limits
+from kvorum.client.errors import WaitTimeoutError
+from kvorum.client.expiry import Seconds, Ttl, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text
+from kvorum.client.recipes.leases import checked_hold
 from kvorum.client.recipes.line import Place
 from kvorum.client.recipes.misuse import warn_if_unused
 from kvorum.client.recipes.waiting import Wait, shown
+from kvorum.errors import DEADLINE_EXCEEDED
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -34,13 +38,23 @@ class AsyncSemaphore:
     them.
     """
 
-    def __init__(self, client: "AsyncClient", name: Text, count: int, ttl: int) -> None:
+    def __init__(
+        self,
+        client: "AsyncClient",
+        name: Text,
+        count: int,
+        ttl: Ttl,
+        wait_seconds: Seconds | None = None,
+        hold_seconds: Seconds | None = None,
+    ) -> None:
         if count < 1:
             raise ValueError("count must be at least 1")
         self._client: Final = client
         self._name: Final = name
         self._count: Final = count
         self._ttl: Final = ttl
+        self._wait_seconds: Final = seconds_of(wait_seconds)
+        self._hold_seconds: Final = checked_hold(hold_seconds)
         self._places: Final[deque[Place]] = deque()
         self._inherited = 0
         """How many places a parent process had when it forked."""
@@ -60,17 +74,20 @@ class AsyncSemaphore:
         return any(place.lost for place in places) if places else self._inherited > 0
 
     async def __aenter__(self) -> "AsyncSemaphore":
-        await self.acquire()
+        if not await self.acquire():
+            text = f"the semaphore {shown(self._name)} had no free place within {self._wait_seconds} s"
+            raise WaitTimeoutError(DEADLINE_EXCEEDED, text)
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self.release()
 
-    async def acquire(self, *, wait_seconds: float | None = None) -> bool:
+    async def acquire(self, *, wait_seconds: Seconds | None = None) -> bool:
         """Take a place.
 
         Args:
-            wait_seconds: How long to wait for a free place. 0 only tries, and None waits without a limit.
+            wait_seconds: How long to wait for a free place. 0 only tries. None means the limit that
+                ``semaphore`` was given, or else no limit.
 
         Returns:
             Whether the client has a place.
@@ -80,9 +97,10 @@ class AsyncSemaphore:
         """
         self._unused.cancel()
         place = Place(self._client, self._name, self._ttl, turns=self._count, kind="semaphore")
-        taken = await place.take(Wait(self._client, place.subject, wait_seconds))
+        seconds = self._wait_seconds if wait_seconds is None else wait_seconds
+        taken = await place.take(Wait(self._client, place.subject, seconds))
         if taken:
-            place.guard(limits.UNWATCHED_SECONDS)
+            place.guard(limits.UNWATCHED_SECONDS, self._hold_seconds)
             self._places.append(place)
         return taken
 

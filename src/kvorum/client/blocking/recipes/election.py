@@ -4,6 +4,7 @@ from contextlib import suppress
 from typing import final
 
 from kvorum.client.errors import EtcdError
+from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
@@ -72,12 +73,13 @@ class Election(Blocking[AsyncElection], BlockingLeading):
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
         self._portal.leave(self._inner, error)
 
-    def campaign(self, value: Text, *, wait_seconds: float | None = None) -> bool:
+    def campaign(self, value: Text, *, wait_seconds: Seconds | None = None) -> bool:
         """Become the leader.
 
         Args:
             value: What ``leader`` returns to all clients.
-            wait_seconds: How long to wait for other leaders to resign. None means no limit.
+            wait_seconds: How long to wait for other leaders to resign. None means the limit that
+                ``election`` was given, or else no limit.
 
         Returns:
             Whether the client is the leader.

@@ -2,6 +2,7 @@
 
 from typing import final
 
+from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.operations import Comparison
 from kvorum.client.portal import Blocking
@@ -31,9 +32,10 @@ class Lock(Blocking[AsyncLock]):
     - ``release`` and the end of the block raise ``LeaseNotFoundError`` if the lock may have been lost. If the
       block ends with an exception, that exception is raised instead.
 
-    A ``with`` statement releases the lock wherever it is interrupted. ``ExitStack``, ``contextmanager`` and
-    other wrappers cannot promise that, because a signal can interrupt their own code. With asyncio or gevent,
-    a signal handler can also interrupt the client's event loop, so cancel the task or use ``gevent.Timeout``.
+    A ``with`` statement in Python code releases the lock wherever it is interrupted. Compiled code,
+    ``ExitStack`` and other wrappers cannot promise that, and a thread may hang. ``hold_seconds`` frees the
+    lock in all these cases, although not for the other users of this same object. With asyncio or gevent, a
+    signal handler can also interrupt the client's event loop, so cancel the task or use ``gevent.Timeout``.
 
     The lock also excludes ``etcdctl lock``, the Lock service, and ``concurrency.Mutex`` of etcd's Go client.
     """
@@ -63,7 +65,7 @@ class Lock(Blocking[AsyncLock]):
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
         self._portal.leave(self._inner, error)
 
-    def acquire(self, *, wait_seconds: float | None = None) -> bool:
+    def acquire(self, *, wait_seconds: Seconds | None = None) -> bool:
         """Acquire the lock.
 
         Args:

@@ -2,6 +2,7 @@
 
 from typing import Any, final
 
+from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
@@ -61,7 +62,7 @@ class Queue(Blocking[AsyncQueue]):
         """Add an item as JSON. Raises TypeError or ValueError if JSON cannot express it."""
         self._portal.run(self._inner.put_json(value, priority=priority))
 
-    def get(self, *, wait_seconds: float | None = None) -> KeyValue | None:
+    def get(self, *, wait_seconds: Seconds | None = None) -> KeyValue | None:
         """Take an item, at most once.
 
         Args:
@@ -77,7 +78,7 @@ class Queue(Blocking[AsyncQueue]):
         """
         return self._portal.run(self._inner.get(wait_seconds=wait_seconds), self._inner._unget)
 
-    def get_json(self, default: Any = None, *, wait_seconds: float | None = None) -> Any:
+    def get_json(self, default: Any = None, *, wait_seconds: Seconds | None = None) -> Any:
         """Take an item like ``get``, and return it parsed as JSON, or ``default`` if there was none in time.
 
         Raises:
@@ -89,10 +90,11 @@ class Queue(Blocking[AsyncQueue]):
     def job(
         self,
         *,
-        ttl: int = 10,
-        wait_seconds: float | None = None,
+        ttl: Ttl = 10,
+        wait_seconds: Seconds | None = None,
         attempts: int | None = None,
-        retry_seconds: float = 0,
+        retry_seconds: Seconds = 0,
+        hold_seconds: Seconds | None = None,
     ) -> "Job":
         """Return a job, which takes an item with ``with``, at least once.
 
@@ -103,11 +105,17 @@ class Queue(Blocking[AsyncQueue]):
                 died or were cancelled count, too. None means no limit.
             retry_seconds: How long no worker gets an item after its block has raised an ``Exception``. Later
                 items pass it. The time is rounded up like a TTL, to at least 2 s by default. 0 is no delay.
+            hold_seconds: After how long the item counts as ``lost`` although its block has not ended. Another
+                worker gets it within ``ttl`` after that. None means no limit.
         """
         return Job.wrap(
             self._portal,
             self._inner.job(
-                ttl=ttl, wait_seconds=wait_seconds, attempts=attempts, retry_seconds=retry_seconds
+                ttl=ttl,
+                wait_seconds=wait_seconds,
+                attempts=attempts,
+                retry_seconds=retry_seconds,
+                hold_seconds=hold_seconds,
             ),
         )
 

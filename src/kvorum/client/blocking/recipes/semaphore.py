@@ -2,6 +2,7 @@
 
 from typing import final
 
+from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.portal import Blocking
 from kvorum.client.recipes.semaphore import AsyncSemaphore
@@ -42,11 +43,12 @@ class Semaphore(Blocking[AsyncSemaphore]):
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
         self._portal.leave(self._inner, error)
 
-    def acquire(self, *, wait_seconds: float | None = None) -> bool:
+    def acquire(self, *, wait_seconds: Seconds | None = None) -> bool:
         """Take a place.
 
         Args:
-            wait_seconds: How long to wait for a free place. 0 only tries, and None waits without a limit.
+            wait_seconds: How long to wait for a free place. 0 only tries. None means the limit that
+                ``semaphore`` was given, or else no limit.
 
         Returns:
             Whether the client has a place.
