@@ -29,7 +29,8 @@ def assert_warns(text: str, call: Callable[[], object]) -> None:
     """Check that a lambda warns once, and that the warning names its line."""
     with pytest.warns(RuntimeWarning, match=text) as warned:
         call()
-    assert [(one.filename, one.lineno) for one in warned] == [(__file__, call.__code__.co_firstlineno)]
+    code = call.__code__
+    assert [(one.filename, one.lineno) for one in warned] == [(code.co_filename, code.co_firstlineno)]
 
 
 def test_a_prefix_without_prefix_warns(client: Client) -> None:

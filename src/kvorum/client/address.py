@@ -1,11 +1,17 @@
 """Endpoints, as flags and users write them."""
 
-from collections.abc import Sequence
-from typing import NamedTuple, final
+import re
+from collections.abc import Iterable, Sequence
+from typing import Any, Final, NamedTuple, final
 
 from kvorum.base.urls import split_host_port
+from kvorum.client.mistakes import warn
+from kvorum.client.transport.hidden import hidden_urls
 
 DEFAULT_PORT = 2379
+_USE_NAMESPACE: Final = "To keep all keys below a prefix, pass namespace= to kvorum.client.Client"
+_SOCKET: Final = re.compile(r"\s*unixs?:", re.IGNORECASE)
+_AFTER_HOST: Final = re.compile(r"(?:[^/?#]*://)?[^/?#]*(?P<path>[^?#]*)(?P<query>.*)", re.DOTALL)
 
 
 @final
@@ -43,7 +49,9 @@ def parse_address(endpoint: str) -> Address:
     Raises:
         ValueError: This is no endpoint.
     """
-    scheme, separator, rest = endpoint.strip().partition("://")
+    endpoint = hidden_urls(endpoint)
+    refuse_secrets(endpoint)
+    scheme, separator, rest = map(hidden_urls, endpoint.strip().partition("://"))
     if not separator:
         is_socket = endpoint.startswith(("unix:", "unixs:"))
         scheme, _, rest = endpoint.strip().partition(":") if is_socket else ("", "", endpoint.strip())
@@ -52,9 +60,7 @@ def parse_address(endpoint: str) -> Address:
         raise ValueError(f"endpoint {endpoint!r}: the scheme must be http, https, unix or unixs")
     secured = scheme in ("https", "unixs") if scheme else None
     if scheme.startswith("unix"):
-        return Address("", 0, rest, secured)
-    if "@" in rest:
-        raise ValueError("an endpoint cannot contain a user or a password")
+        return Address("", 0, str(rest), secured)
     rest = rest.partition("/")[0] if scheme else rest.rstrip("/")
     if rest.startswith(":"):  # as in Go, a port alone is one of this machine
         rest = f"localhost{rest}"
@@ -62,8 +68,36 @@ def parse_address(endpoint: str) -> Address:
         rest = f"{rest}:{DEFAULT_PORT}"
     host, port = split_host_port(rest)
     if not host or not port.isascii() or not port.isdigit() or not 0 < int(port) < 1 << 16:
-        raise ValueError(f"endpoint {endpoint!r}: expected host:port")
+        advice = f", without a path. {_USE_NAMESPACE}" if "/" in port else ", with a port from 1 to 65535"
+        raise ValueError(f"endpoint {endpoint!r}: expected host:port{advice}")
     return Address(host, int(port), "", secured)
+
+
+def refuse_secrets(endpoints: str) -> None:
+    """Raise ValueError for a user, or a query in place of the port, before a message can repeat them.
+
+    The text may have several endpoints. All are checked first, because a password may contain a comma.
+    """
+    if any("@" in part for part in _urls(endpoints)):
+        raise ValueError("an endpoint cannot contain a user or a password; pass them separately")
+    if any("?" in part.split("://", 1)[-1].partition("/")[0] for part in _urls(endpoints)):
+        raise ValueError("an endpoint cannot have a query")
+
+
+def warn_of_ignored_parts(endpoints: str) -> None:
+    """Warn if endpoints have more than a scheme, a host and a port. Like etcdctl, the client drops that."""
+    for parts in filter(None, map(_AFTER_HOST.match, _urls(endpoints))):
+        path, has_query = parts["path"], bool(parts["query"])
+        del parts  # a warning may be raised as an error, and a query may have a password
+        if path.strip("/"):
+            warn(f"the path {path!r} of an endpoint is ignored, so calls reach all keys. {_USE_NAMESPACE}")
+        if has_query:
+            warn("the query or fragment of an endpoint is ignored. Pass settings as arguments of the client")
+
+
+def _urls(endpoints: str) -> list[str]:
+    """Return the endpoints of a text with commas, except Unix sockets, whose paths may have any character."""
+    return [part.strip() for part in endpoints.split(",") if not _SOCKET.match(part)]
 
 
 def parse_endpoints(endpoints: str | Sequence[str]) -> tuple[Address, ...]:
@@ -71,9 +105,19 @@ def parse_endpoints(endpoints: str | Sequence[str]) -> tuple[Address, ...]:
 
     Raises:
         ValueError: An endpoint is malformed, or the list is empty.
+        TypeError: An endpoint is no ``str``.
     """
-    texts = [endpoints] if isinstance(endpoints, str) else endpoints
-    found = dict.fromkeys(parse_address(part) for text in texts for part in text.split(",") if part.strip())
+    endpoints = hidden_urls(endpoints)
+    is_one = isinstance(endpoints, str) or not isinstance(endpoints, Iterable)
+    texts: list[Any] = hidden_urls([endpoints] if is_one else [*endpoints])
+    if not all(isinstance(text, str) for text in texts):
+        raise TypeError('endpoints is a str such as "host:2379", or a list of them')
+    joined = hidden_urls(",".join(texts))
+    refuse_secrets(joined)
+    found = dict.fromkeys(parse_address(part) for part in hidden_urls(joined.split(",")) if part.strip())
     if not found:
         raise ValueError("no endpoints")
+    warn_of_ignored_parts(joined)
+    if any(address.host.isdigit() and address.host != "0" for address in found):
+        warn('an endpoint that is only a number names a host, not a port. Write "host:port"')
     return tuple(found)

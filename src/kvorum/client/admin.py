@@ -16,6 +16,7 @@ from kvorum.client.keys import Keys, key_range
 from kvorum.client.mistakes import warn, warn_of_all_keys, warn_of_single_key
 from kvorum.client.operations import one_of
 from kvorum.client.transport.deadlines import retry_seconds
+from kvorum.client.transport.hidden import hidden
 from kvorum.client.transport.member_errors import is_lasting
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import auth_pb2
@@ -402,6 +403,7 @@ class AsyncUsers(_Service):
 
     async def add(self, name: str, password: str | None) -> None:
         """Add a user. One without a password authenticates by the common name of its certificate."""
+        password = hidden(password)
         if password == "":
             warn("the user gets an empty password. Use None for a user without password authentication")
         request = pb.AuthUserAddRequest(name=name, password=password or "")
@@ -415,6 +417,7 @@ class AsyncUsers(_Service):
 
     async def change_password(self, name: str, password: str) -> None:
         """Change the password of a user."""
+        password = hidden(password)
         if not password:
             warn("the new password is empty or None, so the user loses the protection of a password")
         request = pb.AuthUserChangePasswordRequest(name=name, password=password)

@@ -1,12 +1,16 @@
 """Settings from the variables that ``etcdctl`` reads."""
 
 import os
-from collections.abc import Mapping
-from typing import NotRequired, TypedDict
+from collections.abc import Callable, Mapping
+from typing import NotRequired, TypedDict, TypeVar
 
 from kvorum.base.duration import parse_duration
 from kvorum.base.golang import parse_bool
+from kvorum.client.mistakes import warn
 from kvorum.client.security import Tls
+from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
+
+T = TypeVar("T")
 
 
 class Arguments(TypedDict):
@@ -29,28 +33,36 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Arguments:
     Raises:
         ValueError: A variable has no valid value, or DISCOVERY_SRV is set in place of ENDPOINTS.
     """
+    environment = {name: hidden(text) for name, text in environment.items() if name.startswith("ETCDCTL_")}
 
     def variable(name: str) -> str:
-        return environment.get(f"ETCDCTL_{name}", "")
+        return str(environment.get(f"ETCDCTL_{name}") or "")
+
+    def parsed(name: str, parse: Callable[[str], T], default: str) -> T:
+        try:
+            return parse(variable(name) or default)
+        except ValueError as error:
+            raise ValueError(f"ETCDCTL_{name}: {error}") from None
 
     arguments: Arguments = {}
-    if endpoints := variable("ENDPOINTS"):
+    if endpoints := hidden_urls(variable("ENDPOINTS")):
         arguments["endpoints"] = endpoints
     elif variable("DISCOVERY_SRV"):  # the default endpoint may belong to another cluster
         raise ValueError("the client does not support ETCDCTL_DISCOVERY_SRV; set ETCDCTL_ENDPOINTS")
-    if token := variable("AUTH_JWT_TOKEN"):
+    if token := hidden(variable("AUTH_JWT_TOKEN")):
         arguments["token"] = token
-    elif user := variable("USER"):
-        if not (password := variable("PASSWORD")):
-            user, _, password = user.partition(":")
+    elif user := hidden_user(variable("USER")):
+        if not (password := hidden(variable("PASSWORD"))):
+            user, password = user.partition(":")[0], hidden(user.partition(":")[2])
         if password or not variable("USER").endswith(":"):  # for ``name:``, etcdctl uses the certificate
             arguments["user"] = user
             arguments["password"] = password
+    elif variable("PASSWORD"):
+        warn("ETCDCTL_PASSWORD is ignored without ETCDCTL_USER")
     files = variable("CACERT"), variable("CERT"), variable("KEY")
-    skips_checks = variable("INSECURE_SKIP_TLS_VERIFY")
-    verify = not (skips_checks and parse_bool(skips_checks))
-    if any(files) or not verify or not parse_bool(variable("INSECURE_TRANSPORT") or "true"):
+    verify = not parsed("INSECURE_SKIP_TLS_VERIFY", parse_bool, "false")
+    if any(files) or not verify or not parsed("INSECURE_TRANSPORT", parse_bool, "true"):
         arguments["tls"] = Tls(*files, verify=verify)
-    if timeout := variable("COMMAND_TIMEOUT"):
-        arguments["timeout"] = parse_duration(timeout).seconds or None
+    if variable("COMMAND_TIMEOUT"):
+        arguments["timeout"] = parsed("COMMAND_TIMEOUT", parse_duration, "").seconds or None
     return arguments

@@ -31,7 +31,7 @@ def warn(text: str) -> None:
         return  # the blocking method has warned already
     frame: FrameType | None = sys._getframe()
     level = 1
-    while frame is not None and _module(frame).startswith("kvorum.client."):
+    while frame is not None and _module(frame).startswith(("kvorum.client.", "kvorum.etcd3.")):
         frame, level = frame.f_back, level + 1
     if frame is None or not _module(frame).startswith("kvorum."):
         warnings.warn(text, RuntimeWarning, stacklevel=level)

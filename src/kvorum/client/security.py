@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final, NamedTuple, final
 
 from kvorum.client.address import Address
+from kvorum.client.mistakes import warn
 from kvorum.client.portal import is_too_late_for_threads
 from kvorum.runtime.system.changing_files import FileSource
 
@@ -81,9 +82,20 @@ def latest_context(tls: Tls, addresses: Sequence[Address]) -> Callable[[], Await
     Raises:
         OSError: A file cannot be read, or is not a certificate.
     """
+    _warn_of_ignored_settings(tls, addresses)
     files = [os.path.abspath(name) if name else "" for name in (tls.ca, tls.cert, tls.key)]  # before a chdir
     tls = tls._replace(ca=files[0], cert=files[1], key=files[2])
     return FileSource(files, partial(context_of, tls, addresses), _warn).fresh
+
+
+def _warn_of_ignored_settings(tls: Tls, addresses: Sequence[Address]) -> None:
+    if (tls.ca or tls.cert) and all(address.secured is False for address in addresses):
+        warn("the certificates are ignored, and calls are not encrypted. Use https:// or unixs:// endpoints")
+    if tls.key and not tls.cert:
+        warn("the key of Tls is ignored without a cert")
+    if tls.verify not in (True, False):
+        effect = "checked. Pass a file of CA certificates as ca=" if tls.verify else "not checked"
+        warn(f"verify is True or False. With {tls.verify!r}, the members' certificates are {effect}")
 
 
 def _warn(error: Exception) -> None:

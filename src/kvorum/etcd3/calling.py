@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 from kvorum.client import forks
 from kvorum.client.address import Address
 from kvorum.client.security import Tls
+from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 from kvorum.etcd3 import etcdrpc, exceptions
 from kvorum.etcd3.exceptions import ConnectionFailedError, is_rpc_error, rpc_error
 from kvorum.etcd3.options import GrpcOptions, Hosts, addresses_of, channel_options, tls_advice
@@ -51,6 +52,8 @@ class Endpoint:
         time_retry: float = 300.0,
         opts: GrpcOptions | None = None,
     ) -> None:
+        self.host = host
+        host = hidden_urls(host)
         if secure and creds is None:
             raise ValueError("a secure endpoint needs creds; pass secure=False for a member without TLS")
         if secure and not isinstance(creds, Tls):
@@ -61,7 +64,6 @@ class Endpoint:
         self._addresses: Final = addresses_of(host, port, secure)
         self._options: Final = dict(opts or ())
         self._channel: Channel | None = None
-        self.host = host
         self.netloc = ",".join(map(str, self._addresses))
         self.secure = secure
         self.protocol = "https" if secure else "http"
@@ -113,6 +115,7 @@ class Calling:
         password: str | None = None,
         failover: bool = False,
     ) -> None:
+        user, password = hidden_user(user), hidden(password)
         if (user is None) != (password is None):
             raise ValueError("authentication needs both user and password")
         self.endpoints = {endpoint.netloc: endpoint for endpoint in endpoints or ()}
@@ -143,7 +146,7 @@ class Calling:
         self._needs_steering = True
 
     def __repr__(self) -> str:
-        user = f" user={self._user!r}" if self._user else ""
+        user = f" user={self._user.partition(':')[0]!r}" if self._user else ""
         return f"<{type(self).__name__} {','.join(self.endpoints)}{user}{' closed' * self._channel.closed}>"
 
     def __reduce__(self) -> NoReturn:

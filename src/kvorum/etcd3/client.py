@@ -6,6 +6,7 @@ import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Literal, Protocol, TypeAlias, Unpack, overload
 
+from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 from kvorum.errors import CANCELLED
 from kvorum.etcd3 import transactions
 from kvorum.etcd3.calling import Endpoint, File
@@ -487,6 +488,7 @@ class Etcd3Client(MultiEndpointEtcd3Client):
         password: str | None = None,
         grpc_options: GrpcOptions | None = None,
     ) -> None:
+        host, user, password = hidden_urls(host), hidden_user(user), hidden(password)
         secure = ca_cert is not None or any(address.secured for address in addresses_of(host, port, False))
         self.uses_secure_channel = secure
         if secure and (cert_key is None) != (cert_cert is None):
@@ -509,4 +511,5 @@ def client(
     grpc_options: GrpcOptions | None = None,
 ) -> Etcd3Client:
     """Return an ``Etcd3Client``, which describes the arguments."""
+    host, user, password = hidden_urls(host), hidden_user(user), hidden(password)
     return Etcd3Client(host, port, ca_cert, cert_key, cert_cert, timeout, user, password, grpc_options)

@@ -6,9 +6,10 @@ from ipaddress import IPv4Address, IPv6Address
 from typing import Any, Final, NamedTuple, TypeAlias, final
 
 from kvorum.client import limits
-from kvorum.client.address import Address, parse_address
+from kvorum.client.address import Address, parse_address, refuse_secrets, warn_of_ignored_parts
 from kvorum.client.security import Tls, latest_context
 from kvorum.client.transport.connection import ConnectionOptions
+from kvorum.client.transport.hidden import hidden_urls
 from kvorum.net import forward_proxy
 
 GrpcOptions: TypeAlias = Iterable[tuple[str, Any]] | Mapping[str, Any]
@@ -47,11 +48,13 @@ class ChannelOptions(NamedTuple):
 def addresses_of(host: Hosts, port: int | str, secure: bool) -> list[Address]:
     """Return the members that ``host`` names, in a list or with commas. ``port`` is for those without one."""
     found = []
-    host = "localhost" if host is None else host
-    for one in [host] if isinstance(host, Host) else host:
+    host = "localhost" if host is None else hidden_urls(host)
+    for one in hidden_urls([host] if isinstance(host, Host) else [*host]):
         text = str(one) if isinstance(one, IPv4Address | IPv6Address) else one
+        refuse_secrets(text)
         resolver = next((start for start in _RESOLVERS if text.startswith(start)), "")
-        names = text if text.removeprefix(resolver).isdigit() else text.removeprefix(resolver)
+        names = text if text.removeprefix(resolver).isdigit() else hidden_urls(text.removeprefix(resolver))
+        warn_of_ignored_parts(names)
         found += [_address(name.strip(), port, secure) for name in names.split(",") if name.strip()]
     if not found:
         raise ValueError("host is empty")
@@ -61,7 +64,7 @@ def addresses_of(host: Hosts, port: int | str, secure: bool) -> list[Address]:
 def _address(name: str, port: int | str, secure: bool) -> Address:
     if not name.startswith(("unix:", "unixs:")):
         scheme, separator, rest = name.rpartition("://")
-        rest = rest.rstrip("/")
+        rest = rest.partition("/")[0] if scheme else rest.rstrip("/")
         if rest.count(":") > 1 and "[" not in rest:
             rest = f"[{rest}]"
         name = scheme + separator + (rest if ":" in rest.rpartition("]")[2] else f"{rest}:{port}")

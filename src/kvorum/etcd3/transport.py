@@ -21,6 +21,7 @@ from kvorum.client.portal import Portal
 from kvorum.client.transport.calls import ClientStream, only_reads
 from kvorum.client.transport.deadlines import retry_seconds
 from kvorum.client.transport.ends import may_resume
+from kvorum.client.transport.hidden import hidden
 from kvorum.client.transport.session import MORE_FIELDS, ClientSession, ClientSettings, decode
 from kvorum.errors import CANCELLED, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, UNAVAILABLE
 from kvorum.etcd3.exceptions import RpcError, rpc_error
@@ -47,7 +48,7 @@ class EtcdTokenCallCredentials:
     """A token, as the ``credentials`` of a call."""
 
     def __init__(self, access_token: str) -> None:
-        self._access_token = access_token
+        self._access_token = hidden(access_token)
 
     def __call__(self, context: object, callback: Callable[[Metadata, None], object]) -> None:
         """Pass the token to ``callback``, as grpcio expects of a plugin for authentication."""
@@ -101,9 +102,17 @@ class Channel:
     ) -> Callable[..., Any]:
         """Return the function for a method with one request and one response."""
         call, read = Unary(self, method, Empty), partial(_unwrap, response_deserializer)
-        return lambda request, *args, **kwargs: read(
-            call(_wrap(request_serializer, request), *args, **kwargs)
-        )
+
+        def invoke(
+            request: Any,
+            timeout: float | None = None,
+            metadata: Metadata | None = None,
+            credentials: object = None,
+        ) -> Any:
+            request, metadata = _wrap(request_serializer, request), self.hide(metadata)
+            return read(call(request, timeout, metadata, credentials))
+
+        return invoke
 
     def stream_stream(
         self, method: str, request_serializer: Any = None, response_deserializer: Any = None, **_: object
@@ -143,13 +152,20 @@ class Channel:
 
         # The session has the token as a header field, or no field if authentication is disabled.
         for _, value in hpack.Decoder().decode(self.run(first_token(), timeout), raw=True):
-            token = value.decode()
+            token = hidden(value.decode())
             self.metadata, self.credentials = (("token", token),), EtcdTokenCallCredentials(token)
+
+    def hide(self, metadata: Metadata | None) -> Metadata | None:
+        """Return a program's metadata in a form whose ``repr`` shows no token."""
+        if metadata is self.metadata or not metadata:
+            return metadata
+        return [(name, hidden(value)) for name, value in metadata]
 
     def identify(self, metadata: Metadata | None, credentials: object) -> tuple[ClientSession, bytes]:
         """Return the session and the further header fields for a call."""
         if metadata is self.metadata and credentials is self.credentials:
             return self._session, b""
+        metadata = self.hide(metadata)
         fields = [*(metadata or ())]
         if not any(name == "token" for name, _ in fields) and credentials is not None:
             if not isinstance(credentials, EtcdTokenCallCredentials):
@@ -159,7 +175,7 @@ class Channel:
         if not all(text.isascii() and text.isprintable() for field in fields for text in field):
             raise ValueError("metadata must be printable ASCII")
         has_token = any(name == "token" for name, _ in fields)
-        return self._anonymous if has_token else self._session, encode_fields(fields)
+        return self._anonymous if has_token else self._session, hidden(encode_fields(fields))
 
     def check_size(self, request: Message) -> None:
         """Raise RpcError if a request is larger than ``grpc.max_send_message_length``."""
@@ -189,6 +205,7 @@ class Channel:
         self, lease_id: int, timeout: float | None, metadata: Metadata | None, credentials: object
     ) -> pb.LeaseKeepAliveResponse:
         """Renew a lease once, at another member if one fails."""
+        metadata = self.hide(metadata)
         return self.run(_renew(*self.identify(metadata, credentials), lease_id, timeout), timeout)
 
 
@@ -278,6 +295,8 @@ class Unary(Generic[R]):
     ) -> R:
         """Return the response. Raises RpcError."""
         channel = self._channel
+        if metadata is not channel.metadata:
+            metadata = channel.hide(metadata)
         channel.check_size(request)
         session, fields = channel.identify(metadata, credentials)
         repeatable = self._reads or (isinstance(request, pb.TxnRequest) and only_reads(request))
@@ -318,6 +337,7 @@ class Streaming(Generic[T]):
     ) -> Responses[T]:
         """Begin the call, and return its responses. ``timeout`` is for the whole call."""
         channel = self._channel
+        metadata = channel.hide(metadata)
         session, fields = channel.identify(metadata, credentials)
         responses = Responses(channel, self._deserialize, timeout)
         if self._has_many_requests:

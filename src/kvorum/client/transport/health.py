@@ -24,6 +24,7 @@ from google.protobuf.message import DecodeError
 from kvorum.client import limits
 from kvorum.client.transport.calls import SingleCall
 from kvorum.client.transport.connection import MemberConnection
+from kvorum.client.transport.hidden import HiddenBytes
 from kvorum.errors import UNAVAILABLE
 from kvorum.net.http2.client import End
 from kvorum.net.http2.frames import encode_fields
@@ -41,7 +42,7 @@ def health_check(
     connection: MemberConnection, credentials: bytes, *, with_read: bool = False
 ) -> Iterator[asyncio.Future[End]]:
     """Send a check, and yield the future of its status. The end of the block cancels it."""
-    task = asyncio.create_task(_check(connection, credentials + REQUIRE_LEADER, with_read))
+    task = asyncio.create_task(_check(connection, HiddenBytes(credentials + REQUIRE_LEADER), with_read))
     try:
         yield task
     finally:

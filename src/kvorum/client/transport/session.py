@@ -21,6 +21,7 @@ from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.client.transport.deadlines import retry_seconds
 from kvorum.client.transport.failover_stream import FailoverStream
 from kvorum.client.transport.health import REQUIRE_LEADER
+from kvorum.client.transport.hidden import HiddenBytes, hidden, hidden_user, hide_secret_fields
 from kvorum.client.transport.tracing import CallTracing
 from kvorum.client.watching.start import STARTING, wait_for_watches
 from kvorum.errors import (
@@ -54,6 +55,9 @@ STALE_TOKEN: Final = frozenset((*_EXPIRED, ERR_USER_EMPTY.message, "auth: user n
 """Refusals after which a new login helps, also with the texts of etcd 3.5.1. The call was not executed."""
 _OTHER_USER: Final = (ERR_USER_NOT_FOUND.message, "auth: user not found", "auth: permission denied")
 """Further refusals of a call for administrators if the certificate names another user."""
+_WITH_PASSWORD: Final = (pb.AuthenticateRequest, pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest)
+
+hide_secret_fields(*_WITH_PASSWORD, pb.AuthenticateResponse)
 
 
 @final
@@ -80,6 +84,9 @@ class ClientSession:
     """
 
     def __init__(self, settings: ClientSettings) -> None:
+        settings = settings._replace(
+            user=hidden_user(settings.user), password=hidden(settings.password), token=hidden(settings.token)
+        )
         self._settings: Final = settings
         self.namespace: Final = ClientNamespace(settings.namespace) if settings.namespace else None
         self._channel: MemberPool | None = None
@@ -92,7 +99,7 @@ class ClientSession:
         self._token: bytes | None = None
         """The header field with the user's token; empty if calls need none, None before the login."""
         if settings.token:
-            self._token = encode_fields([("token", settings.token)])
+            self._token = HiddenBytes(encode_fields([("token", settings.token)]))
         elif not settings.user:
             self._token = b""
         self._login_locks: defaultdict[MemberPool, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -191,6 +198,8 @@ class ClientSession:
         """
         path = path_of(method)
         body = request.SerializeToString()
+        if "Auth/" in path:  # not by the request's class, because a program may have its own
+            body = HiddenBytes(body)
         if self.namespace is not None:
             body = self.namespace.enter_call(path, body)
         if STARTING and issubclass(response, _WRITES):
@@ -242,7 +251,7 @@ class ClientSession:
         """Make a call with the user's token and these header fields. Log in again if the token is old."""
         channel = self.channel
         started, left = channel.loop.time(), timeout_seconds
-        attempts = limits.LOGINS + limits.RETRIES
+        attempts, more = limits.LOGINS + limits.RETRIES, MORE_FIELDS.get()
         for attempt in range(1, attempts + 1):
             token = self._token
             if token is None or attempt > 1:
@@ -252,7 +261,7 @@ class ClientSession:
                 return await channel.unary(
                     path,
                     body,
-                    metadata=token + fields + MORE_FIELDS.get(),
+                    metadata=HiddenBytes(token + fields + more) if fields or more else token,
                     timeout_seconds=left,
                     repeatable=repeatable,
                     endpoint=endpoint,
@@ -290,11 +299,11 @@ class ClientSession:
             EtcdError: No member responds in time, or authentication failed.
         """
         channel = channel or self.channel
-        metadata = await self.login(channel, timeout_seconds) + MORE_FIELDS.get()
+        metadata = HiddenBytes(await self.login(channel, timeout_seconds) + MORE_FIELDS.get())
         # In ``kvorum.etcd3``, a watch at the only member stays open. If it ended, a compaction since its last
         # event would prevent it from resuming, and there is no other member to gain by that.
         if require_leader and not (self._settings.like_grpcio and len(self._settings.addresses) == 1):
-            metadata += REQUIRE_LEADER
+            metadata = HiddenBytes(metadata + REQUIRE_LEADER)
         return await channel.stream(
             path_of(method), metadata=metadata, timeout_seconds=timeout_seconds, endpoint=endpoint
         )
@@ -364,7 +373,7 @@ class ClientSession:
         try:
             answer = await channel.unary(
                 path_of("Auth/Authenticate"),
-                request.SerializeToString(),
+                HiddenBytes(request.SerializeToString()),
                 metadata=MORE_FIELDS.get(),
                 timeout_seconds=timeout_seconds,
                 repeatable=True,
@@ -374,10 +383,11 @@ class ClientSession:
                 raise
             self._token = b""
         else:
-            token = decode(pb.AuthenticateResponse, answer).token
+            answer = HiddenBytes(answer)
+            token = hidden(decode(pb.AuthenticateResponse, answer).token)
             if not (token.isascii() and token.isprintable()):
                 raise EtcdError(INTERNAL, "grpc: the member's token is not printable ASCII")
-            self._token = encode_fields([("token", token)])
+            self._token = HiddenBytes(encode_fields([("token", token)]))
         return self._token
 
     def forget_login(self) -> bool:
