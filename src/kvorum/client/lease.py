@@ -1,12 +1,13 @@
 """Leases that keep themselves alive."""
 
 import asyncio
+import math
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import LeaseNotFoundError, cleanup_errors, error_of
-from kvorum.client.expiry import Ttl, ttl_seconds
+from kvorum.client.expiry import Seconds, Ttl, seconds_of, ttl_seconds
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.mistakes import NOT_GRANTED, warn
 from kvorum.client.renewals import Grant, clock
@@ -34,6 +35,9 @@ class AsyncLease:
     To exclude that, let the transaction that writes compare a key of the lease. Do that also with members of
     etcd: a leader that was paused may confirm a renewal that the new leader never gets. ``lost`` is then late
     by up to ``ttl / 3``.
+
+    The lease is also ``lost`` as soon as nothing will renew it: the client or its event loop was closed, or
+    the task that renews was cancelled or has failed. Its keys then stay until it expires or is revoked.
     """
 
     def __init__(self, session: "ClientSession", ttl: Ttl, timeout_seconds: float | None) -> None:
@@ -61,12 +65,12 @@ class AsyncLease:
 
     @property
     def lost(self) -> bool:
-        """Whether the lease may have expired, or was revoked."""
+        """Whether the lease may have expired, was revoked, or will not be renewed any more."""
         return self._grant is not None and self._grant.lost
 
     @property
     def remaining(self) -> float:
-        """The seconds for which the lease is still guaranteed to live."""
+        """The seconds for which the lease is still guaranteed to live, or 0 if it is ``lost``."""
         return 0.0 if self._grant is None or self._grant.lost else self._grant.expires_at - clock()
 
     @property
@@ -113,9 +117,10 @@ class AsyncLease:
             raise error_of(DEADLINE_EXCEEDED, "the members take longer to grant the lease than it lives")
         if self.remaining:
             return False  # a concurrent call was faster. This second lease expires, too.
-        self._grant = Grant(answer.ID)
-        self._grant.renewed(sent, answer.TTL)
-        self._session.renewals.add(self._grant)
+        grant = Grant(answer.ID)
+        grant.renewed(sent, answer.TTL)
+        self._session.renewals.add(grant)
+        self._grant = grant
         return True
 
     async def revoke(self) -> None:
@@ -142,12 +147,16 @@ class AsyncLease:
         with suppress(LeaseNotFoundError):
             await asyncio.shield(revoking)  # anyio cancels also what cleans up after a cancellation
 
-    async def wait_lost(self) -> None:
-        """Wait until the lease is lost."""
+    async def wait_lost(self, *, wait_seconds: Seconds | None = None) -> bool:
+        """Wait until the lease is lost. Return False if it is still alive after ``wait_seconds``."""
         if self._grant is None:
             warn("wait_lost returns at once, because the lease is not granted yet. Use `with` or `grant`")
-        grant = self._grant
+        grant, seconds = self._grant, seconds_of(wait_seconds)
+        until = math.inf if seconds is None else clock() + seconds
         while grant is not None and not grant.lost:
+            if clock() >= until:
+                return False
             with suppress(TimeoutError):
-                async with timeouts.after(max(0.0, grant.expires_at - clock())):
+                async with timeouts.after(max(0.0, min(grant.expires_at, until) - clock())):
                     await grant.ended.wait()
+        return True

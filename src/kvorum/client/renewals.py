@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError
 
 from kvorum.client import forks, limits, uwsgi
 from kvorum.client.errors import AuthenticationError, EtcdError
+from kvorum.client.interruptions.background import Background
 from kvorum.client.portal import has_green_threads
 from kvorum.client.transport.calls import ClientStream
 from kvorum.errors import PERMISSION_DENIED
@@ -41,7 +42,7 @@ clock: Final = _clock()
 class Grant:
     """A lease that the client renews. ``ended`` is set when it stops doing so."""
 
-    __slots__ = ("_generation", "ended", "expires_at", "id", "renew_at", "ttl")
+    __slots__ = ("_generation", "ended", "expires_at", "id", "renew_at", "renewer", "ttl", "was_refused")
 
     def __init__(self, lease_id: int) -> None:
         self.id: Final = lease_id
@@ -50,12 +51,15 @@ class Grant:
         self.ttl = 0
         self.expires_at = 0.0
         self.renew_at = 0.0
+        self.renewer: Background | None = None
+        self.was_refused = False
 
     def renewed(self, sent: float, ttl: int) -> None:
         """Note a renewal that was sent at ``sent``. The member counts ``ttl`` seconds from a later time."""
         self.ttl = ttl
         self.expires_at = sent + ttl
         self.renew_at = sent + ttl / 3
+        self.was_refused = False
 
     @property
     def inherited(self) -> bool:
@@ -64,8 +68,10 @@ class Grant:
 
     @property
     def lost(self) -> bool:
-        """Whether the lease may have expired, was revoked, or is that of a parent process."""
-        return self.ended.is_set() or clock() >= self.expires_at or self.inherited
+        """Whether the lease may have expired, was revoked, or is not renewed by this process any more."""
+        if self.ended.is_set() or self.inherited:
+            return True
+        return self.renewer is None or self.renewer.ended or clock() >= self.expires_at
 
 
 @final
@@ -82,7 +88,7 @@ class Renewals:
         self._due: Final[list[tuple[float, int]]] = []
         self._sent: Final[dict[int, tuple[float, float]]] = {}
         """When each renewal was sent, and when its answer is late."""
-        self._task: asyncio.Task[None] | None = None
+        self._renewer: Background | None = None
         self._changed: Final = asyncio.Event()
         self._others: Final[dict[asyncio.Task[None], None]] = {}
         self._problem = ""
@@ -95,11 +101,18 @@ class Renewals:
 
     def add(self, grant: Grant) -> None:
         """Begin to renew a lease."""
+        if self._renewer is None or self._renewer.ended:
+            uwsgi.check_renewals(green=has_green_threads())
+            self._renewer = Background(
+                asyncio.create_task(self._run()),
+                self._session,
+                "the client's leases are no longer renewed",
+                is_needed=lambda: self.active,
+                on_end=self._forget_lost,
+            )
+        grant.renewer = self._renewer
         self._grants[grant.id] = grant
         self._plan(grant)
-        if self._task is None or (self._task.done() and not self._session.closed):
-            uwsgi.check_renewals(green=has_green_threads())
-            self._task = asyncio.get_running_loop().create_task(self._run())
 
     def remove(self, grant: Grant) -> None:
         """Stop renewing a lease."""
@@ -117,8 +130,9 @@ class Renewals:
         """Stop renewing. The leases expire by themselves."""
         for task in self._others:
             task.cancel()
-        if self._task is not None:
-            self._task.cancel()
+        if self._renewer is not None:
+            self._renewer.cancel()
+        self._forget_lost()
 
     def _plan(self, grant: Grant) -> None:
         heapq.heappush(self._due, (grant.renew_at, grant.id))
@@ -126,6 +140,7 @@ class Renewals:
 
     async def _run(self) -> None:
         """Renew the leases over a new stream after each failure, unless no lease is left by then."""
+        await asyncio.sleep(0)  # an eager task factory runs this before ``add`` has stored the lease
         refused_logins = 0
         while self._forget_lost():
             for lease_id in self._sent:
@@ -137,9 +152,11 @@ class Renewals:
             try:
                 call = await self._open()
                 refused_logins = 0
-                sending = asyncio.create_task(self._send(call))
+                sending = self._begin_sending(call)
                 while (message := await call.read()) is not None:
                     self._handle(pb.LeaseKeepAliveResponse.FromString(message))
+                if sending.done() and not sending.cancelled():
+                    sending.result()
             except (EtcdError, DecodeError) as error:
                 if isinstance(error, EtcdError) and error.code == PERMISSION_DENIED:
                     if self._postpone_refused():
@@ -175,11 +192,17 @@ class Renewals:
         return call
 
     def _forget_lost(self) -> bool:
-        """Forget the leases that have expired. Return whether others are left."""
+        """Forget the leases that are lost. Return whether others are left."""
         for grant in tuple(self._grants.values()):
             if grant.lost:
                 self.remove(grant)
         return self.active
+
+    def _begin_sending(self, call: ClientStream) -> asyncio.Task[None]:
+        """Send in another task. The stream ends with it, or its reader would wait forever."""
+        sending = asyncio.create_task(self._send(call))
+        sending.add_done_callback(lambda _: call.cancel())
+        return sending
 
     async def _send(self, call: ClientStream) -> None:
         """Send the renewals that are due. End the stream if a renewal gets no answer."""
@@ -221,6 +244,9 @@ class Renewals:
         if grant is None:
             return False
         del self._sent[grant.id]
+        if not grant.was_refused:
+            grant.was_refused = True
+            _LOGGER.warning("cannot renew the lease %x: the user may not write all of its keys", grant.id)
         grant.renew_at = clock() + grant.ttl / 3
         self._plan(grant)
         return True

@@ -19,6 +19,8 @@ from typing import TYPE_CHECKING, Final, Self, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError
+from kvorum.client.expiry import Seconds, seconds_of
+from kvorum.client.interruptions.background import Background
 from kvorum.client.interruptions.blocks import guarded_async, guarded_by
 from kvorum.client.interruptions.signals import Latch
 from kvorum.client.watch import AsyncWatch, Event
@@ -55,11 +57,12 @@ class _Subscription:
     @property
     def active(self) -> bool:
         """Whether the callback gets further changes. This stays true during an outage."""
-        return not self._stopped and self.error is None
+        return self.error is None and not self._stopped
 
     @property
     def error(self) -> Exception | None:
-        """Why the subscription has ended. None while it is active, and after ``cancel``."""
+        """Why the subscription has ended. None while it is active, and after it was cancelled."""
+        self._notice_end()
         if self._stopped:
             return self._error
         if self._process != os.getpid():
@@ -86,6 +89,9 @@ class _Subscription:
         function = getattr(self._callback, "__qualname__", type(self._callback).__name__)
         return f"{function} for {self._source._keys}"
 
+    def _notice_end(self) -> None:
+        """Record an end that the task had no chance to record."""
+
     def _each(self, events: Sequence[Event]) -> Iterator[Event]:
         """Yield the events of a batch while the subscription is active, and record the progress."""
         for event in events:
@@ -111,6 +117,7 @@ class _Subscription:
 
     def _end(self, error: Exception | None) -> Exception | None:
         """Record and log why the subscription has ended. Return that, or None if it was cancelled."""
+        self._notice_end()
         if self._stopped:
             return None
         self._error = self.error or error
@@ -133,10 +140,12 @@ class AsyncSubscription(_Subscription):
 
     The callback runs in a task of its own, for one event at a time. A function that is not async runs in the
     event loop, so it must not block. The subscription ends with ``cancel``, its ``async with`` block, the
-    client or the event loop. It does not continue in the child of a fork.
+    client, its task or the event loop. While the loop is only stopped, the changes wait for it. The
+    subscription does not continue in the child of a fork.
     """
 
     _task: asyncio.Task[None]
+    _background: Background
     _has_blocked = False
 
     @classmethod
@@ -153,28 +162,35 @@ class AsyncSubscription(_Subscription):
             watch.close()
             raise
         made._revision = watch.revision
-        _RUNNING.add(made)
         made._task = asyncio.create_task(made._run(), name="kvorum-on-change")
-        made._task.add_done_callback(made._finish)
+        made._background = Background(
+            made._task,
+            watch._session,
+            f"the callback {made._name} gets no further changes",
+            is_needed=lambda: not made._stopped,
+            on_end=made._finish,
+        )
+        _RUNNING.add(made)
         return made
 
     def cancel(self) -> None:
         """Deliver no further change. A callback that is running continues, and may call this itself."""
         self._end(None)
-        if self._process == os.getpid() and not self._task.get_loop().is_closed():
+        if self._can_run:
             self._task.get_loop().call_soon_threadsafe(self._source.close)
 
-    async def wait(self, *, wait_seconds: float | None = None) -> bool:
+    async def wait(self, *, wait_seconds: Seconds | None = None) -> bool:
         """Wait until the subscription has ended and its callback has returned. False after ``wait_seconds``.
 
         Raises:
             EtcdError: The subscription has ended with this ``error``.
             RuntimeError: The caller is the callback itself, or the child of a fork.
         """
-        if self._process == os.getpid():
+        seconds = seconds_of(wait_seconds)
+        if self._can_run:
             if asyncio.current_task() is self._task:
                 raise RuntimeError("a callback cannot wait for its own subscription")
-            if not (await asyncio.wait([self._task], timeout=wait_seconds))[0]:
+            if not (await asyncio.wait([self._task], timeout=seconds))[0]:
                 return False
         self._raise_error()
         return True
@@ -191,20 +207,37 @@ class AsyncSubscription(_Subscription):
     async def __aexit__(self, error: type[BaseException] | None = None, *_: object) -> None:
         """Cancel, and wait for a running callback. If the block has failed, interrupt that callback."""
         self.cancel()
-        if self._process == os.getpid() and asyncio.current_task() is not self._task:
+        if self._can_run and asyncio.current_task() is not self._task:
             if error is not None:
                 self._task.cancel()
             await asyncio.wait([self._task])
 
+    @property
+    def _can_run(self) -> bool:
+        """Whether the task has yet to end, and its event loop may still run it."""
+        return self._process == os.getpid() and not (self._task.done() or self._task.get_loop().is_closed())
+
+    def _notice_end(self) -> None:
+        if (
+            not (self._stopped or self._can_run or self._source._session.closed)
+            and self._process == os.getpid()
+        ):
+            error = self._background.error
+            self._error = None if self._task.cancelled() else error
+            self._stopped = True
+
     async def _run(self) -> None:
+        await asyncio.sleep(0)  # an eager task factory runs this before ``_begin`` has stored the task
         failure = None
         try:
             while self.active:
                 for event in self._each(await self._source.batch()):
                     self._report_failure(event, await _outcome(self._call, event))
                     await asyncio.sleep(0)  # a long batch must not delay the renewals of leases
-        except Exception as error:  # it is logged, and handed to the program
-            failure = error
+        except (asyncio.CancelledError, GeneratorExit, KeyboardInterrupt, SystemExit):
+            raise  # they are meant for the task or the program
+        except BaseException as error:  # it is logged, and handed to the program
+            failure = _as_exception(error)
         self._source.close()
         self._end(failure)
         if self._error is not None and self._on_error is not None:
@@ -220,11 +253,20 @@ class AsyncSubscription(_Subscription):
             _LOGGER.warning(text, self._name, seconds, "use an async callback with asyncio.to_thread")
         return result
 
-    def _finish(self, _: object) -> None:
+    def _finish(self) -> None:
         """Clean up, also if the task was cancelled, as at the end of ``asyncio.run``."""
         self._end(None)
         self._source.close()
         _RUNNING.discard(self)
+
+
+def _as_exception(error: BaseException) -> Exception:
+    """Return an error that ``wait`` can raise in another task or thread without ending the program."""
+    if isinstance(error, Exception):
+        return error
+    wrapped = RuntimeError(f"the subscription was interrupted by {error!r}")
+    wrapped.__cause__ = error
+    return wrapped
 
 
 async def _outcome(function: Callable[..., object], argument: object) -> BaseException | None:
@@ -283,17 +325,18 @@ class Subscription(_Subscription):
         if self._process == os.getpid():
             self._watch.close()
 
-    def wait(self, *, wait_seconds: float | None = None) -> bool:
+    def wait(self, *, wait_seconds: Seconds | None = None) -> bool:
         """Wait until the subscription has ended and its callback has returned. False after ``wait_seconds``.
 
         Raises:
             EtcdError: The subscription has ended with this ``error``.
             RuntimeError: The caller is the callback itself, or the child of a fork.
         """
+        seconds = seconds_of(wait_seconds)
         if self._process == os.getpid():
             if threading.current_thread() is self._thread:
                 raise RuntimeError("a callback cannot wait for its own subscription")
-            if not self._wait_done(wait_seconds):
+            if not self._wait_done(seconds):
                 return False
         self._raise_error()
         return True
@@ -329,8 +372,8 @@ class Subscription(_Subscription):
             while self.active:
                 for event in self._each(self._watch.batch()):
                     self._report_failure(event, _blocking_outcome(self._callback, event))
-        except Exception as error:  # it is logged, and handed to the program
-            failure = error
+        except BaseException as error:  # it is logged, and handed to the program
+            failure = _as_exception(error)
         if self._process != os.getpid():
             return  # the callback has forked
         self._end(failure)

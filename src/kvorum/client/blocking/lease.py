@@ -2,6 +2,7 @@
 
 from typing import final
 
+from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.lease import AsyncLease
 from kvorum.client.mistakes import warn
@@ -24,6 +25,9 @@ class Lease(Blocking[AsyncLease]):
     To exclude that, let the transaction that writes compare a key of the lease. Do that also with members of
     etcd: a leader that was paused may confirm a renewal that the new leader never gets. ``lost`` is then late
     by up to ``ttl / 3``.
+
+    The lease is also ``lost`` as soon as nothing will renew it: the client or its event loop was closed, or
+    the task that renews was cancelled or has failed. Its keys then stay until it expires or is revoked.
     """
 
     def __repr__(self) -> str:
@@ -41,12 +45,12 @@ class Lease(Blocking[AsyncLease]):
 
     @property
     def lost(self) -> bool:
-        """Whether the lease may have expired, or was revoked."""
+        """Whether the lease may have expired, was revoked, or will not be renewed any more."""
         return self._inner.lost
 
     @property
     def remaining(self) -> float:
-        """The seconds for which the lease is still guaranteed to live."""
+        """The seconds for which the lease is still guaranteed to live, or 0 if it is ``lost``."""
         return self._inner.remaining
 
     def __index__(self) -> int:
@@ -81,8 +85,8 @@ class Lease(Blocking[AsyncLease]):
         """
         self._portal.finish(self._inner.revoke())
 
-    def wait_lost(self) -> None:
-        """Wait until the lease is lost."""
+    def wait_lost(self, *, wait_seconds: Seconds | None = None) -> bool:
+        """Wait until the lease is lost. Return False if it is still alive after ``wait_seconds``."""
         if self._inner._grant is None:
             warn("wait_lost returns at once, because the lease is not granted yet. Use `with` or `grant`")
-        self._portal.run(self._inner.wait_lost())
+        return self._portal.run(self._inner.wait_lost(wait_seconds=wait_seconds))

@@ -9,4 +9,7 @@ must be given back. The event loop takes and releases everything, and learns of 
 
 The exception must also reach the program. Python drops one that is raised in a finalizer, so a recipe that
 has ended leaves none to run, and code that catches the program's errors lets it pass (``signals.py``).
+
+The client's own tasks can be interrupted as well, by a cancellation or the end of their event loop. The
+objects that depend on them notice that (``background.py``).
 """

@@ -2,6 +2,7 @@
 
 from typing import TYPE_CHECKING, Final, final
 
+from kvorum.client.expiry import Seconds
 from kvorum.client.keys import Text
 from kvorum.client.operations import Put, missing
 from kvorum.client.recipes.waiting import Wait, is_deletion, shown
@@ -41,7 +42,7 @@ class AsyncBarrier:
         """Release all clients that wait. Later ones do not wait."""
         await self._client.delete(self._name)
 
-    async def wait(self, *, wait_seconds: float | None = None) -> bool:
+    async def wait(self, *, wait_seconds: Seconds | None = None) -> bool:
         """Wait until the barrier is released. Return at once if it is not held.
 
         Args:

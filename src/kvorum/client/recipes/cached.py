@@ -4,6 +4,7 @@ from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from typing import TYPE_CHECKING, Any, Final, TypeVar, final
 
 from kvorum.client import limits
+from kvorum.client.expiry import Seconds, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text
 from kvorum.client.recipes.mirror import Mirror
@@ -41,7 +42,9 @@ class AsyncCached(Mapping[str, T]):
 
     Raises, when it is read:
         ValueError: ``decode`` has refused this value. The others can still be read.
-        EtcdError: The user may not read the keys any more.
+        EtcdError: The user may not read the keys any more, the client was closed, or the background task has
+            failed. If that task was only cancelled, as at a shutdown, the mapping keeps its values and is
+            ``stale``, and only waiting for a change raises this error.
     """
 
     def __init__(
@@ -49,20 +52,21 @@ class AsyncCached(Mapping[str, T]):
         client: "AsyncClient",
         start: Text,
         decode: Callable[[bytes], T],
-        wait_seconds: float | None = None,
+        wait_seconds: Seconds | None = None,
     ) -> None:
         self._client: Final = client
         self._mirror: Final = Mirror(client, start, decode)
-        self._wait_seconds: Final = wait_seconds
+        self._wait_seconds: Final = seconds_of(wait_seconds)
 
     def __repr__(self) -> str:
         return f"<AsyncCached {self._mirror.describe()}>"
 
     @property
     def stale(self) -> bool:
-        """Whether the mapping may be out of date, because it is closed or its watch has no member.
+        """Whether the mapping may be out of date, because nothing brings the changes to it now.
 
-        The client notices a member that hangs after 15 s.
+        That is so while its watch has no member or its event loop does not run, and after the mapping or the
+        client was closed or the background task has ended. The client notices a member that hangs after 15 s.
         """
         return self._mirror.stale
 
@@ -117,7 +121,7 @@ class AsyncCached(Mapping[str, T]):
         """Return an iterator that returns at once, and then after each change of the mapping."""
         return AsyncChanges(self._mirror)
 
-    async def wait(self, revision: int = 0, *, wait_seconds: float | None = None) -> bool:
+    async def wait(self, revision: int = 0, *, wait_seconds: Seconds | None = None) -> bool:
         """Wait until the mapping shows a revision or a later one.
 
         Args:

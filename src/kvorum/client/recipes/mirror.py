@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar, final
 
 from kvorum.client import forks, limits, uwsgi
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError
-from kvorum.client.interruptions.signals import acquire, discard_task
+from kvorum.client.interruptions.background import Background
+from kvorum.client.interruptions.signals import acquire
 from kvorum.client.keys import KeyRange, Text, encode, prefix
 from kvorum.client.portal import Portal, has_green_threads
 from kvorum.client.recipes.misuse import log_once
@@ -88,7 +89,7 @@ class Mirror(Generic[T]):
         """Held while the entries change. Other threads take it, so that they never read half a revision."""
         self._news = asyncio.Event()
         """Set, and replaced, when ``revision`` has grown or the mirror has ended."""
-        self._task: asyncio.Task[None] | None = None
+        self._task: Background | None = None
         self._started = False
         self._watch: AsyncWatch | None = None
         self._error: EtcdError | None = None
@@ -118,11 +119,13 @@ class Mirror(Generic[T]):
         return self._is_stale()
 
     def _is_open(self) -> bool:
-        return self._started and not (self.closed or self._client.closed) and self._error is None
+        if not self._started or self.closed or self._client.closed or self._error is not None:
+            return False
+        return (task := self._task) is None or not task.ended
 
     def _is_stale(self) -> bool:
         forks.generation()
-        if self._is_behind or not self._is_open():
+        if self._is_behind or not self._is_open() or ((task := self._task) is not None and task.paused):
             return True
         watch = self._watch
         if watch is None or not (watch._created or watch._closed):
@@ -147,7 +150,7 @@ class Mirror(Generic[T]):
         """Return what a quick function finds in the entries of one revision. Any thread may call this.
 
         Raises:
-            EtcdError: The members have refused to continue.
+            EtcdError: The members have refused to continue, the task has failed, or the client was closed.
         """
         self._check_following()
         if self._inherited:
@@ -194,9 +197,11 @@ class Mirror(Generic[T]):
         """Wait until ``revision`` has grown. Return False if the time has come before.
 
         Raises:
-            EtcdError: The members have refused to continue, so ``revision`` will not grow.
+            EtcdError: Nothing follows the keys any more, so ``revision`` will not grow.
         """
         self._check_following()
+        if self._task is not None and (error := self._task.error) is not None:
+            raise error.with_traceback(None)
         try:
             async with timeouts.at(until):
                 await self._news.wait()
@@ -221,7 +226,7 @@ class Mirror(Generic[T]):
         is_restored = newest.revision < before <= self.revision or (
             newest.revision == self.revision and not is_same
         )
-        if is_restored and not self.closed:
+        if is_restored and self._is_open():
             self.revision = 0
             self._follow_again()
         elif is_same and newest.revision > self.revision > 0:
@@ -239,8 +244,9 @@ class Mirror(Generic[T]):
             raise RuntimeError(
                 "the keys are not read yet: use `with` first, or `open` for the mapping of `cached`"
             )
-        if self._error is not None:
-            raise self._error.with_traceback(None)  # each raise would add its frames to those before
+        task = self._task
+        if (error := self._error or (None if task is None else task.failure)) is not None:
+            raise error.with_traceback(None)  # each raise would add its frames to those before
         if not self.closed and self._client.closed:
             raise EtcdError(CANCELLED, "the client was closed")
 
@@ -313,11 +319,14 @@ class Mirror(Generic[T]):
 
     def _follow_again(self) -> None:
         self._stop_task()
-        self._task = asyncio.create_task(self._follow())
+        following = asyncio.create_task(self._follow())
+        consequence = f"{self.subject} no longer follows the store"
+        self._task = Background(following, self._client._session, consequence, on_end=self._wake)
         self._started = True
 
     def _stop_task(self) -> None:
-        discard_task(self._task)
+        if self._task is not None:
+            self._task.cancel()
         self._task = None
 
     async def _follow(self) -> None:
@@ -342,7 +351,6 @@ class Mirror(Generic[T]):
                     if not self._client.closed:
                         _LOGGER.warning("%s no longer follows the store: %s", self.subject, error)
                     self._error = error
-                    self._wake()
                     return
                 self._warn(error)
                 if self._inherited:

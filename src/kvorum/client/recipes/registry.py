@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError
+from kvorum.client.expiry import Seconds, Ttl, seconds_of
+from kvorum.client.interruptions.background import Background
 from kvorum.client.interruptions.blocks import guarded_async
-from kvorum.client.interruptions.signals import discard_task
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.recipes.cached import AsyncCached
 from kvorum.client.recipes.leases import lost_at_once, revoke, revoke_now
@@ -67,7 +68,7 @@ class AsyncRegistry:
         return f"<AsyncRegistry {shown(self._prefix[:-1])}>"
 
     def register(
-        self, address: str, metadata: Any = None, *, ttl: int = 10, wait_seconds: float | None = None
+        self, address: str, metadata: Any = None, *, ttl: Ttl = 10, wait_seconds: Seconds | None = None
     ) -> "AsyncRegistration":
         """Return a registration, which lasts for the block of its ``async with``.
 
@@ -86,7 +87,7 @@ class AsyncRegistry:
         found = await self._client.range(prefix(self._prefix))
         return _known(_instance(kv.value) for kv in found)
 
-    def follow(self, *, wait_seconds: float | None = None) -> "AsyncInstances":
+    def follow(self, *, wait_seconds: Seconds | None = None) -> "AsyncInstances":
         """Return the instances, which follow the store during the block of an ``async with``.
 
         ``wait_seconds`` is as in ``register``.
@@ -100,17 +101,17 @@ class AsyncRegistration:
     """An instance of a service, registered from the beginning of the block to its end."""
 
     def __init__(
-        self, client: "AsyncClient", key: bytes, value: str, ttl: int, wait_seconds: float | None = None
+        self, client: "AsyncClient", key: bytes, value: str, ttl: Ttl, wait_seconds: Seconds | None = None
     ) -> None:
         self._client: Final = client
         self._key: Final = key
         self._value: Final = value
         self._ttl: Final = ttl
-        self._wait_seconds: Final = wait_seconds
+        self._wait_seconds: Final = seconds_of(wait_seconds)
         self._subject: Final = f"the registration {shown(key)}"
         self._lease = client.lease(ttl)
         self._is_listed = False
-        self._task: asyncio.Task[None] | None = None
+        self._keeper: Background | None = None
         self._unused: Final = warn_if_unused(client, "%s never began: use `with`", self._subject)
 
     def __repr__(self) -> str:
@@ -118,27 +119,31 @@ class AsyncRegistration:
 
     @property
     def lost(self) -> bool:
-        """Whether the instance may be missing from the list now."""
-        return self._lease.lost or not self._is_listed
+        """Whether the instance may be missing from the list now, or nothing keeps it there any more."""
+        if self._keeper is None or self._lease._inherited:
+            return True
+        return self._keeper.ended or self._lease.lost or not self._is_listed
 
     async def __aenter__(self) -> "AsyncRegistration":
         self._unused.cancel()
-        if self._task is not None and not self._lease._inherited:
-            self._task.cancel()
+        if self._keeper is not None and not self._lease._inherited:
+            self._keeper.cancel()
         wait = Wait(self._client, self._subject, self._wait_seconds)
         try:
             await wait.outlast(self._register)
         except BaseException:  # also a cancellation
             await revoke(self._client, self._lease, wait.cleanup_seconds)
             raise
-        self._task = self._client._session.renewals.spawn(self._keep())
+        session = self._client._session
+        keeping = session.renewals.spawn(self._keep())
+        self._keeper = Background(keeping, session, f"{self._subject} is no longer maintained")
         return self
 
     async def __aexit__(self, *_: object) -> None:
         if self._lease._inherited:
             return  # the registration and its task stay the parent's
-        discard_task(self._task)
-        self._task = None
+        if self._keeper is not None:
+            self._keeper.cancel()
         await revoke(self._client, self._lease, limits.WAIT_OVERRUN_SECONDS)
 
     async def _register(self, client: "AsyncClient") -> None:
@@ -171,7 +176,7 @@ class AsyncRegistration:
             if self._lease.lost:
                 _LOGGER.warning("%s has lost its lease, and is made again", self._subject)
             refusals = 0
-            while self.lost:
+            while self._lease.lost or not self._is_listed:
                 try:
                     await wait.outlast(self._register)
                 except EtcdError as error:

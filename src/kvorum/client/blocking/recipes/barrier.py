@@ -2,6 +2,7 @@
 
 from typing import final
 
+from kvorum.client.expiry import Seconds
 from kvorum.client.portal import Blocking
 from kvorum.client.recipes.barrier import AsyncBarrier
 
@@ -33,7 +34,7 @@ class Barrier(Blocking[AsyncBarrier]):
         """Release all clients that wait. Later ones do not wait."""
         self._portal.finish(self._inner.release())
 
-    def wait(self, *, wait_seconds: float | None = None) -> bool:
+    def wait(self, *, wait_seconds: Seconds | None = None) -> bool:
         """Wait until the barrier is released. Return at once if it is not held.
 
         Args:

@@ -5,6 +5,7 @@ from contextlib import suppress
 from typing import final
 
 from kvorum.client.errors import EtcdError
+from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.portal import Blocking
 from kvorum.client.recipes.cached import AsyncCached, AsyncChanges, T
@@ -35,7 +36,9 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
 
     Raises, when it is read:
         ValueError: ``decode`` has refused this value. The others can still be read.
-        EtcdError: The user may not read the keys any more.
+        EtcdError: The user may not read the keys any more, the client was closed, or the background task has
+            failed. If that task was only cancelled, as at a shutdown, the mapping keeps its values and is
+            ``stale``, and only waiting for a change raises this error.
     """
 
     def __repr__(self) -> str:
@@ -43,9 +46,10 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
 
     @property
     def stale(self) -> bool:
-        """Whether the mapping may be out of date, because it is closed or its watch has no member.
+        """Whether the mapping may be out of date, because nothing brings the changes to it now.
 
-        The client notices a member that hangs after 15 s.
+        That is so while its watch has no member or its event loop does not run, and after the mapping or the
+        client was closed or the background task has ended. The client notices a member that hangs after 15 s.
         """
         return self._inner.stale
 
@@ -101,7 +105,7 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
         """Return an iterator that returns at once, and then after each change of the mapping."""
         return Changes.wrap(self._portal, self._inner.changes())
 
-    def wait(self, revision: int = 0, *, wait_seconds: float | None = None) -> bool:
+    def wait(self, revision: int = 0, *, wait_seconds: Seconds | None = None) -> bool:
         """Wait until the mapping shows a revision or a later one.
 
         Args:

@@ -5,6 +5,7 @@ from contextlib import suppress
 from typing import Any, final
 
 from kvorum.client.errors import EtcdError
+from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.portal import Blocking
 from kvorum.client.recipes.registry import AsyncInstances, AsyncRegistration, AsyncRegistry, Instance
@@ -36,7 +37,7 @@ class Registry(Blocking[AsyncRegistry]):
         return repr(self._inner).replace("Async", "", 1)
 
     def register(
-        self, address: str, metadata: Any = None, *, ttl: int = 10, wait_seconds: float | None = None
+        self, address: str, metadata: Any = None, *, ttl: Ttl = 10, wait_seconds: Seconds | None = None
     ) -> "Registration":
         """Return a registration, which lasts for the block of its ``with``.
 
@@ -55,7 +56,7 @@ class Registry(Blocking[AsyncRegistry]):
         """Return the instances that are registered now."""
         return self._portal.run(self._inner.instances())
 
-    def follow(self, *, wait_seconds: float | None = None) -> "Instances":
+    def follow(self, *, wait_seconds: Seconds | None = None) -> "Instances":
         """Return the instances, which follow the store during the block of an ``with``.
 
         ``wait_seconds`` is as in ``register``.
@@ -73,7 +74,7 @@ class Registration(Blocking[AsyncRegistration]):
 
     @property
     def lost(self) -> bool:
-        """Whether the instance may be missing from the list now."""
+        """Whether the instance may be missing from the list now, or nothing keeps it there any more."""
         return self._inner.lost
 
     def __enter__(self) -> "Registration":
