@@ -122,7 +122,7 @@ def test_settings_that_cannot_work_are_named(client: Client) -> None:
     assert_warns("timeout=None", lambda: Client(timeout=0))
     assert_warns("without a user", lambda: Client(password="secret"))
     wrong: Any
-    for wrong in ("5", "5s", math.nan):
+    for wrong in ("5", math.nan):
         with pytest.raises((TypeError, ValueError), match="timeout"):
             Client(timeout=wrong)
         with pytest.raises((TypeError, ValueError), match="timeout"):

@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import operator
 import signal
+import sys
 import threading
 import types
 from contextlib import ExitStack
@@ -23,7 +24,7 @@ LIMITED = {"ttl": timedelta(seconds=2), "hold_seconds": MOMENT}
 
 def without_frame(*steps):
     """Return a context whose ``__enter__`` runs steps in C code, as if Cython or mypyc had compiled it."""
-    enter = partial(list, map(operator.call, steps))
+    enter = staticmethod(partial(list, map(operator.call, steps)))
     return type("Compiled", (), {"__enter__": enter, "__exit__": lambda *_: None})()
 
 
@@ -42,9 +43,8 @@ def test_a_compiled_caller_that_drops_exit_releases_nothing(client, dropped):
         "in enter": (look_up, lock.__enter__, kept.clear),
     }
     with without_frame(*steps.get(dropped, (look_up, lock.__enter__))):
-        assert not kept or not isinstance(kept[0], types.MethodType), (
-            "the lookup must look like a statement's"
-        )
+        if kept and sys.version_info < (3, 14):  # there, the lookup looks like that of the statement
+            assert not isinstance(kept[0], types.MethodType)
         if dropped == "in the block":
             kept.clear()
         assert is_held(client)
