@@ -172,30 +172,32 @@ def test_unknown_keys_are_reported(tmp_path: Path) -> None:
     assert [line["key"] for line in lines.lines] == ["nmae"]
 
 
-GO = "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal "
+NOT_YAML = "the configuration file is not valid YAML: "
 
 
 @pytest.mark.parametrize(
     ("text", "message"),
     [
         (
-            "heartbeat-interval: abc",
-            GO + "string into Go struct field configYAML.heartbeat-interval of type uint",
+            "heartbeat-interval: 1s",
+            'heartbeat-interval must be a whole number, but the configuration file has "1s"',
         ),
-        ("max-wals: -1", GO + "number -1 into Go struct field configYAML.max-wals of type uint"),
-        ("pre-vote: 1", GO + "number into Go struct field configYAML.pre-vote of type bool"),
-        ("name: [a]", GO + "array into Go struct field configYAML.name of type string"),
-        ("log-outputs: a", GO + "string into Go struct field configYAML.log-outputs of type []string"),
-        ("listen-peer-urls: a", "unexpected error setting up listen-peer-urls: URL scheme must be"),
-        ("- a", GO + "array into Go value of type embed.configYAML"),
-        (
-            "a:\n\tb: c",
-            "error converting YAML to JSON: yaml: line 2: found character that cannot start any"
-            " token; indent with spaces",
-        ),
-        ("a: [", "error converting YAML to JSON: yaml: line 1:"),
-        ("a: " + "[" * 5000, "error converting YAML to JSON: yaml: exceeded max depth"),
-        ("a: !!int b", "error converting YAML to JSON: yaml: "),
+        ("heartbeat-interval: ''", "heartbeat-interval must be a whole number"),
+        ("max-wals: '-1'", "max-wals must be a whole number from 0 to "),
+        ("pre-vote: 1", "pre-vote must be true or false"),
+        ("grpc-keepalive-timeout: soon", "grpc-keepalive-timeout must be a duration such as"),
+        ("name: [a]", "name must be text, but the configuration file has a list"),
+        ("log-outputs: a", "log-outputs must be a list"),
+        ("log-outputs: [[a]]", "each item of log-outputs must be text"),
+        ("socket-options: a", "socket-options must be a section"),
+        ("feature-gates: a", "feature-gates must be Name=true or Name=false"),
+        ("listen-peer-urls: a", "listen-peer-urls must be URLs such as"),
+        ("listen-peer-urls: [a]", "listen-peer-urls must be text, with commas between several values"),
+        ("- a", "the configuration file has a list instead of settings"),
+        ("a:\n\tb: c", NOT_YAML + "line 2: found character that cannot start any token; indent with spaces"),
+        ("a: [", NOT_YAML + "line 1:"),
+        ("a: " + "[" * 5000, NOT_YAML + "exceeded max depth"),
+        ("a: !!int b", NOT_YAML),
     ],
 )
 def test_wrong_files(tmp_path: Path, text: str, message: str) -> None:

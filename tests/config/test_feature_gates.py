@@ -68,7 +68,7 @@ def test_errors(text: str, problem: str) -> None:
     assert str(variable.value) == f'invalid value "{text}" for ETCD_FEATURE_GATES: {problem}'
     with pytest.raises(ConfigError) as file:
         read("--config-file=x", file=f"feature-gates: {text}")
-    assert str(file.value) == problem
+    assert str(file.value) == f"feature-gates must be Name=true or Name=false, separated by commas: {problem}"
 
 
 def test_a_file_has_the_same_form() -> None:

@@ -219,11 +219,34 @@ def test_a_key_outside_its_section_counts_with_a_warning():
     assert warnings[0]["key-of-etcd"] == "client-transport-security.cert-file"
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        "heartbeat-interval: 200",
+        "quota-backend-bytes: 8e9",
+        "max-wals: 010",
+        "pre-vote: false",
+        "client-cert-auth: Yes",
+        "grpc-keepalive-timeout: 3000000000",
+        "grpc-keepalive-timeout: 3s",
+    ],
+)
+def test_quotes_do_not_change_a_number_or_a_boolean(line):
+    key, value = line.split(": ")
+    assert read(f'{key}: "{value}"')[0].values == read(line)[0].values != read("")[0].values
+
+
+def test_a_removed_key_with_quotes_has_no_effect_as_in_the_only_etcd_that_starts_with_it():
+    config, warnings = read("enable-v2: 'true'")
+    assert not config.is_given("enable-v2")
+    assert "in quotes" in warnings[0]["reason"]
+
+
 def test_what_would_change_the_meaning_is_refused():
-    with pytest.raises(ConfigError, match=r"number 1\.5 into"):
+    with pytest.raises(ConfigError, match="max-wals must be a whole number"):
         read("max-wals: 1.5")
-    with pytest.raises(ConfigError, match=r"string into .* of type bool"):
-        read("client-cert-auth: 'true'")
+    with pytest.raises(ConfigError, match="client-cert-auth must be true or false"):
+        read("client-cert-auth: ''")
     with pytest.raises(FlagError, match="v2v3 cannot be used"):
         read("{enable-v2: true, experimental-enable-v2v3: v2}")[0].validate()
 

@@ -1,9 +1,9 @@
 """``--config-file``: the settings in a YAML file. ``keys.py`` has the keys.
 
-etcd converts the file to JSON and decodes that into Go's types. So this module accepts the same values, with
-the same error texts, as ``encoding/json``. It accepts more in two cases: a setting of text takes any value as
-it is typed, and a duration may have Go's format (``100ms``) besides nanoseconds. The calling code reads the
-file. Source of behaviour: etcd ``embed.ConfigFromFile``.
+etcd converts the file to JSON and decodes that into Go's types. This module gives the same meaning to all
+that etcd accepts, and accepts more: a setting of text takes any value as it is typed, a duration may have
+Go's format (``100ms``) besides nanoseconds, and a number or a boolean may be in quotes. The calling code
+reads the file. Source of behaviour: etcd ``embed.ConfigFromFile``.
 """
 
 import os
@@ -12,12 +12,27 @@ from contextlib import suppress
 from typing import Final
 
 from kvorum.base.duration import Duration, parse_duration
-from kvorum.base.golang import MAX_INT64, MAX_UINT32, MAX_UINT64, MIN_INT64
+from kvorum.base.golang import MAX_INT64, MAX_UINT32, MAX_UINT64, MIN_INT64, quote
 from kvorum.config.flag_table import REMOVED, SETTINGS
-from kvorum.config.flags import BOOL, DURATION, GATES, INT, LIST, NAMES, STRING, UINT, UINT32, Flag, Value
+from kvorum.config.flags import (
+    BOOL,
+    CHOICES,
+    DURATION,
+    GATES,
+    INT,
+    LIST,
+    NAMES,
+    ORIGINS,
+    STRING,
+    UINT,
+    UINT32,
+    URLS,
+    Flag,
+    Value,
+)
 from kvorum.config.keys import ETCDS_KEYS, KEYS, KEYS_WITHOUT_EFFECT, SECTIONS, known_key, nearest_key
 from kvorum.config.typos import invisible_character
-from kvorum.config.yaml_values import Node, Scalar, read_yaml
+from kvorum.config.yaml_values import Node, Scalar, plain_value, read_yaml
 from kvorum.telemetry.logging import Logger
 
 _RANGES: Final = {UINT: (0, MAX_UINT64), UINT32: (0, MAX_UINT32), INT: (MIN_INT64, MAX_INT64)}
@@ -27,7 +42,7 @@ _UNCHECKED: Final = REMOVED | {"discovery-fallback", "v2-deprecation"}
 
 
 class ConfigFileError(Exception):
-    """The file is not a valid configuration. The message is etcd's if etcd has one."""
+    """The file is not a valid configuration."""
 
 
 def parse_config_file(data: bytes, log: Logger) -> dict[str, tuple[str, Value]]:
@@ -39,12 +54,14 @@ def parse_config_file(data: bytes, log: Logger) -> dict[str, tuple[str, Value]]:
     try:
         document = read_yaml(data)
     except ValueError as error:
-        raise ConfigFileError(f"error converting YAML to JSON: yaml: {error}") from None
+        raise ConfigFileError(f"the configuration file is not valid YAML: {error}") from None
     if document is None:
         return {}
     if not isinstance(document, dict):
-        mismatch = _mismatch(document, "", "embed.configYAML")
-        raise ConfigFileError(f"{mismatch}; write each setting as 'key: value', with a plain space")
+        raise ConfigFileError(
+            f"the configuration file has {'a list' if isinstance(document, list) else 'text'} instead of"
+            " settings; write each setting as 'key: value', with a plain space"
+        )
     settings: dict[str, tuple[str, Value]] = {}
     for key, item in _known_items(document, "", log):
         name = KEYS[key]
@@ -99,7 +116,7 @@ def _known_items(section: dict[str, Node], prefix: str, log: Logger) -> Iterator
         elif isinstance(item, dict):
             yield from _known_items(item, f"{key}.", log)
         else:
-            raise _mismatch(item, key, SECTIONS[key])
+            raise _mismatch(item, key, "a section with indented 'key: value' lines")
 
 
 def _value(flag: Flag, key: str, item: Node) -> Value | None:
@@ -108,11 +125,12 @@ def _value(flag: Flag, key: str, item: Node) -> Value | None:
     if kind in (BOOL, DURATION, *_RANGES):
         return _number(kind, key, item)
     if isinstance(item, list) and (kind == LIST or flag.name in _LISTS):
-        texts = tuple("" if part is None else _text(part, key) for part in item)
+        texts = tuple("" if part is None else _text(part, f"each item of {key}", "text") for part in item)
         return (tuple(sorted(set(texts))) if kind == NAMES else texts) or None
     if flag.name in _LISTS:
-        raise _mismatch(item, key, "[]string")
-    text = _text(item, key)
+        raise _mismatch(item, key, "a list, such as [first, second]")
+    is_joined = kind in (CHOICES, GATES, NAMES, ORIGINS, URLS)
+    text = _text(item, key, "text, with commas between several values" if is_joined else "text")
     if not text and kind != STRING:
         return None
     if kind == LIST:  # ``AllowedCN`` is one name, which may contain a comma
@@ -122,43 +140,50 @@ def _value(flag: Flag, key: str, item: Node) -> Value | None:
     except ValueError as error:
         if flag.name == "initial-cluster-state":
             return text  # etcd checks it later, with another error text
-        if kind == GATES:
-            raise ConfigFileError(str(error)) from None
-        raise ConfigFileError(f"unexpected error setting up {flag.name}: {error}") from None
+        if flag.choices:
+            raise ConfigFileError(f"{key} must be one of {', '.join(flag.choices)}: {error}") from None
+        wanted = "Name=true or Name=false" if kind == GATES else "URLs such as http://host:port"
+        raise ConfigFileError(f"{key} must be {wanted}, separated by commas: {error}") from None
 
 
 def _number(kind: str, key: str, item: Node) -> bool | int:
-    value = item.value if isinstance(item, Scalar) else None
+    value = _unquoted(item)
+    if KEYS[key] in _UNCHECKED and isinstance(item, Scalar) and value != item.value:
+        raise ConfigFileError("its value is in quotes, which only releases of etcd without this key accept")
     if kind == BOOL:
         if isinstance(value, bool):
             return value
-        raise _mismatch(item, key, kind)
+        raise _mismatch(item, key, "true or false", show_value=True)
     low, high = _RANGES.get(kind, _RANGES[INT])
     if type(value) is int and low <= value <= high:
         return Duration(value) if kind == DURATION else value
-    if kind == DURATION and isinstance(value, str):
+    if kind == DURATION:
         with suppress(ValueError):
-            return parse_duration(value)
-    raise _mismatch(item, key, "time.Duration" if kind == DURATION else kind, show_number=True)
+            return parse_duration(str(value))
+        raise _mismatch(item, key, "a duration such as 100ms or 5s", show_value=True)
+    wanted = f"a whole number from {low} to {high}" if type(value) is int else "a whole number"
+    raise _mismatch(item, key, wanted, show_value=True)
 
 
-def _text(item: Node, key: str) -> str:
+def _unquoted(item: Node) -> bool | int | float | str | None:
+    """Return the value that an item would have without quotes, which templates often add."""
+    if not isinstance(item, Scalar):
+        return None
+    return plain_value(item.value.strip(" \t\r\n")) if isinstance(item.value, str) else item.value
+
+
+def _text(item: Node, key: str, wanted: str) -> str:
     if isinstance(item, Scalar):
         return item.text
-    raise _mismatch(item, key, "string")
+    raise _mismatch(item, key, wanted)
 
 
-def _mismatch(item: Node, key: str, wanted: str, *, show_number: bool = False) -> ConfigFileError:
+def _mismatch(item: Node, key: str, wanted: str, *, show_value: bool = False) -> ConfigFileError:
+    """Return the error for a value of the wrong type. Show the value only where it cannot be a password."""
     if not isinstance(item, Scalar):
-        found = "array" if isinstance(item, list) else "object"
-    elif isinstance(item.value, bool):
-        found = "bool"
-    elif isinstance(item.value, str):
-        found = "string"
+        found = "a list" if isinstance(item, list) else "a section"
+    elif show_value and ":" not in item.text:  # a wrongly indented line continues the value above it
+        found = quote(item.text)
     else:
-        found = f"number {item.text}" if show_number else "number"
-    where = f"struct field configYAML.{key}" if key else "value"
-    return ConfigFileError(
-        "error unmarshaling JSON: while decoding JSON: json: "
-        f"cannot unmarshal {found} into Go {where} of type {wanted}"
-    )
+        found = "other text"
+    return ConfigFileError(f"{key} must be {wanted}, but the configuration file has {found}")

@@ -62,18 +62,10 @@ KEYS_WITHOUT_EFFECT: Final[Mapping[str, str]] = {
     f"{_CLIENT}.max-recv-bytes": "the messages of discovery are small",
 }
 
-SECTIONS: Final[Mapping[str, str]] = {
-    "client-transport-security": "embed.securityConfig",
-    "peer-transport-security": "embed.securityConfig",
-    "ClientTLSInfo": "transport.TLSInfo",
-    "PeerTLSInfo": "transport.TLSInfo",
-    "socket-options": "transport.SocketOpts",
-    "discovery-config": "v3discovery.DiscoveryConfig",
-    _CLIENT: "clientv3.ConfigSpec",
-    f"{_CLIENT}.secure": "clientv3.SecureConfig",
-    f"{_CLIENT}.auth": "clientv3.AuthConfig",
-}
-"""Go's type of each section, for etcd's error texts."""
+SECTIONS: Final = (
+    "client-transport-security", "peer-transport-security", "ClientTLSInfo", "PeerTLSInfo", "socket-options",
+    "discovery-config", _CLIENT, f"{_CLIENT}.secure", f"{_CLIENT}.auth",
+)  # fmt: skip
 
 _FOLDED: Final = {key.lower(): key for key in (*KEYS, *KEYS_WITHOUT_EFFECT, *SECTIONS)}
 

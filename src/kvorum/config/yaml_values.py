@@ -102,10 +102,15 @@ def _scalar(text: str, tag: str | None, *, is_plain: bool) -> Scalar | None:
         text = base64.b64decode(text).decode()
     if kind not in _TAGGED_TYPES and (kind or not is_plain):
         return Scalar(text, text)
-    value = _WORDS[text] if text in _WORDS else _number(text)
+    value = plain_value(text)
     if kind and type(value) not in _TAGGED_TYPES[kind]:
         raise ValueError(f"cannot decode a value as a !!{kind}")
     return None if value is None else Scalar(text, value)
+
+
+def plain_value(text: str) -> bool | int | float | str | None:
+    """Return the value of a text that has neither quotes nor a tag."""
+    return _WORDS[text] if text in _WORDS else _number(text)
 
 
 def _number(text: str) -> int | float | str:
