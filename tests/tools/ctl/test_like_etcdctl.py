@@ -283,9 +283,6 @@ def test_a_history_of_writes(start_member: StartMember, kvorumctl: Run) -> None:
 
 
 BROKEN_TRANSACTIONS = [
-    b"",
-    b"\n\n",
-    b'mod("a") > "0"',
     b"mod\n\n\n\n",
     b'mod("a" > "0"\n\n\n\n',
     b'mod("a") > 0\n\n\n\n',

@@ -29,6 +29,11 @@ from kvorum.proxy.limits import PROXY_RENEWAL_SHARE_SECONDS, PROXY_RENEWALS, PRO
 METHOD: Final = "/etcdserverpb.Lease/LeaseKeepAlive"
 
 
+def may_renew_again(error: EtcdError) -> bool:
+    """Return whether a failed renewal may succeed later, as when a stalled leader of etcd has refused it."""
+    return may_resume(error.code, error.message) or error.message == "not a primary lessor"
+
+
 @final
 class _ClientStream:
     """One client's stream, with the leases for whose renewal it waits."""
@@ -133,7 +138,7 @@ class KeepAlive:
                     while (message := await stream.read()) is not None:
                         self._handle_response(rpc_pb2.LeaseKeepAliveResponse.FromString(message))
             except EtcdError as error:
-                if not may_resume(error.code, error.message):
+                if not may_renew_again(error):
                     self._refuse(error)
                 # otherwise the next stream repeats the pending renewals
             finally:

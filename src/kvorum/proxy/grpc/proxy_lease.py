@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import AsyncIterator
 from typing import Final, final
 
-from kvorum.client.transport.ends import may_resume
 from kvorum.errors import EtcdError
 from kvorum.proto import rpc_pb2
+from kvorum.proxy.grpc.keepalive import may_renew_again
 from kvorum.proxy.grpc.upstream import Upstream
 
 _CALL_SECONDS: Final = 5.0
@@ -52,7 +52,7 @@ class ProxyLease:
             try:
                 answer = await self._call("LeaseKeepAlive", message)
             except EtcdError as error:
-                if not may_resume(error.code, error.message):
+                if not may_renew_again(error):
                     raise
                 continue
             left = rpc_pb2.LeaseKeepAliveResponse.FromString(answer).TTL

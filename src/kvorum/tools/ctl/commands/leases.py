@@ -11,7 +11,6 @@ from typing import Final
 from kvorum.base.golang import GoRangeError, GoSyntaxError, parse_int, quote
 from kvorum.client.limits import CALL_SECONDS, RENEWAL_SECONDS
 from kvorum.client.transport.ends import may_resume
-from kvorum.client.transport.session import STALE_TOKEN
 from kvorum.config.flags import BOOL, Flag
 from kvorum.errors import ERR_LEASE_NOT_FOUND, ERR_NO_LEADER
 from kvorum.proto import rpc_pb2 as pb
@@ -25,6 +24,7 @@ from kvorum.tools.ctl.session import Session
 _LEADER_SECONDS: Final = 7.0
 """The first renewal waits at least this long for a leader, as a member with the default flags would."""
 _RETRY_SECONDS: Final = 0.2
+_NO_WORKING_LEADER: Final = (ERR_NO_LEADER.message, "not a primary lessor")
 
 
 def time_to_live_options() -> list[Flag]:
@@ -106,7 +106,7 @@ def run_keep_alive(session: Session, words: Words, params: Params) -> None:
         if params["once"]:
             return
     if params["once"]:  # the stream has ended without a response
-        raise CtlError(EXIT_BAD_CONNECTION, "EOF")
+        raise CtlError(EXIT_BAD_CONNECTION, "the member has ended the stream without renewing the lease")
     if printer.format == "simple":
         printer.line(f"lease {response_format.lease_id(number)} expired or revoked.")
 
@@ -116,30 +116,33 @@ def steady_renewals(
 ) -> Iterator[pb.LeaseKeepAliveResponse]:
     """Renew a lease as ``renewals`` does. Reopen a broken stream until the lease must have expired.
 
-    The first renewal waits for a leader for ``leader_seconds``.
+    The first renewal waits for a leader for ``leader_seconds``. After it, no error ends the renewals while
+    the lease may exist, as in etcd's client: a stalled leader of etcd, for one, sends an error so that the
+    client asks again.
 
     Raises:
-        CtlError: The first renewal failed, or a later one was refused.
+        CtlError: The first renewal failed, or later ones were refused until the lease must have expired.
     """
     lives_until, first_until = 0.0, time.monotonic() + leader_seconds
     left: float | None = None
     while left is None or left > 0:
+        refusal = None
         try:
             for response in renewals(session, number, timeout_seconds=left and _patience_seconds(left)):
                 lives_until = time.monotonic() + response.TTL
                 yield response
         except CallError as error:
-            needs_login = error.details in STALE_TOKEN and session.settings.user
-            if not (needs_login or may_resume(error.status, error.details)):
-                raise
-            awaits_leader = error.message == ERR_NO_LEADER.message and time.monotonic() < first_until
-            if not lives_until and not awaits_leader:
-                raise
             if not lives_until:
+                if error.details not in _NO_WORKING_LEADER or time.monotonic() >= first_until:
+                    raise
                 time.sleep(_RETRY_SECONDS)
                 continue
+            if not may_resume(error.status, error.details):
+                refusal = error
         time.sleep(_RETRY_SECONDS)
         left = lives_until - time.monotonic()
+        if left <= 0 and refusal is not None:
+            raise refusal  # "expired or revoked" would hide the cause
 
 
 def renewals(

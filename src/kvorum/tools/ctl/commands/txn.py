@@ -3,9 +3,14 @@
 The input has three blocks, each followed by an empty line: comparisons (``mod("key") > "0"``), operations to
 run if all comparisons are true, and operations to run otherwise (``put key value``, ``get key --prefix``,
 ``del key``). Source of behaviour: etcdctl ``command/txn_command.go``.
+
+Editors remove empty lines at the end of a file, so the last one may be missing if the third block has a
+request. Input that ends earlier or within a line may have been cut off, and is refused.
 """
 
+import codecs
 import re
+import sys
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -19,6 +24,8 @@ from kvorum.tools.ctl.session import Session
 
 ReadLine = Callable[[], bytes]
 
+_COMPARES, _SUCCESS, _FAILURE = range(3)
+_BLOCKS: Final = ("conditions", "success requests", "failure requests")
 _WORDS: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'[^']*'|[^'"\s]\S*[^'"\s]?""", re.ASCII)
 _RESULTS: Final = {
     "=": pb.Compare.EQUAL,
@@ -41,35 +48,63 @@ def txn_options() -> list[Flag]:
     return [Flag("interactive", BOOL, "false", "prompt for each block", short="i")]
 
 
-def read_transaction(read_line: ReadLine, prompt: Callable[[str], None]) -> pb.TxnRequest:
+def read_transaction(
+    read_line: ReadLine, prompt: Callable[[str], None], *, is_typed: bool = False
+) -> pb.TxnRequest:
     """Parse the lines of a transaction.
 
     Args:
         read_line: Returns the next line with its newline. A line without a newline is the end of the input.
         prompt: Called before each block with its description.
+        is_typed: Whether a user types the lines, who can give up with Ctrl-D until the last empty line.
 
     Raises:
-        CtlError: A line is invalid. The text is etcdctl's.
+        CtlError: A line is invalid, with etcdctl's text, or the input is incomplete.
     """
     request = pb.TxnRequest()
     prompt("compares:")
-    request.compare.extend(parse_compare(line) for line in _block(read_line))
+    request.compare.extend(map(parse_compare, _block(read_line, _COMPARES)))
     prompt("success requests (get, put, del):")
-    request.success.extend(parse_operation(line) for line in _block(read_line))
+    request.success.extend(map(parse_operation, _block(read_line, _SUCCESS)))
     prompt("failure requests (get, put, del):")
-    request.failure.extend(parse_operation(line) for line in _block(read_line))
+    failure = _block(read_line, _FAILURE, may_end_input=not is_typed)
+    request.failure.extend(map(parse_operation, failure))
     return request
 
 
-def _block(read_line: ReadLine) -> Iterator[str]:
+def _block(read_line: ReadLine, block: int, *, may_end_input: bool = False) -> Iterator[str]:
+    """Yield the lines of a block. With ``may_end_input``, one that has lines needs no empty line."""
+    has_lines = False
     while True:
         raw = read_line()
-        if not raw.endswith(b"\n"):
-            raise CtlError(EXIT_INVALID_INPUT, "EOF")
+        if block == _COMPARES and not has_lines:
+            if raw.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+                raise CtlError(EXIT_INVALID_INPUT, "the transaction is in UTF-16; save it as UTF-8")
+            raw = raw.removeprefix(codecs.BOM_UTF8)
         line = raw.decode("utf-8", "surrogateescape").strip()
+        if not raw.endswith(b"\n"):
+            if has_lines and may_end_input and not raw:
+                return
+            if b"\r" in raw[:-1]:
+                raise CtlError(EXIT_INVALID_INPUT, "the lines end with CR alone; save them with LF or CRLF")
+            raise _incomplete(block, is_within_line=bool(raw))
         if not line:
             return
+        has_lines = True
         yield line
+
+
+def _incomplete(block: int, *, is_within_line: bool) -> CtlError:
+    """Return the error for input that ends in a block."""
+    problem = f"the input ends before the empty line that follows the {_BLOCKS[block]}"
+    missing = ("three empty lines", "two empty lines", "an empty line")[block]
+    if is_within_line:
+        problem = f"the input ends within a line of the {_BLOCKS[block]}"
+        missing = f"a line break and {missing}"
+    return CtlError(
+        EXIT_INVALID_INPUT,
+        f"{problem}, so it may have been cut off, and nothing was executed; if it is complete, add {missing}",
+    )
 
 
 def parse_compare(line: str) -> pb.Compare:
@@ -191,7 +226,9 @@ def run_txn(session: Session, words: keys.Words, params: keys.Params) -> None:
             printer.line(text)
             printer.writer.flush()
 
-    request = read_transaction(session.streams.read_line, prompt)
+    request = read_transaction(
+        session.streams.read_line, prompt, is_typed=params["interactive"] or sys.stdin.isatty()
+    )
     printer.answer(session.call("KV/Txn", request, pb.TxnResponse))
 
 

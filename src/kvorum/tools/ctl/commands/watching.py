@@ -133,7 +133,9 @@ def _interactive(session: Session) -> None:
     while True:
         line = session.streams.read_line()
         if not line.endswith(b"\n"):
-            raise CtlError(EXIT_INVALID_INPUT, "error reading watch request line: EOF")
+            where = "within a line" if line else "and the watches end with it"
+            problem = f"EOF (standard input has ended {where}; --interactive needs it to stay open)"
+            raise CtlError(EXIT_INVALID_INPUT, f"error reading watch request line: {problem}")
         text = os.fsdecode(line[:-1])
         words = shlex.split(text)
         if not words:
