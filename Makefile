@@ -168,6 +168,7 @@ test-guides: dist/compiled dist/examples dist/patroni $(VENV)/.run $(VENV)/.dev 
 # tests/system/portable hides what other systems lack, so that the fallbacks run.
 test-portable: $(VENV)/.run $(VENV)/.dev ## the tests that touch the system, without what only Linux has
 	PYTHONPATH=$(CURDIR)/tests/system/portable $(PYTEST) $(call again,portable)
+	$(if $(TESTS),,$(PYTEST) -n 0 -m slow tests/system/portable/test_semaphores.py)
 
 # The packages in dist/lowest are used instead of those in .venv, because PYTHONPATH comes first.
 dist/lowest: pyproject.toml | $(VENV)/.run

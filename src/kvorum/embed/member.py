@@ -129,6 +129,9 @@ class Member(Started):
         """The failpoints that the process has set, of the ``_asked`` ones."""
         self._run_log = log.RunLog(self._log)
         self._readers: list[threading.Thread] = []
+        self._cleaning: Final = threading.Lock()
+        self._cleaned: MemberProcess | None = None
+        """The last process whose leftovers were removed."""
         hints.explain(self.endpoints, self)
 
     def __repr__(self) -> str:
@@ -486,6 +489,7 @@ class Member(Started):
             for line in errors:
                 self._run_log.forward(line.rstrip("\n"))
         status = process.wait()
+        self._clean_up_after(process)
         self._wait_start(math.inf)  # the other reader may still have the line that says that it was ready
         self.ready.clear()
         if not (self._is_end_wanted or parent.is_closed):
@@ -534,6 +538,18 @@ class Member(Started):
             return self._process.wait()
         finally:
             self.ready.clear()
+            self._clean_up_after(self._process)
+
+    def _clean_up_after(self, process: MemberProcess) -> None:
+        """Remove the leftovers of a killed process once, before the program can delete its directory."""
+        if not process.is_own or not process.poll() or process.is_orphan:
+            return
+        with self._cleaning:
+            if self._cleaned is not process and self.data_dir:
+                from kvorum.embed.leftovers import remove_leftovers  # imported here, because it loads LMDB
+
+                remove_leftovers(os.path.join(self._working_dir, self.data_dir))
+                self._cleaned = process
 
     def _release(self) -> None:
         """Close the pipes of a run that has ended."""

@@ -31,6 +31,7 @@ from kvorum.storage.damage import REMEDY, DamageError
 from kvorum.storage.mvcc.backend import CONSISTENT_INDEX, lock_path
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
+from kvorum.storage.mvcc.lmdb.library import remove_semaphores
 from kvorum.storage.snapshot.schema import META
 
 TEMPORARY_PREFIX: Final = "tmp"
@@ -68,6 +69,7 @@ def finish_install(directory: str, database: str, snapshot_index: int) -> bool:
         BackendError: the database cannot be read.
         OSError: the disk failed.
     """
+    remove_semaphores(directory)
     # A process that still holds the old lock file (an export that outlived its member) must not matter.
     _remove(lock_path(database))
     interrupted = awaits_install(database, snapshot_index)
