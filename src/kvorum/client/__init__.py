@@ -38,8 +38,10 @@ else:  # a type checker that sees this function accepts every misspelt name
         """Return a public name (PEP 562), so that importing one module does not import all of them."""
         if (name.startswith("__") and name != "__all__") or find_spec(f"{__name__}.{name}") is not None:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return getattr(import_module(f"{__name__}.public"), name)
+        found = getattr(import_module(f"{__name__}.public"), name)
+        globals()[name] = found  # ``find_spec`` asks the file system, which is too slow for each use
+        return found
 
 
 def __dir__() -> list[str]:
-    return sorted([*globals(), *import_module(f"{__name__}.public").__all__])
+    return sorted({*globals(), *import_module(f"{__name__}.public").__all__})
