@@ -51,11 +51,10 @@ _ON_CHANGE: Final = """check_callbacks(callback, on_error, blocking=True)
 _NEXT_EVENT: Final = """if self._inner._events and self._portal.runs_by_itself:
             try:
                 # Python handles signals after a direct call of popleft, so Ctrl-C would lose the event.
-                (event,) = map(deque.popleft, (self._inner._events,))
+                for event in self._inner._taken_events:
+                    return event
             except IndexError:
                 pass  # another thread has taken it
-            else:
-                return event
         """
 """A call to the loop's thread costs far more than an event, so the reader takes those that have arrived."""
 _TRANSACTIONS: Final = {

@@ -30,6 +30,10 @@ _TARGETS = {
     "mod_revision": pb.RangeRequest.MOD,
     "value": pb.RangeRequest.VALUE,
 }
+_GET_OPTIONS: Final = (
+    "limit", "revision", "keys_only", "count_only", "serializable", "max_create_revision",
+    "min_create_revision", "max_mod_revision", "min_mod_revision",
+)  # fmt: skip
 
 
 class Operation:
@@ -68,14 +72,12 @@ class Get(Operation):
 
     def message(self) -> pb.RangeRequest:
         """Return the request."""
-        start, end = key_range(self.keys)
-        request = pb.RangeRequest(key=start, range_end=end)
-        for name in (
-            "limit", "revision", "keys_only", "count_only", "serializable", "max_create_revision",
-            "min_create_revision", "max_mod_revision", "min_mod_revision",
-        ):  # fmt: skip
-            chosen = getattr(self, name)
-            if chosen:
+        return self._fill(pb.RangeRequest())
+
+    def _fill(self, request: pb.RangeRequest) -> pb.RangeRequest:
+        _fill_keys(request, self.keys)
+        for name in _GET_OPTIONS:
+            if chosen := getattr(self, name):
                 setattr(request, name, chosen)
         if self.sort_by is not None or self.descending:
             request.sort_target = one_of(_TARGETS, self.sort_by or "key", "sort_by")
@@ -109,12 +111,20 @@ class Put(Operation):
 
     def message(self) -> pb.PutRequest:
         """Return the request."""
-        request = pb.PutRequest(key=encode(self.key), lease=index(self.lease), prev_kv=self.previous)
+        return self._fill(pb.PutRequest())
+
+    def _fill(self, request: pb.PutRequest) -> pb.PutRequest:
+        request.key = encode(self.key)
+        if lease := index(self.lease):
+            request.lease = lease
+        if self.previous:
+            request.prev_kv = self.previous
         if self.value is None:
             request.ignore_value = True
         else:
             request.value = encode(self.value)
-        request.ignore_lease = self.keep_lease
+        if self.keep_lease:
+            request.ignore_lease = self.keep_lease
         return request
 
 
@@ -133,8 +143,13 @@ class Delete(Operation):
 
     def message(self) -> pb.DeleteRangeRequest:
         """Return the request."""
-        start, end = key_range(self.keys)
-        return pb.DeleteRangeRequest(key=start, range_end=end, prev_kv=self.previous)
+        return self._fill(pb.DeleteRangeRequest())
+
+    def _fill(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeRequest:
+        _fill_keys(request, self.keys)
+        if self.previous:
+            request.prev_kv = self.previous
+        return request
 
 
 @final
@@ -154,11 +169,17 @@ class Txn(Operation):
 
     def message(self, namespace: bytes | None = None) -> pb.TxnRequest:
         """Return the request. Given the sender's namespace, raise ValueError for a ``held`` of another."""
-        return pb.TxnRequest(
-            compare=[_comparison(item, namespace) for item in self.when],
-            success=[_operation(item, namespace) for item in self.then],
-            failure=[_operation(item, namespace) for item in self.otherwise],
-        )
+        return self._fill(pb.TxnRequest(), namespace)
+
+    def _fill(self, request: pb.TxnRequest, namespace: bytes | None) -> pb.TxnRequest:
+        """Build all parts in place, because protobuf copies a message that is passed to another one."""
+        for comparison in self.when:
+            request.compare.append(_comparison(comparison, namespace))
+        for operation in self.then:
+            _fill_operation(request.success.add(), operation, namespace)
+        for operation in self.otherwise:
+            _fill_operation(request.failure.add(), operation, namespace)
+        return request
 
 
 def _listed(items: object, argument: str) -> Sequence[object]:
@@ -170,16 +191,24 @@ def _listed(items: object, argument: str) -> Sequence[object]:
     return items if isinstance(items, Sequence) else tuple(items)
 
 
-def _operation(item: Operation, namespace: bytes | None) -> pb.RequestOp:
+def _fill_keys(request: pb.RangeRequest | pb.DeleteRangeRequest | pb.Compare, keys: Keys) -> None:
+    if isinstance(keys, KeyRange):
+        request.key, request.range_end = keys.start, keys.end or b""
+    else:
+        request.key = encode(keys)
+
+
+def _fill_operation(request: pb.RequestOp, item: Operation, namespace: bytes | None) -> None:
     if isinstance(item, Get):
-        return pb.RequestOp(request_range=item.message())
-    if isinstance(item, Put):
-        return pb.RequestOp(request_put=item.message())
-    if isinstance(item, Delete):
-        return pb.RequestOp(request_delete_range=item.message())
-    if isinstance(item, Txn):
-        return pb.RequestOp(request_txn=item.message(namespace))
-    raise TypeError(f"an operation is a Get, Put, Delete or Txn, not {type(item).__name__}")
+        item._fill(request.request_range)
+    elif isinstance(item, Put):
+        item._fill(request.request_put)
+    elif isinstance(item, Delete):
+        item._fill(request.request_delete_range)
+    elif isinstance(item, Txn):
+        item._fill(request.request_txn, namespace).SetInParent()  # an empty one sets no field
+    else:
+        raise TypeError(f"an operation is a Get, Put, Delete or Txn, not {type(item).__name__}")
 
 
 @final
@@ -303,13 +332,14 @@ class Subject(Generic[T]):
         return Comparison(strict)
 
     def _compare(self, result: pb.Compare.CompareResult, other: object) -> Comparison:
-        start, end = key_range(self._keys)
-        message = pb.Compare(key=start, range_end=end, result=result, target=_COMPARED[self._target])
+        message = pb.Compare()
+        _fill_keys(message, self._keys)
+        message.result, message.target = result, _COMPARED[self._target]
         if self._target == "value":
-            if not isinstance(other, str | bytes):
+            if not isinstance(other, (str, bytes)):
                 raise TypeError(f"a value is compared with str or bytes, not with {type(other).__name__}")
             message.value = encode(other)
-        elif not isinstance(other, SupportsIndex):  # a lease is one
+        elif not isinstance(other, (int, SupportsIndex)):  # a lease is one; the check for that is slow
             raise TypeError(f"{self._target} is compared with a number, not with {type(other).__name__}")
         else:
             setattr(message, self._target, index(other))

@@ -3,7 +3,9 @@
 import json
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple, final, overload
+from itertools import repeat
+from operator import attrgetter
+from typing import Any, Final, NamedTuple, final, overload
 
 from kvorum.client.mistakes import warn
 from kvorum.proto import kv_pb2, rpc_pb2
@@ -55,9 +57,14 @@ def _warn_of_text(other: object) -> None:
         warn("a KeyValue never equals a str or bytes. Compare its text, value, name or key")
 
 
+_fields_of: Final = attrgetter(*KeyValue._fields)
+_new_tuple: Final = tuple.__new__
+"""Creates a named tuple without its constructor, which is written in Python."""
+
+
 def key_value(kv: kv_pb2.KeyValue) -> KeyValue:
     """Return a message as a value."""
-    return KeyValue(kv.key, kv.value, kv.mod_revision, kv.create_revision, kv.version, kv.lease)
+    return _new_tuple(KeyValue, _fields_of(kv))
 
 
 @final
@@ -99,7 +106,8 @@ class KeyValues(Sequence[KeyValue]):
 
 def key_values(response: rpc_pb2.RangeResponse) -> KeyValues:
     """Return the response to a range as a value."""
-    kvs = [key_value(kv) for kv in response.kvs]
+    # This is ``key_value`` for each message, without a call of a Python function.
+    kvs = list(map(_new_tuple, repeat(KeyValue), map(_fields_of, response.kvs)))
     return KeyValues(kvs, response.count, response.more, response.header.revision)
 
 

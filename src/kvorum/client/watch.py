@@ -5,13 +5,15 @@ If its stream fails, the client retries, and the watch resumes after the last ch
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import islice, repeat
 from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import forks, limits
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
+from kvorum.client.expiry import Seconds, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.keys import Keys, key_range, prefix
@@ -47,6 +49,7 @@ _CHECKED_KEYS: Final = 10_000
 """The largest range that a resuming watch searches for unseen writes, because the member reads all of it."""
 _ALL_WATCHES: Final = -1
 """The watch ID in the response to a request for progress."""
+_DELETE: Final = kv_pb2.Event.DELETE
 _PROGRESS_REQUEST: Final = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
 
 
@@ -78,20 +81,30 @@ class Event:
 
 
 @final
+class _DraftEvent:
+    """Has the layout of an ``Event``, and becomes one when its fields are set.
+
+    The constructor of a frozen dataclass takes three times as long, because it cannot assign to its fields.
+    """
+
+    __slots__ = ("deleted", "kv", "previous")
+
+
+@final
 class _Answer:
     """A response, and those of its events that are converted already."""
 
-    __slots__ = ("events", "response")
+    __slots__ = ("_rest", "events", "response")
 
-    def __init__(self, response: pb.WatchResponse) -> None:
+    def __init__(self, response: pb.WatchResponse, *, previous: bool) -> None:
         self.response: Final = response
         self.events: Final[list[Event]] = []
+        self._rest: Final = _events_of(response.events, previous=previous)
 
     def convert_some(self) -> bool:
         """Convert the next events. Return whether all are converted."""
-        done, raw = len(self.events), self.response.events
-        self.events.extend(map(_event, raw[done : done + limits.EVENTS_PER_TURN]))
-        return len(self.events) == len(raw)
+        self.events.extend(islice(self._rest, limits.EVENTS_PER_TURN))
+        return len(self.events) == len(self.response.events)
 
 
 @final
@@ -186,6 +199,8 @@ class AsyncWatch:
         """The events of a revision whose end is missing."""
         self._events: Final[deque[Event]] = deque()
         """The unread events. The thread of a blocking reader may take the first of them at any time."""
+        self._taken_events: Final = map(deque.popleft, repeat(self._events))
+        """Each step takes the first of them, or raises IndexError. The blocking reader uses it."""
         self._closed = False
         self._refusal: Exception | None = None
         """Why the watch could not begin, until its block or its first read has raised that."""
@@ -236,7 +251,7 @@ class AsyncWatch:
                     raise StopAsyncIteration from None
             self._events.extend(await self.batch())
 
-    async def batch(self, *, wait_seconds: float | None = None) -> Sequence[Event]:
+    async def batch(self, *, wait_seconds: Seconds | None = None) -> Sequence[Event]:
         """Return the events that arrived together. It contains all changes of each revision in it.
 
         An empty batch means that the watch is ``closed``, that the member has reported progress, or that
@@ -246,6 +261,7 @@ class AsyncWatch:
         The watch waits through an outage, so an empty batch does not prove that the keys are unchanged.
         ``revision`` tells how far the watch has got.
         """
+        seconds = seconds_of(wait_seconds)
         if self.closed:
             await asyncio.sleep(0)  # a loop that does not check it must not block other tasks
         answers = self._progress_answers
@@ -253,7 +269,7 @@ class AsyncWatch:
             await self._wait_begun(is_block=False)
         start = self._next
         try:
-            async with timeouts.after(wait_seconds) as waiting:
+            async with timeouts.after(seconds) as waiting:
                 while not self._events and not self._closed and self._next == start:
                     if self._progress_answers > answers:
                         break
@@ -407,7 +423,7 @@ class AsyncWatch:
                     raise self._error_of(response)
                 if self._session.namespace is not None:
                     self._session.namespace.leave_events(response.events)
-                self._answer = _Answer(response)
+                self._answer = _Answer(response, previous=self._create.prev_kv)
                 return await self._continue_response(self._answer)
             if self._closed:
                 return ()
@@ -623,7 +639,7 @@ class AsyncWatch:
         # etcd's gRPC proxy may confirm a watch with its start revision, which the store has not reached.
         if not response.created or response.header.revision != self._create.start_revision:
             self._note_revision(response.header.revision)
-        events = [*self._fragments, *(event for event in converted if event.kv.mod_revision >= self._next)]
+        events = self._fragments + [event for event in converted if event.kv.mod_revision >= self._next]
         self._fragments.clear()
         if response.fragment and events:
             last = events[-1].revision
@@ -649,7 +665,7 @@ class AsyncWatch:
                 self._confirmed, self._progress = 0, -1
             if response.events and not (response.fragment or self._create.filters):
                 raw = response.events[-1]
-                self._last = raw.kv.key, [] if raw.type == kv_pb2.Event.DELETE else _marks([raw.kv])
+                self._last = raw.kv.key, [] if raw.type == _DELETE else _marks([raw.kv])
         elif not response.fragment and not response.events:
             # A sign of progress: the member has sent all events up to this revision.
             self._pass_quiet(response.header.revision)
@@ -693,9 +709,15 @@ def _create_request(keys: Keys, *, previous: bool, puts: bool, deletes: bool) ->
     return request
 
 
-def _event(event: kv_pb2.Event) -> Event:
-    previous = key_value(event.prev_kv) if event.HasField("prev_kv") else None
-    return Event(key_value(event.kv), event.type == kv_pb2.Event.DELETE, previous)
+def _events_of(messages: Iterable[kv_pb2.Event], *, previous: bool) -> Iterator[Event]:
+    """Yield messages as values. ``previous`` is whether the watch has asked for previous key-values."""
+    for message in messages:
+        event: Any = _DraftEvent()
+        event.kv = key_value(message.kv)
+        event.deleted = message.type == _DELETE
+        event.previous = key_value(message.prev_kv) if previous and message.HasField("prev_kv") else None
+        event.__class__ = Event
+        yield event
 
 
 def watch_refusal(response: pb.WatchResponse) -> EtcdError:

@@ -1,11 +1,11 @@
 """The blocking form of ``watch.py``. Written by ``scripts/blocking_client.py``."""
 
-from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import final
 
 from kvorum.client.errors import EtcdError
+from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.portal import Blocking
 from kvorum.client.watch import (
@@ -75,14 +75,13 @@ class Watch(Blocking[AsyncWatch]):
         if self._inner._events and self._portal.runs_by_itself:
             try:
                 # Python handles signals after a direct call of popleft, so Ctrl-C would lose the event.
-                (event,) = map(deque.popleft, (self._inner._events,))
+                for event in self._inner._taken_events:
+                    return event
             except IndexError:
                 pass  # another thread has taken it
-            else:
-                return event
         return self._portal.next(self._inner.__anext__(), self._inner._unread)
 
-    def batch(self, *, wait_seconds: float | None = None) -> Sequence[Event]:
+    def batch(self, *, wait_seconds: Seconds | None = None) -> Sequence[Event]:
         """Return the events that arrived together. It contains all changes of each revision in it.
 
         An empty batch means that the watch is ``closed``, that the member has reported progress, or that

@@ -9,7 +9,7 @@ from kvorum.client.errors import EtcdError, FutureRevisionError
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.ends import is_from_learner, may_resume
 from kvorum.client.transport.session import ClientSession
-from kvorum.client.watch import _ALL_WATCHES, _RESTORED, AsyncWatch, Event, _Answer, _event
+from kvorum.client.watch import _ALL_WATCHES, _RESTORED, AsyncWatch, Event, _Answer, _events_of
 from kvorum.proto import rpc_pb2 as pb
 
 _RETRY_SECONDS: Final = 0.2
@@ -71,7 +71,8 @@ class ResponseWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
 
     async def _continue_response(self, answer: _Answer) -> Sequence[Event]:
         self._answer, response = None, answer.response
-        self._take(response, [*map(_event, response.events[-1:])])  # the last one says where to resume
+        # The last event says where to resume.
+        self._take(response, [*_events_of(response.events[-1:], previous=False)])
         if response.watch_id != _ALL_WATCHES:
             if response.events or (self._shows_notifications and not response.created):
                 self._response = response
