@@ -120,7 +120,7 @@ def test_the_holder_learns_of_the_limit_before_another_client_gets_the_lock(clie
     lock = client.lock("held", ttl=3600, hold_seconds=MOMENT)
     for _ in range(2):  # each acquisition has its own time
         assert lock.acquire(wait_seconds=timedelta(minutes=1))
-        lock.wait_lost()
+        assert lock.wait_lost()
         assert not client.lock("held").acquire(wait_seconds=0)
         with pytest.raises(LeaseNotFoundError):
             lock.release()
@@ -163,6 +163,7 @@ def test_a_leader_is_told_at_its_limit_and_campaigns_again(client):
 def test_each_recipe_that_waits_has_a_limit(client):
     with client.semaphore("held", 1), client.election("leader") as election:
         election.campaign("")
+        assert not election.wait_lost(wait_seconds=MOMENT)
         with (
             pytest.raises(WaitTimeoutError, match="no free place"),
             client.semaphore("held", 1, wait_seconds=MOMENT),

@@ -207,10 +207,9 @@ class AsyncElection:
         else:
             await self._leave()
 
-    async def wait_lost(self) -> None:
-        """Wait until the client may not be the leader any more."""
-        if not self.lost:
-            await self._led().wait_lost()
+    async def wait_lost(self, *, wait_seconds: Seconds | None = None) -> bool:
+        """Wait until the client may not lead any more, at most for ``wait_seconds``. Return ``lost``."""
+        return self.lost or await self._led().wait_lost(wait_seconds)
 
     async def leader(self) -> KeyValue | None:
         """Return the present leader's key and value, or None if there is no leader."""

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import forks, limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, UnavailableError
-from kvorum.client.expiry import Ttl
+from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.interruptions.signals import discard_task
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison, Get, Put, Txn, create_revision, missing
 from kvorum.client.recipes.leases import lost, lost_at_once, revoke, revoke_now, stop_renewing
 from kvorum.client.recipes.misuse import log_once
-from kvorum.client.recipes.waiting import Wait, is_deletion, is_outage, shown
+from kvorum.client.recipes.waiting import Wait, end_of, is_deletion, is_outage, now, shown
 from kvorum.client.results import KeyValue, KeyValues, key_values, txn_result
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts
@@ -100,10 +100,12 @@ class Place:
         if self._lease._inherited:
             raise forks.parents(self.subject)
 
-    async def wait_lost(self) -> None:
-        """Wait until the place may be lost."""
-        while not self.lost:
-            await self._wait_ended(min(self._lease.remaining, limits.DOUBT_SECONDS))
+    async def wait_lost(self, wait_seconds: Seconds | None = None) -> bool:
+        """Wait until the place may be lost, and return whether it is."""
+        until = end_of(wait_seconds)
+        while not self.lost and now() < until:
+            await self._wait_ended(min(self._lease.remaining, limits.DOUBT_SECONDS, until - now()))
+        return self.lost
 
     async def wait_doubt(self, seconds: float) -> None:
         """Wait until the place would be in doubt without another renewal, at most some seconds."""

@@ -183,10 +183,9 @@ class AsyncLock:
         self._unused.cancel()
         return await self._client.range(prefix(encode(self._name) + b"/"), sort_by="create_revision")
 
-    async def wait_lost(self) -> None:
-        """Wait until the lock may be lost."""
-        if not self.lost:
-            await self._owned().wait_lost()
+    async def wait_lost(self, *, wait_seconds: Seconds | None = None) -> bool:
+        """Wait until the lock may be lost, at most for ``wait_seconds``. Return ``lost``."""
+        return self.lost or await self._owned().wait_lost(wait_seconds)
 
     def _after_fork(self) -> None:
         forks.keep(self._sharing, self._place)

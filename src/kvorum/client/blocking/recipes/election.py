@@ -109,9 +109,9 @@ class Election(Blocking[AsyncElection], BlockingLeading):
         """
         self._portal.finish(self._inner.resign())
 
-    def wait_lost(self) -> None:
-        """Wait until the client may not be the leader any more."""
-        self._portal.run(self._inner.wait_lost())
+    def wait_lost(self, *, wait_seconds: Seconds | None = None) -> bool:
+        """Wait until the client may not lead any more, at most for ``wait_seconds``. Return ``lost``."""
+        return self._portal.run(self._inner.wait_lost(wait_seconds=wait_seconds))
 
     def leader(self) -> KeyValue | None:
         """Return the present leader's key and value, or None if there is no leader."""

@@ -99,6 +99,6 @@ class Lock(Blocking[AsyncLock]):
         """
         return self._portal.run(self._inner.contenders())
 
-    def wait_lost(self) -> None:
-        """Wait until the lock may be lost."""
-        self._portal.run(self._inner.wait_lost())
+    def wait_lost(self, *, wait_seconds: Seconds | None = None) -> bool:
+        """Wait until the lock may be lost, at most for ``wait_seconds``. Return ``lost``."""
+        return self._portal.run(self._inner.wait_lost(wait_seconds=wait_seconds))
