@@ -247,3 +247,20 @@ def test_kvorumctl_moves_or_names_the_cause(command: str, bad: int) -> None:
             assert (process.returncode != 0) == (WRONG_DATA in text.decode()) == (bad == 2), text
 
     asyncio.run(run())
+
+
+def test_a_single_renewal_moves_from_a_stalled_leader_of_etcd() -> None:
+    stalled = EtcdError(errors.UNKNOWN, "not a primary lessor")
+
+    def refresh(endpoints: list[str]) -> int:
+        each = [etcd3.Endpoint(*endpoint.split(":"), secure=False) for endpoint in endpoints]
+        with etcd3.MultiEndpointEtcd3Client(each, failover=True) as client:
+            return next(iter(client.refresh_lease(1))).TTL
+
+    async def run() -> None:
+        async with members(stalled) as (endpoints, _), AsyncClient(endpoints) as client:
+            assert await client.leases.renew(1) == 60
+        async with members(stalled) as (endpoints, _):
+            assert await asyncio.to_thread(refresh, endpoints) == 60
+
+    asyncio.run(run())

@@ -36,6 +36,7 @@ MEMBER_ERRORS: Final = {
     errors.ERR_TIMEOUT_DUE_TO_CONNECTION_LOST.message: MemberState.UNAVAILABLE,
     errors.ERR_TIMEOUT_WAIT_APPLIED_INDEX.message: MemberState.UNAVAILABLE,
     "context deadline exceeded": MemberState.UNAVAILABLE,  # the member's own timeout, as without a leader
+    "not a primary lessor": MemberState.UNAVAILABLE,  # a renewal at a leader of etcd that is stalled
     "raft: stopped": MemberState.UNAVAILABLE,  # the member was removed from its cluster
     errors.ERR_STOPPED.message: MemberState.UNAVAILABLE,
     # A member or proxy of etcd that stops ends its open calls with one of the next four.
