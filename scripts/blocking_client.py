@@ -182,7 +182,13 @@ def method(
     if "close" in names and not owner and name in ("close", "__exit__"):
         body = f"with suppress(EtcdError):  # the client is closed already\n            {body}"
     body = (_TRANSACTIONS | _TAKING).get(f"{class_name}.{function.name}", body)
-    return head + warnings(function) + f"        {body}\n"
+    return head + hiding(function) + warnings(function) + f"        {body}\n"
+
+
+def hiding(function: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
+    """Return the statements that hide secret arguments. A traceback has the blocking method's frame, too."""
+    statements = map(ast.unparse, function.body)
+    return "".join(f"        {text}\n" for text in statements if re.fullmatch(r"[\w, ]+ = \(?hidden.*", text))
 
 
 def warnings(function: ast.FunctionDef | ast.AsyncFunctionDef) -> str:

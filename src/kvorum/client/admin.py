@@ -16,7 +16,7 @@ from kvorum.client.keys import Keys, key_range
 from kvorum.client.mistakes import warn, warn_of_all_keys, warn_of_single_key
 from kvorum.client.operations import one_of
 from kvorum.client.transport.deadlines import retry_seconds
-from kvorum.client.transport.hidden import hidden
+from kvorum.client.transport.hidden import hidden, hidden_urls
 from kvorum.client.transport.member_errors import is_lasting
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import auth_pb2
@@ -173,6 +173,7 @@ class AsyncMaintenance(_Service):
 
     async def status(self, endpoint: str | None = None) -> Status:
         """Return the status of a member."""
+        endpoint = hidden_urls(endpoint)
         found = await self._session.call(
             "Maintenance/Status",
             pb.StatusRequest(),
@@ -198,6 +199,7 @@ class AsyncMaintenance(_Service):
 
     async def defragment(self, endpoint: str) -> None:
         """Return freed space to the file system. The timeout applies only to the connection."""
+        endpoint = hidden_urls(endpoint)
         await self._session.call_slow(
             "Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse, self._timeout, endpoint
         )
@@ -232,6 +234,7 @@ class AsyncMaintenance(_Service):
 
     async def hash(self, revision: int = 0, endpoint: str | None = None) -> int:
         """Return the hash of all keys up to a revision. Members with the same data have the same hash."""
+        endpoint = hidden_urls(endpoint)
         response = await self._session.call(
             "Maintenance/HashKV",
             pb.HashKVRequest(revision=revision),
@@ -244,6 +247,7 @@ class AsyncMaintenance(_Service):
 
     def snapshot(self, endpoint: str | None = None) -> AsyncIterator[bytes]:
         """Yield the pieces of a backup. ``kvorumutl snapshot restore`` restores it."""
+        endpoint = hidden_urls(endpoint)
         text = "no backup was made: iterate over snapshot(), and write its pieces to a file"
         return self._snapshot(endpoint, Finalizer(lambda: warn(text)))
 

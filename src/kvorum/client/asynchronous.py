@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from numbers import Real
 from operator import index
 from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar, final, overload
 
@@ -15,7 +16,14 @@ from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
 from kvorum.client.lease import AsyncLease
 from kvorum.client.lower_bounds import execute
-from kvorum.client.mistakes import NOT_GRANTED, warn, warn_not_granted, warn_of_all_keys, warn_of_single_key
+from kvorum.client.mistakes import (
+    NOT_GRANTED,
+    warn,
+    warn_not_granted,
+    warn_of_all_keys,
+    warn_of_negative,
+    warn_of_single_key,
+)
 from kvorum.client.operations import Comparison, Get, LowerBoundError, Operation, SortBy, Txn
 from kvorum.client.recipes.barrier import AsyncBarrier
 from kvorum.client.recipes.cached import AsyncCached
@@ -41,6 +49,7 @@ from kvorum.client.security import Tls, context_of, latest_context
 from kvorum.client.subscription import AsyncSubscription, check_callbacks
 from kvorum.client.transport.calls import only_reads
 from kvorum.client.transport.connection import ConnectionOptions
+from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 from kvorum.client.transport.session import ClientSession, ClientSettings
 from kvorum.client.transport.tracing import CallTracing
 from kvorum.client.watch import AsyncWatch, Event
@@ -102,9 +111,11 @@ class AsyncClient:
             ValueError: An endpoint or the token is malformed.
             OSError: A certificate cannot be read.
         """
+        endpoints, user = hidden_urls(endpoints), hidden_user(user)
+        password, token = hidden(password), hidden(token)
         addresses = parse_endpoints(endpoints)
-        if token and not (token.isascii() and token.isprintable()):
-            raise ValueError("the token has a line break or another invalid character")
+        _check_identity(user, password, token)
+        _check_message_bytes(max_message_bytes)
         if not isinstance(tls, Tls | None):
             raise TypeError("tls must be a kvorum.client.Tls; an https endpoint needs none")
         if not isinstance(namespace, str | bytes):
@@ -112,8 +123,6 @@ class AsyncClient:
         seconds = seconds_of(timeout, "timeout")
         if seconds is not None and seconds <= 0:
             warn(f"with timeout={timeout}, calls have no time for a response. Use timeout=None for no limit")
-        if password and not user:
-            warn("the password is ignored without a user")
         if tls is None:
             options = ConnectionOptions(context_of(None, addresses))
         else:
@@ -186,6 +195,8 @@ class AsyncClient:
             revision: Return the key as it was at this revision. 0 means the latest.
             serializable: Read from one member without a quorum, so the result may be stale.
         """
+        if revision and revision < 0:
+            warn_of_negative("revision")
         # ``Get`` would take a seventh of the call's time.
         request = pb.RangeRequest(key=encode(key), revision=revision, serializable=serializable)
         kvs = (await self._range(request)).kvs
@@ -214,6 +225,10 @@ class AsyncClient:
             serializable: Read from one member without a quorum, so the result may be stale.
         """
         warn_of_single_key(keys)
+        if revision and revision < 0:
+            warn_of_negative("revision")
+        if limit and limit < 0:
+            warn_of_negative("limit")
         wanted = Get(
             key_range(keys), limit, revision, sort_by, descending, keys_only, serializable=serializable
         )
@@ -222,6 +237,8 @@ class AsyncClient:
     async def count(self, keys: Keys, *, revision: int = 0, serializable: bool = False) -> int:
         """Return the number of keys in a range."""
         warn_of_single_key(keys)
+        if revision and revision < 0:
+            warn_of_negative("revision")
         wanted = Get(key_range(keys), revision=revision, count_only=True, serializable=serializable)
         return (await self._range(wanted.message())).count
 
@@ -648,6 +665,7 @@ class AsyncClient:
             repeatable: Whether the call only reads, so that it may be retried on another member.
             endpoint: The member to call, or None for any.
         """
+        endpoint = hidden_urls(endpoint)
         return await self._session.call(
             method, request, response, self._timeout, repeatable=repeatable, endpoint=endpoint
         )
@@ -658,3 +676,22 @@ class AsyncClient:
 
     async def _range(self, request: pb.RangeRequest) -> pb.RangeResponse:
         return await self._session.call("KV/Range", request, pb.RangeResponse, self._timeout, repeatable=True)
+
+
+def _check_identity(user: str, password: str, token: str) -> None:
+    """Raise an error for what no login or call could send, and warn of a password that is not used."""
+    for name, given in (("user", user), ("password", user and password), ("token", token)):
+        if given and not isinstance(given, str | bytes):
+            raise TypeError(f"{name} is a str, not {type(given).__name__}")
+    if token and not (token.isascii() and token.isprintable()):
+        raise ValueError("the token has a line break or another invalid character")
+    if password and not user:
+        warn("the password is ignored without a user")
+
+
+def _check_message_bytes(size: object) -> None:
+    """Raise an error for a limit with which each call would fail, such as grpcio's -1."""
+    if not isinstance(size, int | float | Real):
+        raise TypeError(f"max_message_bytes is a number, not {type(size).__name__}")
+    if float(size) <= 0:
+        raise ValueError(f"max_message_bytes must be positive, not {size}")

@@ -56,6 +56,11 @@ def warn_of_all_keys(keys: Keys, action: str) -> None:
         warn(f"an empty prefix {action} all keys of the cluster. Use EVERYTHING if that is intended")
 
 
+def warn_of_negative(argument: str) -> None:
+    """Warn of a negative number, which members treat as 0, whereas Python counts from the end with it."""
+    warn(f"a negative {argument} is ignored; it does not count from the end")
+
+
 def warn_not_granted() -> None:
     """Warn of a put with the ID ``NOT_GRANTED``."""
     warn("the lease is not granted yet, so its ID is 0 and the key will not expire. Use `with` or `grant`")

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from kvorum.client import AsyncClient, Client, Tls
+from kvorum.client.transport.hidden import hidden, hidden_user
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, require_64_bits
 
 if TYPE_CHECKING:
@@ -35,6 +36,7 @@ class Served:
         self, *, user: str = "", password: str = "", tls: Tls | None = None, namespace: str | bytes = ""
     ) -> Client:
         """Return a new client. Keep it, because each has a thread of its own."""
+        user, password = hidden_user(user), hidden(password)
         client = Client(self._known_endpoints(), user=user, password=password, tls=tls, namespace=namespace)
         self._clients = [*(each for each in self._clients if not each.closed), client]
         return client
@@ -43,6 +45,7 @@ class Served:
         self, *, user: str = "", password: str = "", tls: Tls | None = None, namespace: str | bytes = ""
     ) -> AsyncClient:
         """Return a new client for asyncio. The caller must close it, preferably with ``async with``."""
+        user, password = hidden_user(user), hidden(password)
         return AsyncClient(
             self._known_endpoints(), user=user, password=password, tls=tls, namespace=namespace
         )

@@ -53,3 +53,27 @@ def test_the_environment_names_the_variable_that_is_wrong() -> None:
     assert_warns("without ETCDCTL_USER", lambda: from_environment({"ETCDCTL_PASSWORD": "p"}))
     with pytest.raises(ValueError, match="ETCDCTL_INSECURE_TRANSPORT"):
         from_environment({"ETCDCTL_INSECURE_TRANSPORT": "no"})
+
+
+@pytest.mark.parametrize("name", [10**15, True, [97], Path("a")])
+def test_the_name_of_a_recipe_is_text(name: object) -> None:
+    with Client("a:1") as client:
+        for create in (client.lock, client.election, client.barrier, lambda name: client.semaphore(name, 1)):
+            with pytest.raises(TypeError, match="str or bytes"):
+                create(name)
+
+
+def test_arguments_with_which_no_call_could_succeed_are_refused() -> None:
+    with pytest.raises(TypeError, match="password is a str, not int"):
+        Client(user="app", password=1234)
+    with pytest.raises(TypeError, match="max_message_bytes"):
+        Client(max_message_bytes=None)
+    with pytest.raises(ValueError, match="max_message_bytes"):
+        Client(max_message_bytes=-1)
+
+
+def test_a_negative_revision_or_limit_warns(client: Client) -> None:
+    assert_warns("negative revision", lambda: client.get("a", revision=-1))
+    assert_warns("negative revision", lambda: client.count("a", revision=-1))
+    assert_warns("negative revision", lambda: client.range("a", revision=-1))
+    assert_warns("negative limit", lambda: client.range("a", limit=-1))

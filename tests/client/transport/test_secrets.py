@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import etcd3
-from kvorum.client import AsyncClient, Client, EtcdError, from_environment
+from kvorum.client import AsyncClient, Client, EtcdError, Tls, from_environment
 from kvorum.client.address import parse_endpoints
 from kvorum.embed import Member
 from kvorum.etcd3 import etcdrpc
@@ -146,3 +146,19 @@ def test_settings_from_the_environment_show_no_password(who: dict[str, str]) -> 
     assert PASSWORD not in shown(from_environment(variables))
     variables["ETCDCTL_COMMAND_TIMEOUT"] = "soon"
     assert leaks(lambda: from_environment(variables), raises=ValueError) == []
+
+
+def test_the_arguments_of_the_program_do_not_show(guarded: Member) -> None:
+    client = guarded.client(user="app", password=PASSWORD)
+    for call in (
+        lambda: client.users.add("ann", PASSWORD),
+        lambda: client.users.change_password("root", PASSWORD),
+        lambda: client.maintenance.status(f"http://app:{PASSWORD}@a:1"),
+        lambda: Client("a:0", user="app", password=PASSWORD),
+        lambda: Client("a:0", user=f"app:{PASSWORD}"),
+        lambda: Client(token=PASSWORD + "\n"),
+        lambda: Client(f"http://app:{PASSWORD}@a:1"),
+        lambda: guarded.client(user="app", password=PASSWORD, tls=Tls("missing.pem")),
+        lambda: guarded.async_client(user="app", password=PASSWORD, tls=Tls("missing.pem")),
+    ):
+        assert leaks(call) == []

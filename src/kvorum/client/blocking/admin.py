@@ -20,6 +20,7 @@ from kvorum.client.expiry import Ttl
 from kvorum.client.keys import Keys
 from kvorum.client.mistakes import warn, warn_of_all_keys, warn_of_single_key
 from kvorum.client.portal import Blocking
+from kvorum.client.transport.hidden import hidden, hidden_urls
 
 
 @final
@@ -56,10 +57,12 @@ class Maintenance(Blocking[AsyncMaintenance]):
 
     def status(self, endpoint: str | None = None) -> Status:
         """Return the status of a member."""
+        endpoint = hidden_urls(endpoint)
         return self._portal.run(self._inner.status(endpoint))
 
     def defragment(self, endpoint: str) -> None:
         """Return freed space to the file system. The timeout applies only to the connection."""
+        endpoint = hidden_urls(endpoint)
         self._portal.run(self._inner.defragment(endpoint))
 
     def move_leader(self, member_id: int) -> None:
@@ -80,10 +83,12 @@ class Maintenance(Blocking[AsyncMaintenance]):
 
     def hash(self, revision: int = 0, endpoint: str | None = None) -> int:
         """Return the hash of all keys up to a revision. Members with the same data have the same hash."""
+        endpoint = hidden_urls(endpoint)
         return self._portal.run(self._inner.hash(revision, endpoint))
 
     def snapshot(self, endpoint: str | None = None) -> Iterator[bytes]:
         """Yield the pieces of a backup. ``kvorumutl snapshot restore`` restores it."""
+        endpoint = hidden_urls(endpoint)
         return self._portal.iterate(self._inner.snapshot(endpoint))
 
     def __repr__(self) -> str:
@@ -156,6 +161,7 @@ class Users(Blocking[AsyncUsers]):
 
     def add(self, name: str, password: str | None) -> None:
         """Add a user. One without a password authenticates by the common name of its certificate."""
+        password = hidden(password)
         if password == "":
             warn("the user gets an empty password. Use None for a user without password authentication")
         self._portal.run(self._inner.add(name, password))
@@ -166,6 +172,7 @@ class Users(Blocking[AsyncUsers]):
 
     def change_password(self, name: str, password: str) -> None:
         """Change the password of a user."""
+        password = hidden(password)
         if not password:
             warn("the new password is empty or None, so the user loses the protection of a password")
         self._portal.run(self._inner.change_password(name, password))

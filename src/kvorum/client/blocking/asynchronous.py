@@ -20,7 +20,14 @@ from kvorum.client.blocking.recipes.transaction import Transaction
 from kvorum.client.blocking.watch import Watch
 from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.keys import Keys, Text
-from kvorum.client.mistakes import NOT_GRANTED, warn, warn_not_granted, warn_of_all_keys, warn_of_single_key
+from kvorum.client.mistakes import (
+    NOT_GRANTED,
+    warn,
+    warn_not_granted,
+    warn_of_all_keys,
+    warn_of_negative,
+    warn_of_single_key,
+)
 from kvorum.client.operations import Comparison, Operation, SortBy
 from kvorum.client.results import (
     DeleteResult,
@@ -31,6 +38,7 @@ from kvorum.client.results import (
 )
 from kvorum.client.security import Tls
 from kvorum.client.subscription import Subscription, check_callbacks
+from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 from kvorum.client.watch import Event
 from kvorum.client.watching.current import watch_for_callback
 
@@ -91,6 +99,8 @@ class Client(Blocking[AsyncClient]):
             ValueError: An endpoint or the token is malformed.
             OSError: A certificate cannot be read.
         """
+        endpoints, user = (hidden_urls(endpoints), hidden_user(user))
+        password, token = (hidden(password), hidden(token))
         self._portal = Portal()
         self._inner = AsyncClient(
             endpoints,
@@ -142,6 +152,8 @@ class Client(Blocking[AsyncClient]):
             revision: Return the key as it was at this revision. 0 means the latest.
             serializable: Read from one member without a quorum, so the result may be stale.
         """
+        if revision and revision < 0:
+            warn_of_negative("revision")
         return self._portal.run(self._inner.get(key, revision=revision, serializable=serializable))
 
     def range(
@@ -167,6 +179,10 @@ class Client(Blocking[AsyncClient]):
             serializable: Read from one member without a quorum, so the result may be stale.
         """
         warn_of_single_key(keys)
+        if revision and revision < 0:
+            warn_of_negative("revision")
+        if limit and limit < 0:
+            warn_of_negative("limit")
         return self._portal.run(
             self._inner.range(
                 keys,
@@ -182,6 +198,8 @@ class Client(Blocking[AsyncClient]):
     def count(self, keys: Keys, *, revision: int = 0, serializable: bool = False) -> int:
         """Return the number of keys in a range."""
         warn_of_single_key(keys)
+        if revision and revision < 0:
+            warn_of_negative("revision")
         return self._portal.run(self._inner.count(keys, revision=revision, serializable=serializable))
 
     def pages(
@@ -598,6 +616,7 @@ class Client(Blocking[AsyncClient]):
             repeatable: Whether the call only reads, so that it may be retried on another member.
             endpoint: The member to call, or None for any.
         """
+        endpoint = hidden_urls(endpoint)
         return self._portal.run(
             self._inner.call(method, request, response, repeatable=repeatable, endpoint=endpoint)
         )

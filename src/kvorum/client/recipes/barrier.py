@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client.expiry import Seconds
-from kvorum.client.keys import Text
+from kvorum.client.keys import Text, encode
 from kvorum.client.operations import Put, missing
 from kvorum.client.recipes.waiting import Wait, is_deletion, shown
 
@@ -26,7 +26,7 @@ class AsyncBarrier:
 
     def __init__(self, client: "AsyncClient", name: Text) -> None:
         self._client: Final = client
-        self._name: Final = name
+        self._name: Final = encode(name)
 
     def __repr__(self) -> str:
         return f"<AsyncBarrier {shown(self._name)}>"

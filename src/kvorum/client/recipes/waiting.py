@@ -16,7 +16,7 @@ from kvorum.client.errors import (
     FutureRevisionError,
 )
 from kvorum.client.expiry import Seconds, seconds_of
-from kvorum.client.keys import Keys, Text
+from kvorum.client.keys import Keys, Text, encode
 from kvorum.client.transport.connection import NO_TLS
 from kvorum.client.transport.ends import is_unavailable
 from kvorum.client.watch import Event
@@ -46,8 +46,8 @@ def end_of(wait_seconds: Seconds | None) -> float:
 
 
 def shown(name: Text) -> str:
-    """Return a name in quotes, for a log line or a ``repr``."""
-    return f"{name if isinstance(name, str) else bytes(name).decode(errors='backslashreplace')!r:.200}"
+    """Return a name in quotes, for a log line or a ``repr``. Raises TypeError if it is no text."""
+    return f"{name if isinstance(name, str) else encode(name).decode(errors='backslashreplace')!r:.200}"
 
 
 def is_outage(client: "AsyncClient", error: EtcdError) -> bool:
