@@ -1,15 +1,19 @@
 """Every kind of call, against a member of Kvorum and one of etcd."""
 
 import asyncio
+import copy
+import dataclasses
 import math
 import pickle
 import threading
 import time
+from datetime import timedelta
 from typing import Any
 from urllib.request import urlopen
 
 import pytest
 
+import kvorum.client
 from kvorum import embed
 from kvorum.client import (
     AsyncClient,
@@ -18,8 +22,10 @@ from kvorum.client import (
     DeadlineExceededError,
     Delete,
     EtcdError,
+    Event,
     FutureRevisionError,
     Get,
+    KeyValue,
     LeaseNotFoundError,
     Put,
     RequestTooLargeError,
@@ -33,6 +39,7 @@ from kvorum.client import (
     value,
     version,
 )
+from kvorum.client.transport.calls import only_reads
 from kvorum.embed.links.connection import Fault
 from kvorum.proto import rpc_pb2 as pb
 from tests.client.asynchronous import with_clients
@@ -395,3 +402,70 @@ async def test_a_resumed_watch_skips_no_deletion_of_the_compacted_revision(
         await other.put("resumed/b", "")
         with pytest.raises(CompactedError):
             await anext(watch)
+
+
+def _assert_alike(found: object, expected: object) -> None:
+    for each in (found, pickle.loads(pickle.dumps(found)), copy.deepcopy(found)):
+        assert (type(each), each, hash(each), repr(each)) == (
+            type(expected), expected, hash(expected), repr(expected),
+        )  # fmt: skip
+
+
+def test_key_values_and_events_are_like_constructed_ones(client: Client) -> None:
+    """The client builds them without their constructors."""
+    created = client.put("values/a", "old").revision
+    changed = client.put("values/a", "new").revision
+    old = KeyValue(b"values/a", b"old", created, created, 1, 0)
+    new = KeyValue(b"values/a", b"new", changed, created, 2, 0)
+    _assert_alike(client.get("values/a"), new)
+    _assert_alike(client.range(prefix("values/"))[0], new)
+
+    deleted = client.delete("values/a").revision
+    with client.watch("values/a", start_revision=created, previous=True) as watch:
+        _assert_alike(next(watch), Event(old, False))
+        _assert_alike(next(watch), Event(new, False, old))
+        _assert_alike(event := next(watch), Event(KeyValue(b"values/a", b"", deleted, 0, 0, 0), True, new))
+    with pytest.raises(dataclasses.FrozenInstanceError):
+        event.deleted = False
+
+
+def test_a_transaction_has_every_part_even_if_that_sets_no_field() -> None:
+    txn = Txn(
+        [value(prefix("a")) == ""],
+        [Get(b""), Put(b"", b""), Delete(b""), Txn()],
+        [Txn(then=[Put("a", None, 7, True, True, True), Delete(prefix("a"), previous=True)])],
+    )
+    put = pb.PutRequest(key=b"a", lease=7, prev_kv=True, ignore_lease=True, ignore_value=True)
+    delete = pb.DeleteRangeRequest(key=b"a", range_end=b"b", prev_kv=True)
+    nested = pb.TxnRequest(success=[pb.RequestOp(request_put=put), pb.RequestOp(request_delete_range=delete)])
+    assert pb.TxnRequest.FromString(txn.message().SerializeToString()) == pb.TxnRequest(
+        compare=[pb.Compare(key=b"a", range_end=b"b", target=pb.Compare.VALUE, value=b"")],
+        success=[
+            pb.RequestOp(request_range=pb.RangeRequest()),
+            pb.RequestOp(request_put=pb.PutRequest()),
+            pb.RequestOp(request_delete_range=pb.DeleteRangeRequest()),
+            pb.RequestOp(request_txn=pb.TxnRequest()),
+        ],
+        failure=[pb.RequestOp(request_txn=nested)],
+    )
+
+
+def test_a_public_name_is_looked_up_only_once() -> None:
+    """The lookup asks the file system, and a program may write ``kvorum.client.Put`` in a loop."""
+    assert vars(kvorum.client)["Put"] is Put
+    assert dir(kvorum.client).count("Put") == 1
+
+
+def test_a_batch_waits_for_a_timedelta(client: Client) -> None:
+    with client.watch("values/timedelta") as watch:
+        assert not watch.batch(wait_seconds=timedelta(milliseconds=1))
+        client.put("values/timedelta", "1")
+        assert [event.value for event in watch.batch(wait_seconds=timedelta(minutes=1))] == [b"1"]
+
+
+def test_only_a_transaction_without_any_write_may_be_repeated() -> None:
+    reads, put = [Get("a"), Txn(otherwise=[Get("b")])], Put("a", "1")
+    assert only_reads(Txn(then=reads, otherwise=reads).message())
+    for write in (put, Delete("a"), Txn(then=[put]), Txn(otherwise=[put])):
+        assert not only_reads(Txn(then=[*reads, write]).message())
+        assert not only_reads(Txn(then=reads, otherwise=[*reads, write]).message())

@@ -199,8 +199,7 @@ class AsyncWatch:
         """The events of a revision whose end is missing."""
         self._events: Final[deque[Event]] = deque()
         """The unread events. The thread of a blocking reader may take the first of them at any time."""
-        self._taken_events: Final = map(deque.popleft, repeat(self._events))
-        """Each step takes the first of them, or raises IndexError. The blocking reader uses it."""
+        self._taken_events: Final = map(deque.popleft, repeat(self._events))  # raises IndexError without one
         self._closed = False
         self._refusal: Exception | None = None
         """Why the watch could not begin, until its block or its first read has raised that."""
