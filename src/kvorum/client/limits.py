@@ -42,6 +42,9 @@ KEEPALIVE_SECONDS: Final = 10.0
 apart."""
 KEEPALIVE_TIMEOUT_SECONDS: Final = 5.0
 """How long a member may take to answer the PING."""
+PING_ANSWER_SECONDS: Final = 0.01
+"""How long the answer to a member's PING waits for a call that it can be sent with. etcd sends a PING after
+each request, to estimate the bandwidth, so immediate answers would double the writes to the socket."""
 CALL_SECONDS: Final = 10.0
 """The default timeout of a call. A member gives up after 7 s, and its error says more."""
 FIRST_CALL_RETRY_SECONDS: Final = 0.025

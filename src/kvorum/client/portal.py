@@ -135,6 +135,7 @@ class Portal:
         """Held while a coroutine is handed over, so that ``close`` forgets none."""
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
+        self._has_system_thread = False
         self._closed = False
         self.close_unused: Callable[[], Coroutine[Any, Any, None] | None] = lambda: None
         """Returns a last coroutine if the thread shall end when nothing refers to this object any more."""
@@ -154,7 +155,7 @@ class Portal:
     @property
     def runs_by_itself(self) -> bool:
         """Whether the loop runs between calls, too. A green thread runs only while the others wait."""
-        return not (self._loop is None or self._thread is None or has_green_threads() or sys.is_finalizing())
+        return self._loop is not None and self._has_system_thread and not sys.is_finalizing()
 
     def run(self, coroutine: Coroutine[Any, Any, T], undo: Undo[T] | None = None) -> T:
         """Return the coroutine's result, or raise its exception. An interruption cancels it.
@@ -319,6 +320,7 @@ class Portal:
         if self._closed or self._loop is not None:  # a signal's handler has used the client meanwhile
             loop.call_soon_threadsafe(loop.stop)
             return self._running_loop()
+        self._has_system_thread = thread is not None and not has_green_threads()
         self._loop, self._thread = loop, thread
         _started[id(self)] = self
         return loop

@@ -274,6 +274,29 @@ def test_a_silent_member_is_noticed_without_calls_if_asked_for() -> None:
     asyncio.run(run())
 
 
+def test_each_ping_is_answered_although_no_call_takes_the_answer_along() -> None:
+    async def run() -> None:
+        answered = asyncio.Event()
+
+        async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            writer.write(frames.settings_frame({}))
+            await reader.readuntil(frames.frame(frames.SETTINGS, frames.ACK, 0))
+            for payload in (b"first...", b"second.."):
+                writer.write(frames.frame(frames.PING, 0, 0, payload))
+                await reader.readuntil(frames.frame(frames.PING, frames.ACK, 0, payload))
+            writer.close()
+            answered.set()
+
+        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server, asyncio.timeout(20):
+            address = parse_address(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
+            connection = await MemberConnection.open(address, ConnectionOptions())
+            await answered.wait()
+            connection.close("the test has ended")
+            await connection.wait_closed()
+
+    asyncio.run(run())
+
+
 def test_the_client_still_pauses_after_a_long_outage() -> None:
     """The pause doubles with each failure, and no float can hold 2 to the power of 1,024."""
 

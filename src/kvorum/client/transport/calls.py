@@ -207,10 +207,12 @@ async def wait_readable(streams: Sequence[ClientStream], task: asyncio.Task[None
 
 def only_reads(request: "TxnRequest") -> bool:
     """Return whether a transaction changes nothing, so that it may be repeated."""
-    return all(
-        only_reads(item.request_txn) if item.HasField("request_txn") else item.HasField("request_range")
-        for item in (*request.success, *request.failure)
-    )
+    for branch in ("success", "failure"):
+        for item in getattr(request, branch):
+            kind = item.WhichOneof("request")
+            if kind != "request_range" and not (kind == "request_txn" and only_reads(item.request_txn)):
+                return False
+    return True
 
 
 def second_reader() -> RuntimeError:

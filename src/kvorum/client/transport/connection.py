@@ -17,15 +17,17 @@ from kvorum.client.limits import (
     CONNECT_SECONDS,
     KEEPALIVE_SECONDS,
     KEEPALIVE_TIMEOUT_SECONDS,
+    PING_ANSWER_SECONDS,
 )
 from kvorum.client.portal import is_too_late_for_threads
 from kvorum.client.security import context_of, server_name_of
 from kvorum.net import forward_proxy, host_names
 from kvorum.net.http2.client import ClientCall, ClientEngine
-from kvorum.net.http2.frames import encode_fields
+from kvorum.net.http2.frames import ACK, HEADER_SIZE, PING, encode_fields, frame
 from kvorum.runtime import timeouts
 
 _USER_AGENT: Final = "kvorum"
+_PING_ANSWER_HEADER: Final = frame(PING, ACK, 0, bytes(8))[:HEADER_SIZE]
 _POLLRDHUP: Final[int] = getattr(select, "POLLRDHUP", 0)
 """Only Linux has it. Other systems report POLLHUP, at the latest after a reset."""
 _HTTPS_ONLY: Final = b"Client sent an HTTP request to an HTTPS server"
@@ -75,9 +77,12 @@ class MemberConnection(asyncio.Protocol):
         self._descriptor = -1
         self._socket: forks.OwnSocket | None = None
         self._generation: Final = forks.generation()
+        self._poll: Any = None
         self._polled = False
         """Whether ``is_alive`` has asked the system since the last write."""
         self._flushing = False
+        self._flushing_later = False
+        """Whether a timer will send the answer to a PING, unless a call takes it along."""
         self._new_calls = 0
         """The calls that have begun since the last write."""
         self._heads: Final[dict[str, bytes]] = {}
@@ -203,10 +208,12 @@ class MemberConnection(asyncio.Protocol):
         """
         if sys.platform != "win32" and not self._polled and hasattr(select, "poll"):  # eventlet removes it
             self._polled = True
-            poll = select.poll()
-            poll.register(self._descriptor, select.POLLIN | _POLLRDHUP)
-            if any(events & ~select.POLLIN for _, events in poll.poll(0)):
-                self.retire()
+            if self._poll is None:
+                self._poll = select.poll()
+                self._poll.register(self._descriptor, select.POLLIN | _POLLRDHUP)
+            for _, events in self._poll.poll(0):
+                if events & ~select.POLLIN:
+                    self.retire()
         return not self.engine.draining
 
     def start(
@@ -303,7 +310,9 @@ class MemberConnection(asyncio.Protocol):
             return
         if engine.seen_settings and not self.ready.done():
             self.ready.set_result(None)
-        if engine.out:
+        if len(engine.out) == 1 and engine.out[0][:HEADER_SIZE] == _PING_ANSWER_HEADER:
+            self._flush_later()
+        elif engine.out:
             self._flush_soon()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -368,6 +377,15 @@ class MemberConnection(asyncio.Protocol):
         if not self._flushing:
             self._flushing = True
             self._loop.call_soon(self._flush)
+
+    def _flush_later(self) -> None:
+        if not self._flushing_later:
+            self._flushing_later = True
+            self._loop.call_later(PING_ANSWER_SECONDS, self._flush_delayed)
+
+    def _flush_delayed(self) -> None:
+        self._flushing_later = False
+        self._flush()
 
     def _flush(self) -> None:
         """Write what the calls have to send."""
