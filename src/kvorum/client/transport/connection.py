@@ -254,7 +254,7 @@ class MemberConnection(asyncio.Protocol):
         """Note that a message of ``size`` bytes was read."""
         self.engine.read(call, size)
         if self.engine.out:
-            self._flush_soon()
+            self._flush_replies()
 
     def retire(self) -> None:
         """Accept no further calls, and close the connection after the last one."""
@@ -310,10 +310,8 @@ class MemberConnection(asyncio.Protocol):
             return
         if engine.seen_settings and not self.ready.done():
             self.ready.set_result(None)
-        if len(engine.out) == 1 and engine.out[0][:HEADER_SIZE] == _PING_ANSWER_HEADER:
-            self._flush_later()
-        elif engine.out:
-            self._flush_soon()
+        if engine.out:
+            self._flush_replies()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """End all calls."""
@@ -378,8 +376,12 @@ class MemberConnection(asyncio.Protocol):
             self._flushing = True
             self._loop.call_soon(self._flush)
 
-    def _flush_later(self) -> None:
-        if not self._flushing_later:
+    def _flush_replies(self) -> None:
+        """Write what the engine replies to the member. The answer to a PING alone waits for a call."""
+        out = self.engine.out
+        if len(out) > 1 or out[0][:HEADER_SIZE] != _PING_ANSWER_HEADER:
+            self._flush_soon()
+        elif not self._flushing_later:
             self._flushing_later = True
             self._loop.call_later(PING_ANSWER_SECONDS, self._flush_delayed)
 
