@@ -172,7 +172,12 @@ class Portal:
 
     def finish(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Do the same with what gives something back. An interruption only ends the wait for it."""
-        return self._result(_Outcome(coroutine), self._start)
+        outcome = _Outcome(coroutine)
+        outcome.taker = threading.current_thread()
+        try:
+            return self._result(outcome, self._start)
+        finally:
+            del outcome  # as in ``_result``
 
     def _result(self, outcome: _Outcome[T], interrupt: Callable[[_Outcome[T]], None]) -> T:
         try:

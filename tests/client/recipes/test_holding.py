@@ -14,7 +14,7 @@ from functools import partial
 import anyio
 import pytest
 
-from kvorum.client import AsyncClient, LeaseNotFoundError, WaitTimeoutError
+from kvorum.client import AsyncClient, LeaseNotFoundError, WaitTimeoutError, prefix
 from tests.client.recipes.interrupting import TimeLimitError, expire
 from tests.support.waiting import wait_until
 
@@ -124,6 +124,35 @@ def test_the_holder_learns_of_the_limit_before_another_client_gets_the_lock(clie
         assert not client.lock("held").acquire(wait_seconds=0)
         with pytest.raises(LeaseNotFoundError):
             lock.release()
+
+
+def test_each_user_of_a_shared_semaphore_has_its_own_place_and_time(client):
+    semaphore = client.semaphore("shared", 2, ttl=3600, hold_seconds=0.5)
+    abandoning = threading.Thread(target=semaphore.acquire)
+    abandoning.start()
+    abandoning.join()
+    (abandoned,) = client.range(prefix("shared/"))
+
+    def is_lost_despite_other_uses():
+        with semaphore:
+            pass
+        assert [kv.key for kv in client.range(prefix("shared/"))] == [abandoned.key]
+        return semaphore.lost
+
+    wait_until(is_lost_despite_other_uses, "the limit of the abandoned place")
+    assert is_lost_despite_other_uses()
+
+
+def test_a_blocked_event_loop_does_not_hide_the_limit(kvorum):
+    async def main():
+        async with AsyncClient(kvorum.endpoint) as etcd:
+            lock = etcd.lock("blocked", ttl=3600, hold_seconds=MOMENT)
+            await lock.acquire()
+            wait_until(lambda: lock.lost, "the limit")
+            with pytest.raises(LeaseNotFoundError):
+                await lock.release()
+
+    asyncio.run(main())
 
 
 def test_a_limit_that_is_not_reached_leaves_no_timer(kvorum):

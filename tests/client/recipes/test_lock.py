@@ -337,7 +337,7 @@ async def test_a_shared_semaphore_keeps_the_place_that_is_not_lost(client: Async
     semaphore = client.semaphore("kept", 2, ttl=600)
     async with semaphore:
         async with semaphore:
-            await semaphore._places[1].leave()  # a renewal would take long to show a loss
+            await list(semaphore._places)[1].leave()  # a renewal would take long to show a loss
         assert await client.count(prefix("kept/")) == 1
         assert not semaphore.lost
 

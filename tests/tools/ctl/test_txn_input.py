@@ -54,3 +54,10 @@ def test_an_unreadable_encoding_is_named():
         read(WHOLE.replace(b"\n", b"\r"))
     with pytest.raises(CtlError, match="save it as UTF-8"):
         read(WHOLE.decode().encode("utf-16"))
+
+
+@pytest.mark.parametrize("text", [WHOLE, WHOLE[:-1]])
+def test_a_missing_last_line_is_named_although_the_transaction_runs(kvorum, kvorumctl, text):
+    done = kvorumctl(f"--endpoints={kvorum.endpoint}", "txn", stdin=text)
+    assert (done.status, done.stdout.split()[0]) == (0, b"FAILURE")
+    assert ("if it was cut off" in str(done.error)) == (text != WHOLE)

@@ -7,6 +7,7 @@ and Election use the same keys, so that all of them exclude each other.
 
 import asyncio
 import logging
+import math
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
@@ -19,6 +20,7 @@ from kvorum.client.operations import Comparison, Get, Put, Txn, create_revision,
 from kvorum.client.recipes.leases import lost, lost_at_once, revoke, revoke_now, stop_renewing
 from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import Wait, end_of, is_deletion, is_outage, now, shown
+from kvorum.client.renewals import clock
 from kvorum.client.results import KeyValue, KeyValues, key_values, txn_result
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts
@@ -53,6 +55,7 @@ class Place:
         self._value = b""
         self._guard: asyncio.Task[None] | None = None
         self._limit: asyncio.TimerHandle | None = None
+        self._held_until = math.inf
         self._ended: Final = asyncio.Event()
         """Set when the client has left the line, or has noticed that it has lost its turn."""
         self._is_deposed = False
@@ -83,7 +86,8 @@ class Place:
     def lost(self) -> bool:
         """Whether the lease may have expired, or ``guard`` has seen that the key is gone, or has ended."""
         guard = self._guard
-        return self._lease.lost or self._ended.is_set() or (guard is not None and guard.done())
+        is_over = self._ended.is_set() or (guard is not None and guard.done()) or clock() >= self._held_until
+        return self._lease.lost or is_over
 
     @property
     def has_ended(self) -> bool:
@@ -144,6 +148,7 @@ class Place:
         """
         self._guard = self._client._session.renewals.spawn(self._watch_key(after_seconds))
         if hold_seconds is not None:
+            self._held_until = clock() + hold_seconds  # the timer is late if the event loop is blocked
             self._limit = asyncio.get_running_loop().call_later(hold_seconds, self._end_hold, hold_seconds)
 
     async def leave(self, seconds: float | None = None) -> None:

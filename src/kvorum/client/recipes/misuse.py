@@ -6,6 +6,7 @@ those of ``mistakes.py``, they arise in the event loop or the garbage collector,
 
 import asyncio
 import logging
+import threading
 import weakref
 from typing import TYPE_CHECKING, Final
 
@@ -39,3 +40,10 @@ def warn_if_unused(client: "AsyncClient", text: str, subject: str) -> Finalizer:
 def caller() -> object:
     """Return the thread of a blocking client that waits for the present task, or else that task."""
     return TAKING_THREAD.get() or asyncio.current_task()
+
+
+def is_caller(owner: object) -> bool:
+    """Return whether a result of ``caller`` is the present caller, in the event loop or outside of it."""
+    if owner is threading.current_thread():
+        return True
+    return asyncio._get_running_loop() is not None and owner is caller()

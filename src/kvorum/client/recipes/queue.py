@@ -27,6 +27,7 @@ from kvorum.client.recipes.idle import IdleWorker
 from kvorum.client.recipes.items import Items
 from kvorum.client.recipes.leases import checked_hold, lost, lost_at_once, revoke, revoke_now, stop_renewing
 from kvorum.client.recipes.waiting import Wait, now, shown
+from kvorum.client.renewals import clock
 from kvorum.client.results import KeyValue, key_value
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.proto import rpc_pb2 as pb
@@ -264,6 +265,7 @@ class AsyncJob:
         self._wait_seconds: Final = seconds_of(wait_seconds)
         self._hold_seconds: Final = checked_hold(hold_seconds)
         self._limit: asyncio.TimerHandle | None = None
+        self._held_until = math.inf
         self._attempts: Final = math.inf if attempts is None else attempts
         self._retry_seconds: Final = retry_seconds
         self._counts: Final = attempts is not None or retry_seconds > 0
@@ -301,7 +303,7 @@ class AsyncJob:
     @property
     def lost(self) -> bool:
         """Whether another worker may have the item."""
-        return self._lease.lost
+        return self._lease.lost or clock() >= self._held_until
 
     async def __aenter__(self) -> "AsyncJob":
         if self._in_use:
@@ -314,6 +316,7 @@ class AsyncJob:
             self._in_use = False
             raise
         if (seconds := self._hold_seconds) is not None:
+            self._held_until = clock() + seconds  # the timer is late if the event loop is blocked
             subject = f"its item of {self._items.subject}"
             stop = partial(stop_renewing, self._client, self._lease, subject, seconds)
             self._limit = asyncio.get_running_loop().call_later(seconds, stop)
@@ -335,7 +338,7 @@ class AsyncJob:
 
     async def _take(self, wait: Wait) -> bool:
         """Wait for an item, and claim it. Return False if there was none in time."""
-        self._lease = self._client.lease(self._ttl)
+        self._lease, self._held_until = self._client.lease(self._ttl), math.inf
         item = self._item = None
         worker = IdleWorker(self._client, self._items, wait)
         try:

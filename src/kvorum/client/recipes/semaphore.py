@@ -1,6 +1,5 @@
 """A semaphore for the processes of a cluster."""
 
-from collections import deque
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import forks, limits
@@ -10,7 +9,7 @@ from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text
 from kvorum.client.recipes.leases import checked_hold
 from kvorum.client.recipes.line import Place
-from kvorum.client.recipes.misuse import warn_if_unused
+from kvorum.client.recipes.misuse import caller, is_caller, warn_if_unused
 from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.errors import DEADLINE_EXCEEDED
 
@@ -55,7 +54,8 @@ class AsyncSemaphore:
         self._ttl: Final = ttl
         self._wait_seconds: Final = seconds_of(wait_seconds)
         self._hold_seconds: Final = checked_hold(hold_seconds)
-        self._places: Final[deque[Place]] = deque()
+        self._places: Final[dict[Place, object]] = {}
+        """The places, the oldest first, each with the task or thread that has taken it."""
         self._inherited = 0
         """How many places a parent process had when it forked."""
         forks.register(self)
@@ -69,8 +69,11 @@ class AsyncSemaphore:
 
     @property
     def lost(self) -> bool:
-        """Whether a place that was taken with this object may have been lost."""
-        places = tuple(self._places)
+        """Whether a place that was taken with this object may have been lost.
+
+        With ``hold_seconds``, a task or thread that has a place learns only about that one.
+        """
+        places = self._callers_place() or tuple(self._places)
         return any(place.lost for place in places) if places else self._inherited > 0
 
     async def __aenter__(self) -> "AsyncSemaphore":
@@ -101,11 +104,13 @@ class AsyncSemaphore:
         taken = await place.take(Wait(self._client, place.subject, seconds))
         if taken:
             place.guard(limits.UNWATCHED_SECONDS, self._hold_seconds)
-            self._places.append(place)
+            self._places[place] = caller()
         return taken
 
     async def release(self) -> None:
         """Release a place. A lost one comes first, so that the other users of this object keep theirs.
+
+        With ``hold_seconds``, each place has its own time, so the caller's own place comes first.
 
         An exception from a signal handler can come before this call has begun, even in a ``finally`` clause.
         The client then keeps renewing the place, so use ``with`` in a program that survives such exceptions.
@@ -115,9 +120,16 @@ class AsyncSemaphore:
             return
         if not self._places:
             raise RuntimeError("no place is taken")
-        place = next((place for place in self._places if place.lost), self._places[0])
-        self._places.remove(place)
+        places = self._callers_place() or tuple(self._places)
+        place = next((place for place in places if place.lost), places[0])
+        del self._places[place]
         await place.leave()
+
+    def _callers_place(self) -> tuple[Place, ...]:
+        """Return the place that the caller has taken last, if places differ in how long they may be held."""
+        if self._hold_seconds is None:
+            return ()
+        return tuple(place for place, owner in self._places.copy().items() if is_caller(owner))[-1:]
 
     def _after_fork(self) -> None:
         forks.keep(*self._places)

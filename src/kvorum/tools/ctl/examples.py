@@ -10,8 +10,9 @@ The input has three blocks, and each of them ends with an empty line:
 2. The requests to run if all conditions are true.
 3. The requests to run otherwise.
 
-A file may omit the last empty line if the third block has a request. Input
-that ends earlier, or within a line, may have been cut off and is refused.
+A file may omit the last empty line if the third block has a request. That
+gives a warning, because a file that was cut off between two such requests looks
+the same, and runs too. Input that ends earlier, or within a line, is refused.
 
 A condition has the form `TARGET("KEY") OPERATOR "VALUE"`. The target is
 `value`, `version`, `create` or `mod` (the revision that created or last

@@ -33,7 +33,10 @@ class Semaphore(Blocking[AsyncSemaphore]):
 
     @property
     def lost(self) -> bool:
-        """Whether a place that was taken with this object may have been lost."""
+        """Whether a place that was taken with this object may have been lost.
+
+        With ``hold_seconds``, a task or thread that has a place learns only about that one.
+        """
         return self._inner.lost
 
     def __enter__(self) -> "Semaphore":
@@ -60,6 +63,8 @@ class Semaphore(Blocking[AsyncSemaphore]):
 
     def release(self) -> None:
         """Release a place. A lost one comes first, so that the other users of this object keep theirs.
+
+        With ``hold_seconds``, each place has its own time, so the caller's own place comes first.
 
         An exception from a signal handler can come before this call has begun, even in a ``finally`` clause.
         The client then keeps renewing the place, so use ``with`` in a program that survives such exceptions.

@@ -26,6 +26,10 @@ ReadLine = Callable[[], bytes]
 
 _COMPARES, _SUCCESS, _FAILURE = range(3)
 _BLOCKS: Final = ("conditions", "success requests", "failure requests")
+_MAY_BE_CUT: Final = (
+    "Warning: the input lacks the empty line after its failure requests, so if it was cut off there, some of"
+    " them are missing\n"
+)
 _WORDS: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'[^']*'|[^'"\s]\S*[^'"\s]?""", re.ASCII)
 _RESULTS: Final = {
     "=": pb.Compare.EQUAL,
@@ -226,9 +230,14 @@ def run_txn(session: Session, words: keys.Words, params: keys.Params) -> None:
             printer.line(text)
             printer.writer.flush()
 
-    request = read_transaction(
-        session.streams.read_line, prompt, is_typed=params["interactive"] or sys.stdin.isatty()
-    )
+    def read_line() -> bytes:
+        lines.append(session.streams.read_line())
+        return lines[-1]
+
+    lines: list[bytes] = []
+    request = read_transaction(read_line, prompt, is_typed=params["interactive"] or sys.stdin.isatty())
+    if not lines[-1]:
+        session.streams.error(_MAY_BE_CUT)
     printer.answer(session.call("KV/Txn", request, pb.TxnResponse))
 
 
