@@ -64,7 +64,8 @@ class Semaphore(Blocking[AsyncSemaphore]):
     def release(self) -> None:
         """Release a place. A lost one comes first, so that the other users of this object keep theirs.
 
-        With ``hold_seconds``, each place has its own time, so the caller's own place comes first.
+        With ``hold_seconds``, each place has its own time, so the place that this task or thread has taken
+        last comes first. Where another one releases it, give each use an object of its own.
 
         An exception from a signal handler can come before this call has begun, even in a ``finally`` clause.
         The client then keeps renewing the place, so use ``with`` in a program that survives such exceptions.
