@@ -1,6 +1,6 @@
 """Compare Kvorum with etcd 3.7, and with 3.4 for the v2 API: ``make bench``, or ``python -m bench --help``.
 
-``README.md`` describes the method, and ``rows.py`` lists the rows.
+``README.md`` describes the method, and ``harness/rows.py`` lists the rows.
 
 The rows check their results:
 
@@ -18,3 +18,8 @@ All samples go to ``bench/out/`` as JSON. Only rows with the full size and at le
 A failed request or check discards its row, and makes the exit status 1. A poor result does not.
 With ``--quick`` there are fewer keys, watchers and leases than the titles of the rows say.
 """
+
+from pathlib import Path
+
+# `python -m bench.lifetime` runs separate/lifetime.py, and so on. Imports use the modules' full names.
+__path__.append(str(Path(__file__).with_name("separate")))

@@ -13,13 +13,13 @@ from typing import Final
 
 from rich.console import Console
 
-from bench import report, results, servers
-from bench.lines import cell
-from bench.model import FULL, QUICK, ROUNDS, Part
-from bench.parts import footprint
-from bench.rows import HEADLINES, PARTS, ROWS, TOPICS
-from bench.run import Samples, missing, run
-from bench.servers import COMPILED, ETCD, FOLDERS, OUT, Server
+from bench.harness import report, results, servers
+from bench.harness.lines import cell
+from bench.harness.model import FULL, QUICK, ROUNDS, Part
+from bench.harness.parts import footprint
+from bench.harness.rows import HEADLINES, PARTS, ROWS, TOPICS
+from bench.harness.run import Samples, missing, run
+from bench.harness.servers import COMPILED, ETCD, FOLDERS, OUT, Server
 
 _TABLE_COLUMNS: Final = 200
 

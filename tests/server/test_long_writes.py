@@ -12,7 +12,7 @@ from typing import Final
 
 import grpc
 import pytest
-from bench.load import generator
+from bench.harness.load import generator
 from google.protobuf.message import Message
 
 from kvorum.api.v3.service import apply_request

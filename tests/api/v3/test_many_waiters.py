@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from bench.load import generator
-from bench.load.h2load import LoadError
+from bench.harness.load import generator
+from bench.harness.load.h2load import LoadError
 
 from kvorum.proto import v3election_pb2 as epb
 from kvorum.proto import v3lock_pb2 as lpb

@@ -4,7 +4,7 @@ import random
 from collections.abc import Iterator
 from typing import Final
 
-from bench.load import generator, messages
+from bench.harness.load import generator, messages
 
 from kvorum.proto import rpc_pb2 as pb
 from tests.support.client import Client, op_delete, op_put, op_range

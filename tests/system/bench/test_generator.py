@@ -4,8 +4,8 @@ from collections.abc import Callable
 from itertools import repeat
 
 import pytest
-from bench.load import generator, messages
-from bench.load.h2load import LoadError
+from bench.harness.load import generator, messages
+from bench.harness.load.h2load import LoadError
 
 from kvorum.proto import rpc_pb2 as pb
 from tests.support.client import Client

@@ -3,8 +3,8 @@
 import math
 
 import pytest
-from bench.load import h2load
-from bench.load.h2load import LoadError
+from bench.harness.load import h2load
+from bench.harness.load.h2load import LoadError
 
 pytestmark = pytest.mark.long
 

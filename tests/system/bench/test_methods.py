@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 from bench.__main__ import chosen
-from bench.load.h2load import LoadError
-from bench.model import QUICK, Part
-from bench.parts import go_load
-from bench.rows import ROWS, TOPICS
-from bench.run import started
-from bench.servers import CpuTime
+from bench.harness.load.h2load import LoadError
+from bench.harness.model import QUICK, Part
+from bench.harness.parts import go_load
+from bench.harness.rows import ROWS, TOPICS
+from bench.harness.run import started
+from bench.harness.servers import CpuTime
 
 from kvorum.proto import rpc_pb2, v3election_pb2, v3lock_pb2
 from tests.support import peers

@@ -1,7 +1,7 @@
 """The benchmark of the Python clients, with Kvorum's own modules."""
 
 import pytest
-from bench.python_clients import AETCD, ASYNC_LOADS, BEFORE, IMPORT, LOADS, measure, ours, row
+from bench.separate.python_clients import AETCD, ASYNC_LOADS, BEFORE, IMPORT, LOADS, measure, ours, row
 
 from tests.support.process import Member
 

@@ -5,9 +5,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from bench import repair, scale, servers, stores
-from bench.load import messages
-from bench.parts import large
+from bench.harness import servers
+from bench.harness.load import messages
+from bench.harness.parts import large
+from bench.separate import repair, scale, stores
 
 from tests.support import peers
 

@@ -8,10 +8,10 @@ from dataclasses import astuple
 from xml.etree import ElementTree
 
 import pytest
-from bench import report, results
-from bench.lines import Line, cell
-from bench.model import BOUND, COST, RATE, ROUNDS, Bench, Row, Sample
-from bench.rows import CLAIMS, HEADLINES, PARTS, ROWS, TOPICS
+from bench.harness import report, results
+from bench.harness.lines import Line, cell
+from bench.harness.model import BOUND, COST, RATE, ROUNDS, Bench, Row, Sample
+from bench.harness.rows import CLAIMS, HEADLINES, PARTS, ROWS, TOPICS
 from rich.console import Console
 
 pytestmark = pytest.mark.long

@@ -10,13 +10,13 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 import pytest
-from bench import servers
 from bench.__main__ import chosen
-from bench.load.h2load import LoadError
-from bench.model import QUICK, Part, Sample, one_of
-from bench.parts import api_server, footprint, go_load, permissions
-from bench.rows import ROWS
-from bench.run import run, started
+from bench.harness import servers
+from bench.harness.load.h2load import LoadError
+from bench.harness.model import QUICK, Part, Sample, one_of
+from bench.harness.parts import api_server, footprint, go_load, permissions
+from bench.harness.rows import ROWS
+from bench.harness.run import run, started
 
 from tests.support import peers
 from tests.support.process import Program

@@ -6,14 +6,14 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from bench import servers
-from bench.load import messages
-from bench.load.h2load import LoadError
-from bench.load.wire import Loop
-from bench.model import QUICK, Bench, Part, Sizes
-from bench.parts import leases, watches
-from bench.rows import STANDING
-from bench.run import started
+from bench.harness import servers
+from bench.harness.load import messages
+from bench.harness.load.h2load import LoadError
+from bench.harness.load.wire import Loop
+from bench.harness.model import QUICK, Bench, Part, Sizes
+from bench.harness.parts import leases, watches
+from bench.harness.rows import STANDING
+from bench.harness.run import started
 
 from kvorum.proto import rpc_pb2 as pb
 from tests.support import peers

@@ -7,9 +7,9 @@ from typing import Final, TypeAlias
 
 import hpack
 import pytest
-from bench.load.h2load import LoadError
-from bench.load.streams import Streams
-from bench.load.wire import DATA, END_STREAM, HEADERS, Loop, frame
+from bench.harness.load.h2load import LoadError
+from bench.harness.load.streams import Streams
+from bench.harness.load.wire import DATA, END_STREAM, HEADERS, Loop, frame
 
 pytestmark = pytest.mark.long
 

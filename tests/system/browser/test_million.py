@@ -1,9 +1,9 @@
-"""A member with a million keys. ``bench/console.py`` measures the times."""
+"""A member with a million keys. ``bench/separate/console.py`` measures the times."""
 
 from typing import Final
 
 import pytest
-from bench.load import generator, messages
+from bench.harness.load import generator, messages
 from playwright.sync_api import Page
 
 from kvorum.client import Client, span

@@ -6,7 +6,7 @@ from typing import Any
 
 import grpc
 import pytest
-from bench.load import generator, messages
+from bench.harness.load import generator, messages
 
 from kvorum.proto import rpc_pb2 as pb
 from tests.support.clients.load import Load

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from bench import first_minute
+from bench.separate import first_minute
 
 from tests.release.checkout import copy_as_published
 from tests.support.client import Client
