@@ -24,7 +24,7 @@ DETAILS = {
     "deleted-files": " ([details](files.md#files-that-are-deleted-while-the-member-runs))",
     "directory": ", by [a mount or a move](files.md#a-directory-that-is-replaced-while-the-member-runs)",
     "disk-space": ": less than 128 MB and less than 10% are free",
-    "history": " under [the same cluster ID](../operating/repair.md#two-histories)",
+    "history": " under [the same cluster ID](../operating/self-repair.md#two-histories)",
     "join": ", or for a quorum",
     "peers": ". Any other difference from an embedded member's `peers` is a warning",
     "quorum": " (embedded members only)",

@@ -70,7 +70,7 @@ def running(tmp_path_factory):
 
 def test_the_command_of_the_manual_decrypts_each_file_with_age(running, tmp_path):
     program("age")
-    manual = (Path(__file__).parents[2] / "docs" / "reference" / "recovery.md").read_text()
+    manual = (Path(__file__).parents[2] / "docs" / "operating" / "backups.md").read_text()
     (command,) = re.findall(r"```sh\n([^`]*age --decrypt[^`]*)```", manual)
     (tmp_path / "key.txt").write_text(key_file(SPARE))
     (timeline,) = running.copy.iterdir()

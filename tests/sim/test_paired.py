@@ -17,7 +17,7 @@ from kvorum.sim.profile import OPERATOR_DEFAULTS, OPERATOR_TASKS, Profile
 from kvorum.sim.run import run
 from kvorum.sim.trace import ViolationError
 
-MANUAL = Path(__file__).parents[2] / "docs/design/simulator.md"
+MANUAL = Path(__file__).parents[2] / "docs/operating/self-repair.md"
 
 
 def _outcome(service: Service, seconds: int = TOLERATED_SECONDS + 1, **facts: bool) -> ServiceRecord:
@@ -81,8 +81,8 @@ def test_a_host_must_not_serve_while_it_exits_as_removed_in_the_control(outcome:
 
 def test_the_manual_lists_each_exemption_with_its_reason() -> None:
     section = MANUAL.read_text().split("\n## Where self-repair serves less\n")[1].split("\n## ")[0]
-    rows = [line for line in section.splitlines() if line.startswith("| `")]
-    assert rows == [f"| `{name}` | {row.situation} | {row.reason} |" for name, row in EXEMPTIONS.items()]
+    _, *rows = (line.strip("| ").split(" | ")[:2] for line in section.splitlines() if line.startswith("| "))
+    assert rows == [[row.situation, row.reason] for row in EXEMPTIONS.values()]
 
 
 @pytest.mark.long

@@ -48,7 +48,7 @@ WITH_SCRIPTS = (
     "docs/operating/coredns.md",
     "docs/operating/migrate.md",
     "docs/using/frameworks.md",  # tests/system/ecosystem/programs/frameworks.py
-    "docs/reference/recovery.md",
+    "docs/operating/backups.md",
     "docs/operating/install.md",
 )
 """``test_encryption.py`` and ``test_package.py`` run the last two."""

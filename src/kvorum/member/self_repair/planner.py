@@ -1,6 +1,6 @@
 """Decides what a member does for self-repair. It is a state machine without input, output or clocks.
 
-Every decision follows from five rules, which ``docs/operating/repair.md`` states for operators:
+Every decision follows from five rules, which ``docs/operating/self-repair.md`` states for operators:
 
 1. A member whose own files are missing or damaged gets them from a live quorum of its cluster, on proof.
 2. A command is obeyed or refused, but never turned into another one.
