@@ -281,7 +281,7 @@ def test_a_shared_member(project: pytest.Pytester) -> None:
 
 @pytest.mark.slow
 def test_a_further_test_does_not_wait_for_its_store(project: pytest.Pytester) -> None:
-    """The goal is 5 ms (``bench/separate/first_minute.py``). Other tests run beside this one, so it allows more."""
+    """The goal is 5 ms (``bench.first_minute``). Other tests run beside this one, so it allows more."""
     project.makeconftest(first_minute.FILES["conftest.py"])
     project.makepyfile(first_minute.FILES["test_member.py"])
     project.runpytest_subprocess().assert_outcomes(passed=100)

@@ -152,7 +152,7 @@ def own_load(member: Member, load: str, count: int, *flags: str) -> dict[str, fl
 
 
 def turn(bench: Bench, members: Sequence[Member], load: str, *flags: str) -> dict[str, float]:
-    """Send a load of ``bench/harness/go`` to these members for one turn. The CPU time is that of the whole cluster.
+    """Send a load of ``harness/go`` to these members for a turn. The CPU time is that of the whole cluster.
 
     The program keeps its data and its connections for the next round.
     """
@@ -193,7 +193,7 @@ def _own_load(bench: Bench, load: str, count: int, *flags: str) -> dict[str, flo
 
 
 def own_cost(bench: Bench, load: str, count: int, *flags: str) -> Sample:
-    """Measure the member's CPU time for a request of a load in ``bench/harness/go``, without its preparation."""
+    """Measure the member's CPU time for a request of a load in ``harness/go``, without its preparation."""
     took = _own_load(bench, load, count, *flags)
     return Sample(took["cpu"], took["p50"], took["p99"])
 

@@ -1,4 +1,4 @@
-"""Rows with the CPU time of each method of the API. ``bench/harness/go`` has a load with the name of each row.
+"""Rows with the CPU time of each method of the API. ``harness/go`` has a load with the name of each row.
 
 Each row gets new members without TLS, so that it inherits no keys, leases or background work. Small requests
 have 16 or 100 clients on ten connections, large ones have four, and an operator's commands have one. Each
