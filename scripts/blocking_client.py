@@ -246,7 +246,7 @@ def module(name: str) -> str:
         text.append("from kvorum.client.watch import begun")
         text.append("from kvorum.client.recipes.transaction import transact_blocking")
     text.append("from kvorum.client.interruptions.blocks import guarded, guarded_by")
-    text.append("from kvorum.client.portal import Blocking, Portal\n")
+    text.append("from kvorum.client.threads.portal import Blocking, Portal\n")
     for found in classes:
         source_module, base, by_hand = _BY_HAND.get(found.name, ("", "", ()))
         if base:

@@ -18,8 +18,8 @@ from typing import Final
 
 from tests.archive.support import metric, wait_archived
 from tests.support.client import Client
-from tests.support.minio import BUCKET, Minio
 from tests.support.process import Member
+from tests.support.servers.minio import BUCKET, Minio
 
 from bench.harness import report, results, servers
 from bench.harness.load import generator, h2load, messages

@@ -308,7 +308,7 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
 
         if not (config.peer_tls.empty and config.client_tls.empty):
             with suppress(ImportError):  # reported when a certificate is loaded
-                import_module("kvorum.net.tls.verification")
+                import_module("kvorum.net.tls.trust.verification")
         garbage.own_process()
         garbage.freeze(None)
     try:

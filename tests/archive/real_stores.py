@@ -8,8 +8,8 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 from tests.support import peers
-from tests.support.minio import BUCKET, Minio
 from tests.support.ports import free_port
+from tests.support.servers.minio import BUCKET, Minio
 from tests.support.waiting import wait_until
 
 

@@ -22,7 +22,7 @@ from tests.support import process
 from tests.support.clients.load import Load
 from tests.support.clients.v2_keys import v2_get, v2_set
 from tests.support.cluster import Cluster, forming
-from tests.support.minio import BUCKET, Minio
+from tests.support.servers.minio import BUCKET, Minio
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long

@@ -7,8 +7,8 @@ import pytest
 
 from kvorum.diagnosis.space import Sizes, Survey
 from kvorum.storage.mvcc.keyvalue import key_of
+from kvorum.storage.mvcc.maintenance.sizes import SizeWalk
 from kvorum.storage.mvcc.revision import is_tombstone
-from kvorum.storage.mvcc.sizes import SizeWalk
 from kvorum.storage.mvcc.store import Store
 
 

@@ -122,7 +122,7 @@ def test_the_c_library_can_return_free_memory():
 
 FORKS_FROM_C = """
 import ctypes, os
-from kvorum.client.uwsgi import _ForkHandlers
+from kvorum.client.threads.uwsgi import _ForkHandlers
 
 def fork():
     if not ctypes.PyDLL(None).fork():

@@ -13,7 +13,7 @@ from typing import Any, Final
 import grpc
 import pytest
 
-from kvorum.member import gofail
+from kvorum.member.serving import gofail
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import failpoint
 from tests.support.client import Client

@@ -47,8 +47,8 @@ from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import Entry
 from kvorum.runtime.timers import until_next_period
 from kvorum.server import requests
+from kvorum.server.clocks.wall_clock import ClockReading, WallClock
 from kvorum.server.node import Node
-from kvorum.server.observe.wall_clock import ClockReading, WallClock
 from kvorum.server.position import WRONG_DATA
 from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
 from kvorum.storage.layout import ARCHIVE_BEHIND_FILE

@@ -22,7 +22,7 @@
                       the other calls
     subscription.py   watches with callbacks
     recipes/          locks, elections, queues and the like, made of these calls
-    forks.py          what a child process does with an inherited client
+    threads/          the thread of Client, and what happens after a fork
     transport/        authentication, the choice of a member, retries and connections
 """
 

@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Any, Final, final
 
 from google.protobuf.message import DecodeError
 
-from kvorum.client import forks, limits, uwsgi
+from kvorum.client import limits
 from kvorum.client.errors import AuthenticationError, EtcdError
 from kvorum.client.interruptions.background import Background
-from kvorum.client.portal import has_green_threads
+from kvorum.client.threads import forks, uwsgi
+from kvorum.client.threads.portal import has_green_threads
 from kvorum.client.transport.calls import ClientStream
 from kvorum.errors import PERMISSION_DENIED
 from kvorum.proto import rpc_pb2 as pb

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, final
 
 from kvorum.client.address import Address
 from kvorum.client.mistakes import warn
-from kvorum.client.portal import is_too_late_for_threads
+from kvorum.client.threads.portal import is_too_late_for_threads
 from kvorum.runtime.system.changing_files import FileSource
 
 _LOGGER: Final = logging.getLogger(__name__)

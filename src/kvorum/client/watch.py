@@ -11,13 +11,14 @@ from dataclasses import dataclass
 from itertools import islice, repeat
 from typing import TYPE_CHECKING, Any, Final, final
 
-from kvorum.client import forks, limits
+from kvorum.client import limits
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
 from kvorum.client.expiry import Seconds, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.keys import Keys, key_range, prefix
 from kvorum.client.results import KeyValue, key_value
+from kvorum.client.threads import forks
 from kvorum.client.transport.calls import ClientStream, second_reader, wait_readable
 from kvorum.client.transport.deadlines import retry_seconds
 from kvorum.client.transport.ends import may_resume

@@ -1,7 +1,7 @@
 """The console: web pages that show the data and the members of any etcd or Kvorum cluster.
 
 The browser calls the console's process, and that process calls the cluster with ``kvorum.client``. It is
-either the command ``kvorum console``, or a member has started it (``member/console.py``).
+either the command ``kvorum console``, or a member has started it (``member/serving/console.py``).
 
 ``command.py`` starts the process, ``server.py`` checks each request, and ``table.py`` names the function in
 ``pages/`` that responds to it. ``static/`` has the ES modules that the browser runs, beginning with app.js.

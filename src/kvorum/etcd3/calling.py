@@ -11,9 +11,9 @@ from typing import Any, Final, NoReturn, Self, TypeAlias
 
 from google.protobuf.message import Message
 
-from kvorum.client import forks
 from kvorum.client.address import Address
 from kvorum.client.security import Tls
+from kvorum.client.threads import forks
 from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 from kvorum.etcd3 import etcdrpc, exceptions
 from kvorum.etcd3.exceptions import ConnectionFailedError, is_rpc_error, rpc_error

@@ -11,7 +11,8 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from kvorum.client import forks, limits
+from kvorum.client import limits
+from kvorum.client.threads import forks
 from kvorum.etcd3.exceptions import RevisionCompactedError, RpcError, WatchTimedOut
 from kvorum.etcd3.leases import Lease
 from kvorum.etcd3.transactions import Create, Delete, Get, Put, Value

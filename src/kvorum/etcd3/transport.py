@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from kvorum.client import limits
 from kvorum.client.address import Address
 from kvorum.client.errors import EtcdError, error_of
-from kvorum.client.portal import Portal
+from kvorum.client.threads.portal import Portal
 from kvorum.client.transport.calls import ClientStream, only_reads
 from kvorum.client.transport.deadlines import retry_seconds
 from kvorum.client.transport.ends import may_resume

@@ -14,10 +14,10 @@ from contextlib import suppress
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypedDict, final
 
-from kvorum.client import forks
 from kvorum.client.errors import CompactedError, EtcdError
 from kvorum.client.keys import KeyRange
-from kvorum.client.portal import has_green_threads
+from kvorum.client.threads import forks
+from kvorum.client.threads.portal import has_green_threads
 from kvorum.client.transport.session import MORE_FIELDS, ClientSession
 from kvorum.errors import CANCELLED
 from kvorum.etcd3.events import Event

@@ -16,8 +16,8 @@ from kvorum.base.procedures import restore_backup
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config
 from kvorum.raft.rawnode import RawNode
+from kvorum.server.clocks.revision_clock import RevisionClock
 from kvorum.server.node import Node
-from kvorum.server.observe.revision_clock import RevisionClock
 from kvorum.server.snapshots.transfer import SnapshotSource
 from kvorum.storage.layout import ARCHIVE_EMPTY_START_FILE, ARCHIVE_TIMELINE_FILE
 from kvorum.telemetry.logging import Logger

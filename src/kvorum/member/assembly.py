@@ -2,7 +2,7 @@
 
 Each part gets what it needs from its constructor. Two cycles remain, and ``assemble`` closes both: the Ready
 loop calls the driver, whose parts schedule its rounds; and a membership change can stop the driver that
-applies it. A third cycle, between the node and its connections, is closed in ``cluster_services.py``.
+applies it. A third cycle, between the node and its connections, is closed in ``peer_connections.py``.
 """
 
 import os

@@ -20,8 +20,8 @@ from kvorum.config.flag_table import REMOVED, SETTINGS
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config, ConfigError, ShadowedVariableError
 from kvorum.member.archiving import Archiving
-from kvorum.member.audit_log import check_audit_flags
 from kvorum.member.security import Security, SecurityError
+from kvorum.member.serving.audit_log import check_audit_flags
 from kvorum.member.tokens import Tokens
 from kvorum.net.sockets import ListenError
 from kvorum.net.tls.files import unusable_certificates

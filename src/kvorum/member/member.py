@@ -1,4 +1,4 @@
-"""A member of a cluster: binds its ports (``starting.py``), opens its files, and runs (``running.py``).
+"""A member of a cluster: binds its ports and opens its files (``start/``), and runs (``running.py``).
 
 ``Member`` has no signal handlers and no exit codes, so that a program can embed it; ``process/lifecycle.py``
 adds them. The log messages are etcd's, because scripts wait for them. Source: etcd ``server/embed/etcd.go``,
@@ -19,7 +19,7 @@ from kvorum.member.running import RunningMember
 from kvorum.member.services import Services
 from kvorum.member.start.bootstrap import BootstrapError, MemberParts
 from kvorum.member.start.opening import Opening
-from kvorum.member.starting import StartingMember
+from kvorum.member.start.starting_member import StartingMember
 from kvorum.runtime.helpers.process import limit_jobs
 from kvorum.runtime.memory import MemoryBudget, default_budget
 from kvorum.runtime.system.memory_limit import memory_limit

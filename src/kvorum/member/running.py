@@ -27,17 +27,19 @@ from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
 from kvorum.member.assembly import Host, assemble
-from kvorum.member.checkup import CheckupService
-from kvorum.member.cluster_services import ClusterServices, MemberTransport
-from kvorum.member.console import MemberConsole
 from kvorum.member.deleted_files import DeletedFiles
-from kvorum.member.interceptors import MemberInterceptors
 from kvorum.member.job_checks import JobChecks
-from kvorum.member.metrics import NodeHealth, bind_links, bind_metrics, take_sample
+from kvorum.member.peer_connections import ClusterServices, MemberTransport
 from kvorum.member.scrub.scrubber import Scrubber
 from kvorum.member.scrub.service import add_scrubber
 from kvorum.member.self_repair.shell import SelfRepair
 from kvorum.member.services import Step
+from kvorum.member.serving.checkup import CheckupService
+from kvorum.member.serving.console import MemberConsole
+from kvorum.member.serving.interceptors import MemberInterceptors
+from kvorum.member.serving.metrics import NodeHealth, bind_links, bind_metrics, take_sample
+from kvorum.member.serving.v2_api import V2Api, discovery_service
+from kvorum.member.serving.v3_api import V3Api
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.member.start.catch_up_check import CatchUpCheck
 from kvorum.member.start.files import MemberFiles
@@ -46,9 +48,7 @@ from kvorum.member.start.listed_peers import ListedPeers
 from kvorum.member.start.lone_member import warn_if_always_alone
 from kvorum.member.start.lost_log import LostLog
 from kvorum.member.start.opening import Opening
-from kvorum.member.starting import StartingMember
-from kvorum.member.v2_api import V2Api, discovery_service
-from kvorum.member.v3_api import V3Api
+from kvorum.member.start.starting_member import StartingMember
 from kvorum.net.grpc.health import NOT_SERVING, SERVING, WHOLE_SERVER, HealthService
 from kvorum.net.grpc.reflection import ReflectionService
 from kvorum.net.grpc.server import GrpcServer
@@ -56,11 +56,11 @@ from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.tls.identity import common_name
 from kvorum.runtime.system.background_thread import BackgroundThread
 from kvorum.runtime.system.cpu_wait import waited_for_cpu
+from kvorum.server.clocks.revision_clock import RevisionClock
 from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision, Periodic
 from kvorum.server.near_quota.compactor import QuotaCompactor
 from kvorum.server.observe.raft_trace import RaftTracer
 from kvorum.server.observe.recent import RecentPast
-from kvorum.server.observe.revision_clock import RevisionClock
 from kvorum.server.observe.slow_syncs import SlowSyncs
 from kvorum.server.options import NodeOptions
 from kvorum.server.passwords import PasswordHasher

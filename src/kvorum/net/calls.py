@@ -1,4 +1,4 @@
-"""The record of a call, and the interceptors that read it. ``member/interceptors.py`` lists a member's.
+"""The record of a call, and the interceptors that read it. A member's are in ``member/serving/``.
 
 A gRPC call, a call of the JSON gateway and an HTTP request each derive from :class:`CallRecord`, so the
 record costs no object of its own.

@@ -26,7 +26,7 @@ Fault tests written for etcd use etcd's names for these places, and the terms of
     GOFAIL_FAILPOINTS='raftBeforeSave=sleep("100ms");beforeCommit=3*off->panic'
 
 ``GOFAIL_HTTP`` is an address at which these terms can be changed while the member runs
-(``member/gofail.py``). Both work without ``KVORUM_FAILPOINTS``.
+(``member/serving/gofail.py``). Both work without ``KVORUM_FAILPOINTS``.
 
 Two failpoints lie between the rename of a received snapshot's database and the sync of its directory, before
 Raft sees the snapshot:

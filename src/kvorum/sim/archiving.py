@@ -26,7 +26,7 @@ from kvorum.archive.restore import moments, replay
 from kvorum.archive.surroundings import Surroundings
 from kvorum.base.time_search import answers_at
 from kvorum.errors import EtcdError
-from kvorum.server.observe.wall_clock import ClockReading, WallClock
+from kvorum.server.clocks.wall_clock import ClockReading, WallClock
 from kvorum.sim.parts import silent_log
 from kvorum.sim.platform.archive_store import REFUSALS, SimulatedStore
 from kvorum.sim.platform.machine import START_OF_TIME

@@ -1,6 +1,6 @@
 """How a member reaches the other members. Each run of the simulator uses one of two ways.
 
-``StreamPeers`` is the product's own transport (``member/cluster_services.py`` and all of ``cluster/peer/``):
+``StreamPeers`` is the product's own transport (``member/peer_connections.py`` and all of ``cluster/peer/``):
 HTTP streams, POSTs and uploads over the connections of ``platform/wires.py``. Messages are delayed or lost
 only as TCP connections delay or lose them.
 
@@ -9,7 +9,7 @@ Raft must tolerate more than TCP does. A snapshot travels the same way, together
 arrive twice.
 
 Both create and install snapshots with the real code (``server/snapshots/transfer.py``,
-``member/cluster_services.py``).
+``member/peer_connections.py``).
 """
 
 import asyncio
@@ -23,8 +23,8 @@ from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.cluster.peer.snapshots import with_snapshot
 from kvorum.cluster.reconfigure import PeerConnections
 from kvorum.config.settings import Config
-from kvorum.member.cluster_services import ClusterServices, MemberTransport
 from kvorum.member.peer_callbacks import PeerCallbacks
+from kvorum.member.peer_connections import ClusterServices, MemberTransport
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.net.http1.server import HttpServer, timed_server
 from kvorum.net.tls.dial import ClientTls

@@ -13,7 +13,7 @@ from kvorum.base import limits
 from kvorum.base.pieces import Piece, joined
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.errors import INTERNAL, EtcdError
-from kvorum.member.v3_api import V3Api
+from kvorum.member.serving.v3_api import V3Api
 from kvorum.net.calls import Interceptors
 from kvorum.net.grpc.call_counters import BIDI_STREAM, UNARY, RpcCounters
 from kvorum.net.grpc.connection import (

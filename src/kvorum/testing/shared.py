@@ -6,7 +6,7 @@ from typing import Final, Generic, Self, TypeAlias, TypeVar, final
 
 from kvorum.base.golang import parse_bool
 from kvorum.client import AsyncClient, Client, EtcdError
-from kvorum.client.portal import Portal
+from kvorum.client.threads.portal import Portal
 from kvorum.embed import Cluster, Member, StartError
 from kvorum.embed.flags import FlagValue, merge_flags
 from kvorum.proto import rpc_pb2 as pb

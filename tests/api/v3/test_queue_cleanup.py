@@ -10,7 +10,7 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3.concurrency.local_client import CreatedKey, LocalClient
 from kvorum.api.v3.concurrency.queues import Queues
 from kvorum.base import limits
-from kvorum.member.v3_api import local_client
+from kvorum.member.serving.v3_api import local_client
 from tests.support.client import Client, op_put
 from tests.support.inside import Inside, running_inside
 from tests.support.logs import silent_log

@@ -12,9 +12,9 @@ from kvorum.cluster.discovery.srv import LookupFailedError, Resolver
 from tests.cluster.discovery.conftest import Members, check_cluster
 from tests.support import process
 from tests.support.certificates import Authority
-from tests.support.dns_server import DnsServer, Zone, unused_address
 from tests.support.ports import free_port
 from tests.support.process import Member, clean_environment
+from tests.support.servers.dns_server import DnsServer, Zone, unused_address
 
 pytestmark = [pytest.mark.long, pytest.mark.libraries]
 

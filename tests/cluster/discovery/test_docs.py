@@ -11,7 +11,7 @@ import pytest
 from kvorum.base.urls import Url
 from kvorum.cluster.discovery import errors
 from kvorum.cluster.discovery.srv import MemberLookup, Resolver, client_endpoints
-from tests.support.dns_server import DnsServer, Zone
+from tests.support.servers.dns_server import DnsServer, Zone
 from tests.system.docs.pages import blocks, page
 
 PAGE: Final = "docs/operating/discovery.md"

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.net.tls import chains
-from kvorum.net.tls.chains import Authorities
 from kvorum.net.tls.files import read_certificates
+from kvorum.net.tls.trust import chains
+from kvorum.net.tls.trust.chains import Authorities
 from tests.support.certificates import Authority
 
 

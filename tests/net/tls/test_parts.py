@@ -23,8 +23,8 @@ from kvorum.net.tls.revocation import RevocationList
 from kvorum.net.tls.selfsigned import self_signed
 from kvorum.telemetry.logging import Logger
 from tests.support.certificates import DAY, Authority
-from tests.support.dns_server import DnsServer
 from tests.support.process import distro_binary
+from tests.support.servers.dns_server import DnsServer
 
 
 def hello_of(context: ssl.SSLContext, name: str) -> bytes:

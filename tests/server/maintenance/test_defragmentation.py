@@ -16,7 +16,7 @@ import pytest
 from kvorum import embed
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.grpc_health_v1_pb2 import HealthCheckResponse
-from kvorum.storage.mvcc.defragment import Change, DatabaseCopy
+from kvorum.storage.mvcc.maintenance.defragment import Change, DatabaseCopy
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
 from tests.conftest import StartMember
 from tests.support import process

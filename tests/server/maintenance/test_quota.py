@@ -6,7 +6,7 @@ import grpc
 import pytest
 
 from kvorum import errors
-from kvorum.member.metrics import NodeHealth
+from kvorum.member.serving.metrics import NodeHealth
 from kvorum.proto import rpc_pb2 as pb
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.support.client import Client, op_delete, op_put, op_range, refused_with

@@ -5,8 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from kvorum.server.clocks.revision_times import COMPACTED_ROWS, RevisionTimes, TimeRow, TimesFile
 from kvorum.server.observe import steps
-from kvorum.server.observe.revision_times import COMPACTED_ROWS, RevisionTimes, TimeRow, TimesFile
 from kvorum.server.observe.timeline import Timeline
 from tests.support.client import Client
 from tests.support.inside import running_inside

@@ -6,9 +6,9 @@ from contextlib import closing
 import pytest
 from crc32c import crc32c
 
-from kvorum.storage.mvcc import compaction
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
 from kvorum.storage.mvcc.keyvalue import key_of, lease_of
+from kvorum.storage.mvcc.maintenance import compaction
 from kvorum.storage.mvcc.revision import etcd_key, is_tombstone, main_of
 from kvorum.storage.mvcc.store import Store
 from tests.support.database import overwrite

@@ -10,9 +10,9 @@ import pytest
 
 from kvorum.state.watch.history import read_changes, read_large
 from kvorum.storage.mvcc.checksum import seal
-from kvorum.storage.mvcc.defragment import DatabaseCopy, Defragmentation
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
 from kvorum.storage.mvcc.file_format import FILE_KEYS
+from kvorum.storage.mvcc.maintenance.defragment import DatabaseCopy, Defragmentation
 from kvorum.storage.mvcc.revision import revision
 from kvorum.storage.mvcc.revision_list import RevisionList
 from kvorum.storage.mvcc.store import Store

@@ -6,8 +6,8 @@ import pytest
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.state.lease import codec
-from kvorum.storage.mvcc.install import prepare
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
+from kvorum.storage.mvcc.maintenance.install import prepare
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.export_bbolt import export
 

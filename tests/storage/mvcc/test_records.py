@@ -8,11 +8,11 @@ import lmdb
 import pytest
 
 from kvorum.state.watch.history import read_changes
-from kvorum.storage.mvcc.check import check_database
 from kvorum.storage.mvcc.checksum import seal
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
 from kvorum.storage.mvcc.file_format import DIGESTS_KEY, FORMAT_KEY
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
+from kvorum.storage.mvcc.maintenance.check import check_database
 from kvorum.storage.mvcc.revision import revision
 from kvorum.storage.mvcc.store import Store
 from tests.support.database import flipped, overwrite, stored_records

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.storage.mvcc.hash import HashJob
 from kvorum.storage.mvcc.keyvalue import parse
+from kvorum.storage.mvcc.maintenance.hash import HashJob
 from kvorum.storage.mvcc.scan import STEP_BYTES
 from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, Store
 from kvorum.storage.v2.tables import NODE_TABLE

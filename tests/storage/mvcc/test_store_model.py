@@ -10,9 +10,9 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from kvorum.base.steps import Steps
 from kvorum.proto import kv_pb2
-from kvorum.storage.mvcc.check import check_database
 from kvorum.storage.mvcc.index import create_revision_in, version_in
 from kvorum.storage.mvcc.keyvalue import is_delete, key_of
+from kvorum.storage.mvcc.maintenance.check import check_database
 from kvorum.storage.mvcc.revision import main_of
 from kvorum.storage.mvcc.scan import Scan
 from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, RangeResult, Store

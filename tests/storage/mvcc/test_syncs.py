@@ -6,9 +6,9 @@ import pytest
 
 from kvorum.base.limits import MAX_COMMIT_BYTES
 from kvorum.sim.platform.database_disk import DatabaseDisk
-from kvorum.storage.mvcc.check import check_database
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
+from kvorum.storage.mvcc.maintenance.check import check_database
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.sync_record import needs_roll_back, roll_back
 from kvorum.storage.mvcc.syncs import MAX_UNSYNCED_COMMITS

@@ -8,8 +8,8 @@ import pytest
 
 from kvorum.base.limits import COMMIT_PART_BYTES
 from kvorum.storage.mvcc.backend import KEY_TABLE, META_TABLE
-from kvorum.storage.mvcc.check import check_database
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
+from kvorum.storage.mvcc.maintenance.check import check_database
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.write import WriteTxn
 

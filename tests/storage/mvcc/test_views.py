@@ -8,9 +8,9 @@ from kvorum.proto.wire import SHORT
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.index import create_revision_in, key_value_in
 from kvorum.storage.mvcc.keyvalue import key_of, version_of
+from kvorum.storage.mvcc.maintenance.sizes import SizeWalk
 from kvorum.storage.mvcc.revision import is_tombstone
 from kvorum.storage.mvcc.scan import FETCHED_AT_ONCE, STEP_BYTES
-from kvorum.storage.mvcc.sizes import SizeWalk
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.view import fits_one_step
 

@@ -24,11 +24,11 @@ from kvorum.raft.codec import decode_conf_state, encode_conf_state
 from kvorum.raft.types import ConfState
 from kvorum.runtime.helpers import process
 from kvorum.runtime.helpers.child import DATABASE_REPLACED
-from kvorum.storage.mvcc.check import check_database
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.keyvalue import encode
 from kvorum.storage.mvcc.lmdb import files
 from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity, FileReplacedError
+from kvorum.storage.mvcc.maintenance.check import check_database
 from kvorum.storage.mvcc.revision import etcd_key, revision
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot import export_bbolt

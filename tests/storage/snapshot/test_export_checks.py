@@ -11,10 +11,10 @@ import pytest
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.server.snapshots.transfer import SnapshotSource
-from kvorum.storage.mvcc.check import check_database
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
+from kvorum.storage.mvcc.maintenance.check import check_database
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.export_bbolt import export
 from kvorum.tools.utl.backup import read_backup

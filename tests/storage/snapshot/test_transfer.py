@@ -779,7 +779,7 @@ STEPS: Final = ("install_before_rename", "install_between_renames", "install_aft
 def test_a_member_killed_at_any_step_of_the_installation_recovers(crashed: Crashed, step: str) -> None:
     program = (
         "import sys, time\n"
-        "from kvorum.storage.mvcc.install import prepare\n"
+        "from kvorum.storage.mvcc.maintenance.install import prepare\n"
         "from kvorum.storage.mvcc.store import Store\n"
         "open_store = lambda path: Store.open(path, clock=time.monotonic)\n"
         "store = open_store(sys.argv[1])\n"

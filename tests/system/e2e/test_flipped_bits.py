@@ -11,7 +11,7 @@ import pytest
 
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.storage.damage import REMEDY, DamageError
-from kvorum.storage.mvcc.check import check_database
+from kvorum.storage.mvcc.maintenance.check import check_database
 from kvorum.storage.mvcc.store import Store
 from tests.support import process
 from tests.support.client import Client, op_put, op_range

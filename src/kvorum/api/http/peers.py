@@ -187,7 +187,7 @@ class PeerApi:
         """Answer ``/members/hashkv`` with a checksum of all keys up to the revision in the JSON body.
 
         Members compare these hashes, and raise an alarm if they differ. So a hash that may differ without a
-        fault is refused (``storage/mvcc/hash.py``).
+        fault is refused (``storage/mvcc/maintenance/hash.py``).
         """
         if request.header("X-Etcd-Cluster-ID") not in (None, "", self._cluster_header[1]):
             return error_response(412, OTHER_CLUSTER)

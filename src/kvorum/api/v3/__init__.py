@@ -2,7 +2,7 @@
 
 ``interceptors/`` run before every handler, ``kv_checks`` validates requests of the KV service, and
 ``api/gate.py`` checks permissions. Streams, frames and flow control are in ``net``.
-``member/v3_api.py`` gives each service the parts that it uses.
+``member/serving/v3_api.py`` gives each service the parts that it uses.
 
 Kvorum's own services, in the protobuf package ``kvorumpb``, have these purposes:
 

@@ -9,9 +9,9 @@ from kvorum.api.v3.service import Methods
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.net.grpc.small_requests import parse_small
 from kvorum.proto import inspect_pb2 as pb
+from kvorum.server.clocks.revision_clock import RevisionClock
 from kvorum.server.observe.raft_trace import RaftTracer
 from kvorum.server.observe.recent import RecentPast
-from kvorum.server.observe.revision_clock import RevisionClock
 
 
 @final

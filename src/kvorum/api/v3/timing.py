@@ -9,7 +9,7 @@ from kvorum.base import limits
 from kvorum.errors import ERR_REQUEST_TOO_LARGE
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto import timing_pb2 as pb
-from kvorum.server.observe.revision_clock import RevisionClock
+from kvorum.server.clocks.revision_clock import RevisionClock
 
 _LONGEST_VARINT: Final = 10
 

@@ -19,7 +19,7 @@ from kvorum.client.admin import (
 from kvorum.client.expiry import Ttl
 from kvorum.client.keys import Keys
 from kvorum.client.mistakes import warn, warn_of_all_keys, warn_of_single_key
-from kvorum.client.portal import Blocking
+from kvorum.client.threads.portal import Blocking
 from kvorum.client.transport.hidden import hidden, hidden_urls
 
 

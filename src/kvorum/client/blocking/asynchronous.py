@@ -46,8 +46,8 @@ if TYPE_CHECKING:
     from opentelemetry.trace import Tracer
 from kvorum.client.asynchronous import AsyncClient, R, T
 from kvorum.client.interruptions.blocks import guarded_by
-from kvorum.client.portal import Blocking, Portal
 from kvorum.client.recipes.transaction import transact_blocking
+from kvorum.client.threads.portal import Blocking, Portal
 from kvorum.client.watch import begun
 
 

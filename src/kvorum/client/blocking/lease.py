@@ -6,7 +6,7 @@ from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.lease import AsyncLease
 from kvorum.client.mistakes import warn
-from kvorum.client.portal import Blocking
+from kvorum.client.threads.portal import Blocking
 
 
 @final

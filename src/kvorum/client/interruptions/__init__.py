@@ -4,7 +4,7 @@ Python runs a handler in the main thread, at the entry of any function, after an
 loop. No ``try`` can cover all of these points. So the caller's thread never holds the only knowledge of what
 must be given back. The event loop takes and releases everything, and learns of an interruption in two ways:
 
-- A call that cannot return its result is cancelled or undone (``portal.py``).
+- A call that cannot return its result is cancelled or undone (``threads/portal.py``).
 - A ``with`` statement that ends without its ``__exit__`` is left by the event loop (``blocks.py``).
 
 The exception must also reach the program. Python drops one that is raised in a finalizer, so a recipe that

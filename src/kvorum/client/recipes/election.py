@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final, TypeVar, final
 
-from kvorum.client import forks
 from kvorum.client.errors import CompactedError, FutureRevisionError
 from kvorum.client.expiry import Seconds, Ttl, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
@@ -16,6 +15,7 @@ from kvorum.client.recipes.line import Place
 from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.results import KeyValue, KeyValues, key_values
+from kvorum.client.threads import forks
 from kvorum.client.watch import Event
 from kvorum.proto import rpc_pb2 as pb
 

@@ -22,10 +22,10 @@ from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.interruptions.signals import Latch, discard_task, installed_handlers, is_from_handler
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
-from kvorum.client.portal import Blocking, Portal
 from kvorum.client.recipes.line import Place
 from kvorum.client.recipes.waiting import end_of, now
 from kvorum.client.renewals import clock
+from kvorum.client.threads.portal import Blocking, Portal
 from kvorum.errors import DATA_LOSS, DEADLINE_EXCEEDED
 from kvorum.runtime.backoff import backoff
 

@@ -11,7 +11,7 @@ import math
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.client import forks, limits
+from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, UnavailableError
 from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.interruptions.signals import discard_task
@@ -22,6 +22,7 @@ from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import Wait, end_of, is_deletion, is_outage, now, shown
 from kvorum.client.renewals import clock
 from kvorum.client.results import KeyValue, KeyValues, key_values, txn_result
+from kvorum.client.threads import forks
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts
 

@@ -4,7 +4,7 @@ import asyncio
 import weakref
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.client import forks, limits
+from kvorum.client import limits
 from kvorum.client.errors import WaitTimeoutError, cleanup_errors
 from kvorum.client.expiry import Seconds, Ttl, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
@@ -15,6 +15,7 @@ from kvorum.client.recipes.line import Place
 from kvorum.client.recipes.misuse import caller, log_once, warn_if_unused
 from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.results import KeyValues
+from kvorum.client.threads import forks
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.runtime import timeouts
 

@@ -8,15 +8,16 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Generic, TypeVar, final
 
-from kvorum.client import forks, limits, uwsgi
+from kvorum.client import limits
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError
 from kvorum.client.interruptions.background import Background
 from kvorum.client.interruptions.signals import acquire
 from kvorum.client.keys import KeyRange, Text, encode, prefix
-from kvorum.client.portal import Portal, has_green_threads
 from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import is_outage, shown
 from kvorum.client.results import KeyValue
+from kvorum.client.threads import forks, uwsgi
+from kvorum.client.threads.portal import Portal, has_green_threads
 from kvorum.client.watch import AsyncWatch, Event
 from kvorum.client.watching.current import read_all
 from kvorum.client.watching.progress import keep_current

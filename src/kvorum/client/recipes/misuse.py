@@ -11,7 +11,7 @@ import weakref
 from typing import TYPE_CHECKING, Final
 
 from kvorum.client.interruptions.signals import Finalizer
-from kvorum.client.portal import TAKING_THREAD
+from kvorum.client.threads.portal import TAKING_THREAD
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient

@@ -11,7 +11,7 @@ from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, final
 
-from kvorum.client import forks, limits
+from kvorum.client import limits
 from kvorum.client.errors import (
     DeadlineExceededError,
     EtcdError,
@@ -29,6 +29,7 @@ from kvorum.client.recipes.leases import checked_hold, lost, lost_at_once, revok
 from kvorum.client.recipes.waiting import Wait, now, shown
 from kvorum.client.renewals import clock
 from kvorum.client.results import KeyValue, key_value
+from kvorum.client.threads import forks
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.proto import rpc_pb2 as pb
 

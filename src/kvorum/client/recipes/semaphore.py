@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.client import forks, limits
+from kvorum.client import limits
 from kvorum.client.errors import WaitTimeoutError
 from kvorum.client.expiry import Seconds, Ttl, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
@@ -11,6 +11,7 @@ from kvorum.client.recipes.leases import checked_hold
 from kvorum.client.recipes.line import Place
 from kvorum.client.recipes.misuse import caller, is_caller, warn_if_unused
 from kvorum.client.recipes.waiting import Wait, shown
+from kvorum.client.threads import forks
 from kvorum.errors import DEADLINE_EXCEEDED
 
 if TYPE_CHECKING:

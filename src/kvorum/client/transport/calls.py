@@ -7,8 +7,9 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.client import forks, limits
+from kvorum.client import limits
 from kvorum.client.errors import error_of
+from kvorum.client.threads import forks
 from kvorum.errors import OK
 from kvorum.net.http2.client import ClientCall, End
 

@@ -9,7 +9,6 @@ import sys
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple, cast, final
 
-from kvorum.client import forks
 from kvorum.client.address import Address
 from kvorum.client.limits import (
     CALLS_PER_WRITE,
@@ -19,8 +18,9 @@ from kvorum.client.limits import (
     KEEPALIVE_TIMEOUT_SECONDS,
     PING_ANSWER_SECONDS,
 )
-from kvorum.client.portal import is_too_late_for_threads
 from kvorum.client.security import context_of, server_name_of
+from kvorum.client.threads import forks
+from kvorum.client.threads.portal import is_too_late_for_threads
 from kvorum.net import forward_proxy, host_names
 from kvorum.net.http2.client import ClientCall, ClientEngine
 from kvorum.net.http2.frames import ACK, HEADER_SIZE, PING, encode_fields, frame

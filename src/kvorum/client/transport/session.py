@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar, final
 
 from google.protobuf.message import DecodeError, Message
 
-from kvorum.client import forks, limits
+from kvorum.client import limits
 from kvorum.client.address import Address
 from kvorum.client.errors import EtcdError, UnavailableError
 from kvorum.client.namespace import ClientNamespace
 from kvorum.client.renewals import Renewals
+from kvorum.client.threads import forks
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.channel import MemberPool
 from kvorum.client.transport.connection import ConnectionOptions
@@ -39,7 +40,7 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
-    from kvorum.client.portal import Portal
+    from kvorum.client.threads.portal import Portal
 
 R = TypeVar("R", bound=Message)
 

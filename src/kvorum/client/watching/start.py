@@ -11,9 +11,9 @@ import sys
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final, final
 
-from kvorum.client import forks
 from kvorum.client.address import Address
 from kvorum.client.errors import error_of
+from kvorum.client.threads import forks
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.runtime import timeouts
 

@@ -72,7 +72,7 @@ def run(config: Config, log: Logger, ready: Callable[[Config], None] | None = No
         factory = None
     failpoints_at = os.environ.get("GOFAIL_HTTP", "")
     if failpoints_at:
-        from kvorum.member import gofail
+        from kvorum.member.serving import gofail
 
         gofail.serve(failpoints_at)
     faulthandler.enable()  # print the stacks at a crash that ``crashes.py`` does not explain

@@ -22,7 +22,7 @@ from kvorum.server.maintenance.precedence import GaveWayError, Hold
 from kvorum.server.node import Node
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.backend import SnapshotExpiredError
-from kvorum.storage.mvcc.hash import HashKvJob
+from kvorum.storage.mvcc.maintenance.hash import HashKvJob
 from kvorum.telemetry.logging import hex_id
 
 PATH: Final = "/members/digest"

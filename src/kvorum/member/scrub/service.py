@@ -4,12 +4,12 @@ from functools import partial
 
 from kvorum.api.gate import SCRUB
 from kvorum.config.settings import Config
-from kvorum.member.cluster_services import ClusterServices, MemberTransport
+from kvorum.member.peer_connections import ClusterServices, MemberTransport
 from kvorum.member.ports import Ports
 from kvorum.member.scrub.scrubber import Scrubber
 from kvorum.member.services import Services
+from kvorum.member.serving.v3_api import V3Api
 from kvorum.member.start.bootstrap import MemberParts
-from kvorum.member.v3_api import V3Api
 from kvorum.net.grpc.server import StreamCall
 from kvorum.proto.scrub_pb2 import ScrubResponse
 from kvorum.server.node import Node

@@ -7,7 +7,7 @@ from typing import Final, final
 
 from kvorum.cluster import request_ids
 from kvorum.config.settings import Config
-from kvorum.member.cluster_services import ClusterServices
+from kvorum.member.peer_connections import ClusterServices
 from kvorum.member.self_repair.comparison import may_talk
 from kvorum.member.self_repair.history import FIRST_TERM
 from kvorum.member.self_repair.history_tracker import HistoryTracker

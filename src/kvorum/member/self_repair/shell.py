@@ -13,7 +13,7 @@ from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.forward import PeerHttpClient
 from kvorum.config.settings import Config, ConfigError
 from kvorum.errors import EtcdError
-from kvorum.member.cluster_services import ClusterServices
+from kvorum.member.peer_connections import ClusterServices
 from kvorum.member.self_repair import inspection, planner, states
 from kvorum.member.self_repair.admission import Admission, VerifyFiles
 from kvorum.member.self_repair.advice import REPEATED_FORCE, Explanation, RemedyKind

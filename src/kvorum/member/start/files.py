@@ -1,10 +1,11 @@
-"""A member's files: private directories, and the files of its log and snapshots.
+"""A member's files: private directories, the files of its log and snapshots, and their file system.
 
 Source: etcd ``client/pkg/fileutil`` (TouchDirAll).
 """
 
 import os
 import stat
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.base.golang import quote
@@ -73,3 +74,21 @@ class MemberFiles:
         """Delete the oldest segments and snapshots. Files that are still needed are locked or newer."""
         segments.purge(str(self._config.wal_path), ".wal", self._config.max_wals)
         self._snapshotter.purge(self._config.max_snapshots, newest)
+
+
+def warn_if_on_nfs(path: Path, log: Logger, mounts: Path = Path("/proc/self/mountinfo")) -> None:
+    """Warn if a folder, or the place where it will be, is on NFS. Does nothing without a table of mounts."""
+    try:
+        device = next(folder for folder in (path, *path.parents) if folder.exists()).stat().st_dev
+        lines = mounts.read_bytes().splitlines()
+    except OSError:
+        return
+    number = b"%d:%d" % (os.major(device), os.minor(device))
+    for line in lines:
+        mount, _, file_system = line.partition(b" - ")
+        if mount.split()[2:3] == [number] and file_system.startswith((b"nfs ", b"nfs4 ")):
+            log.warn(
+                "the member's files are on NFS, where locks and mapped files are unsafe: use a local disk",
+                path=str(path),
+            )
+            return

@@ -17,7 +17,7 @@ from kvorum.member.start.bootstrap import Bootstrap, JoinedCluster, MemberParts
 from kvorum.member.start.files import make_private
 from kvorum.member.start.joining import find_cluster
 from kvorum.member.start.leftovers import check_leftovers
-from kvorum.member.starting import StartingMember
+from kvorum.member.start.starting_member import StartingMember
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.tls.expiry.monitor import CLIENT_PORT, ExpiryMonitor
 from kvorum.runtime.system.own_thread import in_own_thread

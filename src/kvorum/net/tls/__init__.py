@@ -4,9 +4,8 @@
     names.py                Go's names of cipher suites and versions
     pem.py, files.py        certificates, keys and authorities from files
     contexts.py             OpenSSL contexts from these, for members and for every client
-    chains.py, chain_link.py, name_constraints.py, hosts.py
-                            Go's rules for chains and names
-    verification.py         applies these rules in a handshake
+    trust/                  Go's rules for chains, and their use in a handshake
+    hosts.py                Go's rules for host names
     channel.py              one TLS session, without a socket
     transport.py            a session on a connection, as an asyncio transport
     client_hello.py         reads the first message of a client

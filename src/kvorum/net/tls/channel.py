@@ -81,7 +81,7 @@ class Channel:
 
     def __init__(self, context: ssl.SSLContext, *, server_side: bool, server_name: str | None = None) -> None:
         self.context: Final = context
-        """It has the cache of sessions. The session itself may get another one (``verification.py``)."""
+        """It has the cache of sessions. The session itself may get another (``trust/verification.py``)."""
         incoming = ssl.MemoryBIO()
         self._outgoing: Final = ssl.MemoryBIO()
         self.session: Final = context.wrap_bio(

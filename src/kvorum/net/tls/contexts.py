@@ -21,7 +21,7 @@ from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.net.tls.names import check_cipher_suites, check_versions, set_cipher_suites, set_versions
 
 if TYPE_CHECKING:
-    from kvorum.net.tls.chains import Authorities
+    from kvorum.net.tls.trust.chains import Authorities
 
 ALPN: Final = ("h2", "http/1.1")
 """In order of preference, as in etcd. A load balancer offers both, and needs ``h2`` for gRPC."""
@@ -49,7 +49,7 @@ def server_context(info: TlsInfo) -> ServerContext:
     context.num_tickets = 0
     context.set_alpn_protocols(list(ALPN))
     if info.asks_for_certificates:
-        from kvorum.net.tls.verification import verify_clients  # loads cryptography
+        from kvorum.net.tls.trust.verification import verify_clients  # loads cryptography
 
         context.options |= ssl.OP_NO_TICKET
         verify_clients(context, _authorities(context, info, ssl.Purpose.CLIENT_AUTH), info)
@@ -64,7 +64,7 @@ def client_context(
 
     Only a context that ``is_monitored`` has `loaded_expiries`, for which the files are parsed once more.
     """
-    from kvorum.net.tls.verification import ClientContext  # loads cryptography
+    from kvorum.net.tls.trust.verification import ClientContext  # loads cryptography
 
     context = (ssl.SSLContext if info.self_signed else ClientContext)(ssl.PROTOCOL_TLS_CLIENT)
     _prepare(context, info)
@@ -119,8 +119,8 @@ def _authorities(context: ssl.SSLContext, info: TlsInfo, purpose: ssl.Purpose) -
     OpenSSL gets them too: a server's alerts depend on them, and it completes the own chain with them. A
     client's context gets no roots, because OpenSSL might send the wrong one of two with one name.
     """
-    from kvorum.net.tls.chain_link import ChainLink  # loads cryptography
-    from kvorum.net.tls.chains import Authorities
+    from kvorum.net.tls.trust.chain_link import ChainLink  # loads cryptography
+    from kvorum.net.tls.trust.chains import Authorities
 
     if not info.trusted_ca_file:
         if purpose == ssl.Purpose.CLIENT_AUTH:

@@ -58,7 +58,7 @@ def read_certificates(path: str) -> list[bytes]:
 
 def unusable_certificates(path: str) -> dict[int, str]:
     """Return why certificates of a file cannot be in any chain, by their numbers from 1. Raises TlsError."""
-    from kvorum.net.tls.chain_link import ChainLink  # loads cryptography
+    from kvorum.net.tls.trust.chain_link import ChainLink  # loads cryptography
 
     reasons = (ChainLink(der).refusal(datetime.now(UTC)) for der in read_certificates(path))
     return {number: reason for number, reason in enumerate(reasons, 1) if reason}

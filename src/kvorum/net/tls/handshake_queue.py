@@ -557,7 +557,7 @@ class PendingHandshake(asyncio.Protocol):
             return
         self._certificates = certificates
         refusal = name_refusal(tls.info, certificates[0]) if certificates else ""
-        if refusal:  # a resumed session has no Certificate message, at which ``verification.py`` refuses
+        if refusal:  # a resumed session has no Certificate message, at which ``trust/`` refuses
             self.refuse(refusal)
         elif certificates and tls.check_addresses and self._address != UNIX_CLIENT:
             transport.pause_reading()

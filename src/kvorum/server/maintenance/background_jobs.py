@@ -26,7 +26,7 @@ from kvorum.server.options import NodeOptions
 from kvorum.server.reads.long_reads import LongReads
 from kvorum.state.watch.hub import WatchHub
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
-from kvorum.storage.mvcc.hash import HashKvResult as HashKvResult
+from kvorum.storage.mvcc.maintenance.hash import HashKvResult as HashKvResult
 from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, Store
 from kvorum.storage.mvcc.syncs import MAX_UNSYNCED_FOR_COMPACTION
 from kvorum.telemetry.logging import Logger
@@ -47,7 +47,7 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 class Job(Protocol[R_co]):
-    """A hash that is computed in steps (``storage/mvcc/hash.py``)."""
+    """A hash that is computed in steps (``storage/mvcc/maintenance/hash.py``)."""
 
     @property
     def result(self) -> R_co:

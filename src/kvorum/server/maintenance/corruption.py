@@ -10,8 +10,8 @@ There are three checks:
 
 While the alarm is active, no member applies operations on keys (``state/apply/alarms.py``). So the alarm must
 have no other cause than damaged data. Two hashes are comparable only if both members have compacted at the
-same revision. ``storage/mvcc/hash.py`` lists the other exceptions, and `_WRONG_HASHES` the releases of etcd
-that report a wrong hash. Source: etcd ``server/etcdserver/corrupt.go``.
+same revision. ``storage/mvcc/maintenance/hash.py`` lists the other exceptions, and `_WRONG_HASHES` the
+releases of etcd that report a wrong hash. Source: etcd ``server/etcdserver/corrupt.go``.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ from kvorum.server.maintenance.precedence import ATTEMPTS
 from kvorum.server.node import Node
 from kvorum.server.versions.cluster_version import Version, ask_versions, parse_version
 from kvorum.state import request_numbers
-from kvorum.storage.mvcc.hash import HashKvJob, HashKvResult
+from kvorum.storage.mvcc.maintenance.hash import HashKvJob, HashKvResult
 from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger, hex_id
 from kvorum.telemetry.problems import Problems

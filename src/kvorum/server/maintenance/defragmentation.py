@@ -1,4 +1,4 @@
-"""Runs Defragment: replaces the database by a copy without free pages (``storage/mvcc/defragment.py``).
+"""Runs Defragment: replaces the database by a copy without free pages (``storage/mvcc/maintenance/``).
 
 Clients are served meanwhile, unlike in etcd. The copy needs as much disk space as the data. Source: etcd
 ``storage/backend/backend.go`` (defrag).
@@ -24,9 +24,15 @@ from kvorum.runtime.scheduler import Lane, scheduler_of
 from kvorum.runtime.timers import Timers, pause
 from kvorum.server.maintenance.precedence import Hold, Precedence
 from kvorum.storage.mvcc.backend import Backend
-from kvorum.storage.mvcc.defragment import AT_ONCE, Change, DatabaseCopy, Defragmentation, ReplacedError
 from kvorum.storage.mvcc.errors import BackendError, fault_in
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
+from kvorum.storage.mvcc.maintenance.defragment import (
+    AT_ONCE,
+    Change,
+    DatabaseCopy,
+    Defragmentation,
+    ReplacedError,
+)
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
 from kvorum.storage.snapshot.room import room_for_copy

@@ -8,7 +8,7 @@ from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.tasks import checkpoint
 from kvorum.runtime.timers import pause
 from kvorum.server.reads.reader import Reader
-from kvorum.storage.mvcc.sizes import SizeWalk
+from kvorum.storage.mvcc.maintenance.sizes import SizeWalk
 
 
 async def sizes(

@@ -9,7 +9,7 @@ It also carries the v2 tree. A receiver without the v2 API gets only the part th
 Receiving: another process checks the data and writes a database. It gets bbolt as a complete file
 (``storage/snapshot/import_bbolt.py``), and the direct form as it arrives (``import_records.py``). A thread
 then builds the index, the leases and the v2 tree. Only then does Raft get the message, so installing the
-database takes only a moment (``storage/mvcc/install.py``).
+database takes only a moment (``storage/mvcc/maintenance/install.py``).
 ``storage/snapshot/pending_install.py`` describes what a crash leaves behind.
 
 Source: etcd ``server/etcdserver/snapshot_merge.go``, ``api/snap/db.go``, ``server.go`` (applySnapshot).
@@ -40,8 +40,8 @@ from kvorum.server.checks.table_check import check_tables
 from kvorum.server.snapshots.local import LoadedState
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.errors import BackendError, fault_in
-from kvorum.storage.mvcc.install import PreparedStore, prepare
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
+from kvorum.storage.mvcc.maintenance.install import PreparedStore, prepare
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.own_directory import check_not_replaced, is_replaced
 from kvorum.storage.snapshot.export_bbolt import ExportResult

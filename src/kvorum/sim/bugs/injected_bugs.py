@@ -55,7 +55,7 @@ from kvorum.state.watch.response import EventBatch
 from kvorum.state.watch.stream import WatchStream
 from kvorum.storage.mvcc import backend, index, store
 from kvorum.storage.mvcc.backend import Backend
-from kvorum.storage.mvcc.hash import HashKvJob, KeyHasher
+from kvorum.storage.mvcc.maintenance.hash import HashKvJob, KeyHasher
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.syncs import Syncs
 from kvorum.storage.mvcc.write import WriteTxn

@@ -44,7 +44,7 @@ class Maintainer:
         self._hashes: Final[dict[tuple[int, int], tuple[int, str]]] = {}
         """The hash and the first member that returned it, by revision and compacted revision."""
         self._second_hashes: Final[dict[tuple[int, int], tuple[int, str]]] = {}
-        """Without keys, a compaction's hash may differ from that of a request (``storage/mvcc/hash.py``)."""
+        """Without keys, a compaction's hash may differ from that of a request (``maintenance/hash.py``)."""
         self._removed_until: Final[dict[int, int]] = {}
         """The last compaction that each member had finished when it sent its latest answer."""
         self._client.connection.on_answer = self._note_compaction

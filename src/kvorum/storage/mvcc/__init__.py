@@ -7,12 +7,10 @@
 - ``revision``, ``keyvalue``: the byte formats that the index and the backend share
 - ``sorting``: sorts what was read, in steps
 - ``view``, ``scan``: reads at the current or an older revision
-- ``compaction``, ``hash``: long work, done in slices
-- ``install``: replaces the whole store by another member's snapshot
+- ``maintenance/``: work on the whole store, such as a compaction, a hash, or installing a snapshot
 - ``lmdb/``: the library's errors and crashes, and reads of its files from outside the store
-- ``check``: verifies the same invariants in a database file at rest
 
 Only ``apply`` writes to the store. Leases, users and watchers are in packages above it. Snapshots in bbolt's
-format are in ``snapshot``. Records are encoded and parsed without the protobuf runtime; only ``sizes``, which
-measures the space that keys use, builds a generated message.
+format are in ``snapshot``. Records are encoded and parsed without the protobuf runtime; only
+``maintenance/sizes``, which measures the space that keys use, builds a generated message.
 """

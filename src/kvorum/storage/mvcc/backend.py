@@ -322,7 +322,7 @@ class Backend:
         """Long readers that had to begin again. The next defragmentation waits for their end."""
         self.snapshots: dict[BackendSnapshot, None] = {}
         self.changed: set[tuple[bytes, bytes]] | None = None
-        """Table and key of the records that change, while a defragmentation needs them (``defragment.py``).
+        """Table and key of the records that change, while a defragmentation needs them (``maintenance/``).
         Those of the key table are left out."""
         self.commits = 0
         self.commit_seconds = 0.0

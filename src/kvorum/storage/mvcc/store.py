@@ -9,11 +9,11 @@ A change is not durable by itself: the Raft log protects acknowledged writes, an
 database follow. Set ``consistent_index`` (and ``term``) before applying the changes of an entry, and commit
 only between entries. Every commit writes both into the same LMDB transaction as the data.
 
-A snapshot from another member replaces all contents at once (``install.py``). The ``Store`` object, its
+A snapshot from another member replaces all contents at once (``maintenance/``). The ``Store`` object, its
 tables, its index and its backend stay valid and hold the new contents.
 
 Work that grows with the keyspace runs in slices, which the event loop schedules between other work:
-``compaction_step`` and the hash jobs (``compaction.py``, ``hash.py``).
+``compaction_step`` and the hash jobs (``maintenance/compaction.py``, ``maintenance/hash.py``).
 
 Invariants (``check_invariants``): ``compact_revision`` <= ``revision``; every revision in the index has a
 record in the tree; every record has a revision in the index, except those that a running compaction has yet
@@ -52,12 +52,12 @@ from kvorum.storage.mvcc.backend import (
     Backend,
     Table,
 )
-from kvorum.storage.mvcc.compaction import Compaction
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
-from kvorum.storage.mvcc.hash import HashJob, HashKvJob, HashKvResult
 from kvorum.storage.mvcc.index import KeyIndex
-from kvorum.storage.mvcc.install import PreparedStore, put_in_place
 from kvorum.storage.mvcc.keyvalue import key_of
+from kvorum.storage.mvcc.maintenance.compaction import Compaction
+from kvorum.storage.mvcc.maintenance.hash import HashJob, HashKvJob, HashKvResult
+from kvorum.storage.mvcc.maintenance.install import PreparedStore, put_in_place
 from kvorum.storage.mvcc.revision import etcd_key, from_etcd_key, main_of, pack_revision, revision
 from kvorum.storage.mvcc.revision_list import RevisionList
 from kvorum.storage.mvcc.scan import CompactedError as CompactedError
@@ -619,7 +619,7 @@ class Store:
             assert not self.compactions_held, "a defragmentation is running"
 
     def hash_kv_job(self, revision: int = 0) -> HashKvJob:
-        """Begin a HashKV at a revision, 0 for the current one; see ``hash.py``.
+        """Begin a HashKV at a revision, 0 for the current one; see ``maintenance/hash.py``.
 
         Raises:
             CompactedError: the revision is below the compact revision.

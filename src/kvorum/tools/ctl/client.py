@@ -14,8 +14,8 @@ from google.protobuf.message import Message
 from kvorum.client.address import Address, parse_address
 from kvorum.client.errors import EtcdError, UnavailableError
 from kvorum.client.limits import MESSAGE_BYTES
-from kvorum.client.portal import Portal
 from kvorum.client.security import Tls, context_of
+from kvorum.client.threads.portal import Portal
 from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.client.transport.failover_stream import FailoverStream
 from kvorum.client.transport.session import ClientSession, ClientSettings, decode

@@ -10,9 +10,7 @@ from kvorum.tools.cli.tool import Command, Group
 if TYPE_CHECKING:
     from kvorum.tools.ctl.commands import (
         about,
-        audit,
         check,
-        doctor,
         endpoints,
         keys,
         lease_prune,
@@ -20,18 +18,13 @@ if TYPE_CHECKING:
         locks,
         maintenance,
         members,
-        mirror,
         offline,
-        revert,
-        scrub,
-        slow,
-        space,
-        top,
-        transfer,
         txn,
         users,
         watching,
     )
+    from kvorum.tools.ctl.commands.copying import mirror, revert, transfer
+    from kvorum.tools.ctl.commands.inspection import audit, doctor, scrub, slow, space, top
 else:
 
     class _Late:
@@ -44,9 +37,9 @@ else:
             return lambda *args: getattr(import_module(self._name), function)(*args)
 
     about = _Late("about")
-    audit = _Late("audit")
+    audit = _Late("inspection.audit")
     check = _Late("check")
-    doctor = _Late("doctor")
+    doctor = _Late("inspection.doctor")
     endpoints = _Late("endpoints")
     keys = _Late("keys")
     lease_prune = _Late("lease_prune")
@@ -54,14 +47,14 @@ else:
     locks = _Late("locks")
     maintenance = _Late("maintenance")
     members = _Late("members")
-    mirror = _Late("mirror")
+    mirror = _Late("copying.mirror")
     offline = _Late("offline")
-    revert = _Late("revert")
-    space = _Late("space")
-    scrub = _Late("scrub")
-    slow = _Late("slow")
-    top = _Late("top")
-    transfer = _Late("transfer")
+    revert = _Late("copying.revert")
+    space = _Late("inspection.space")
+    scrub = _Late("inspection.scrub")
+    slow = _Late("inspection.slow")
+    top = _Late("inspection.top")
+    transfer = _Late("copying.transfer")
     txn = _Late("txn")
     users = _Late("users")
     watching = _Late("watching")

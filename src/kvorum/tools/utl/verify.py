@@ -1,8 +1,8 @@
 """``verify``: check a member's files, and name each damaged file, the problem and the remedy.
 
-It reads three parts completely: the database (``storage/mvcc/check.py``, the store's own invariants, then the
-other tables), every record of the log, and every ``.snap`` file. Then it compares them as a member does when
-it starts (``server/checks/log_check.py``).
+It reads three parts completely: the database (``storage/mvcc/maintenance/check.py``, the store's own
+invariants, then the other tables), every record of the log, and every ``.snap`` file. Then it compares them
+as a member does when it starts (``server/checks/log_check.py``).
 """
 
 from collections.abc import Callable, Iterator
@@ -16,8 +16,8 @@ from kvorum.server.checks.log_check import find_mismatch
 from kvorum.server.checks.log_note import read_note
 from kvorum.server.checks.table_check import check_tables
 from kvorum.storage.damage import REMEDY
-from kvorum.storage.mvcc.check import Report, check_database
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
+from kvorum.storage.mvcc.maintenance.check import Report, check_database
 from kvorum.storage.snapshot.snap_file import SnapFileError, read_snap_file, snap_name
 from kvorum.storage.v2.store import V2Store
 from kvorum.storage.wal.errors import CorruptWalError, WalError

@@ -8,13 +8,13 @@ import pytest
 
 from kvorum.runtime.helpers.child import DATABASE_DAMAGED
 from kvorum.storage.mvcc.backend import Backend, has_unsynced_commits, readable_file, recover_file
-from kvorum.storage.mvcc.check import Report, check_database
 from kvorum.storage.mvcc.checksum import seal
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError, NewerFormatError
 from kvorum.storage.mvcc.file_format import DIGESTS_KEY, FORMAT_KEY
 from kvorum.storage.mvcc.keyvalue import encode, encode_key
 from kvorum.storage.mvcc.lmdb.files import BulkWriter, CommittedReader, FileIdentity
 from kvorum.storage.mvcc.lmdb.library import open_file
+from kvorum.storage.mvcc.maintenance.check import Report, check_database
 from kvorum.storage.mvcc.revision import etcd_key, revision
 from kvorum.storage.mvcc.sync_record import has_record, skip_sync
 from kvorum.storage.snapshot import compact_copy

@@ -8,7 +8,6 @@ import pytest
 
 from kvorum.runtime.helpers.child import DATABASE_REPLACED
 from kvorum.storage.check import scrub_files
-from kvorum.storage.mvcc.check import are_consistent, check_database
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError, NewerFormatError, fault_in
 from kvorum.storage.mvcc.file_format import FORMAT_KEY
 from kvorum.storage.mvcc.keyvalue import encode, encode_key
@@ -17,6 +16,7 @@ from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity, check_
 from kvorum.storage.mvcc.lmdb.library import open_file
 from kvorum.storage.mvcc.lmdb.pages import PageFile
 from kvorum.storage.mvcc.lmdb.walk import Walk
+from kvorum.storage.mvcc.maintenance.check import are_consistent, check_database
 from kvorum.storage.mvcc.revision import revision
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.pending_install import awaits_install

@@ -3,8 +3,8 @@
 from typing import final
 
 from kvorum.client.expiry import Seconds
-from kvorum.client.portal import Blocking
 from kvorum.client.recipes.barrier import AsyncBarrier
+from kvorum.client.threads.portal import Blocking
 
 
 @final

@@ -7,8 +7,8 @@ from typing import final
 from kvorum.client.errors import EtcdError
 from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
-from kvorum.client.portal import Blocking
 from kvorum.client.recipes.cached import AsyncCached, AsyncChanges, T
+from kvorum.client.threads.portal import Blocking
 
 
 @final

@@ -8,10 +8,10 @@ from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
-from kvorum.client.portal import Blocking
 from kvorum.client.recipes.election import AsyncElection, AsyncLeaders
 from kvorum.client.recipes.leading import BlockingLeading
 from kvorum.client.results import KeyValue
+from kvorum.client.threads.portal import Blocking
 
 
 @final

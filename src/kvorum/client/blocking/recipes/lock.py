@@ -5,9 +5,9 @@ from typing import final
 from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.operations import Comparison
-from kvorum.client.portal import Blocking
 from kvorum.client.recipes.lock import AsyncLock
 from kvorum.client.results import KeyValues
+from kvorum.client.threads.portal import Blocking
 
 
 @final

@@ -6,9 +6,9 @@ from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
-from kvorum.client.portal import Blocking
 from kvorum.client.recipes.queue import AsyncJob, AsyncQueue
 from kvorum.client.results import KeyValue
+from kvorum.client.threads.portal import Blocking
 
 
 @final

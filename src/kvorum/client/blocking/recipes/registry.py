@@ -7,8 +7,8 @@ from typing import Any, final
 from kvorum.client.errors import EtcdError
 from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.interruptions.blocks import guarded
-from kvorum.client.portal import Blocking
 from kvorum.client.recipes.registry import AsyncInstances, AsyncRegistration, AsyncRegistry, Instance
+from kvorum.client.threads.portal import Blocking
 
 
 @final

@@ -4,8 +4,8 @@ from typing import final
 
 from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
-from kvorum.client.portal import Blocking
 from kvorum.client.recipes.semaphore import AsyncSemaphore
+from kvorum.client.threads.portal import Blocking
 
 
 @final

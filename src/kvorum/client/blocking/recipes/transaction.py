@@ -6,9 +6,9 @@ from typing import Any, SupportsIndex, final
 from kvorum.client.expiry import Ttl
 from kvorum.client.keys import Keys, Text
 from kvorum.client.mistakes import UNSPECIFIED, warn_of_single_key
-from kvorum.client.portal import Blocking
 from kvorum.client.recipes.transaction import AsyncTransaction, BlockingLoop
 from kvorum.client.results import KeyValue
+from kvorum.client.threads.portal import Blocking
 
 
 @final

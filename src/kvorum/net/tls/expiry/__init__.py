@@ -4,7 +4,7 @@
     connected_clients.py    the certificates of the open connections
     monitor.py              the metrics and problems
 
-Deliberately not here: refusing an expired certificate (``chain_link.py``), and renewing it.
+Deliberately not here: refusing an expired certificate (``trust/chain_link.py``), and renewing it.
 """
 
 from kvorum.net.tls.expiry.dates import CertificateExpiry, expiries_in

@@ -11,7 +11,7 @@ from kvorum.net.tls.info import TlsError
 from kvorum.net.tls.lazy_x509 import load_certificate, x509
 
 if TYPE_CHECKING:
-    from kvorum.net.tls.chain_link import ChainLink
+    from kvorum.net.tls.trust.chain_link import ChainLink
 
 DAY_SECONDS: Final = 24 * 3600
 _OWN_AUTHORITIES: Final = 8
@@ -114,7 +114,7 @@ def _read(path: str) -> list[bytes]:
 
 
 def _parse(certificates: Sequence[bytes], path: str, kind: str) -> dict[CertificateExpiry, "ChainLink"]:
-    from kvorum.net.tls.chain_link import ChainLink  # loads cryptography
+    from kvorum.net.tls.trust.chain_link import ChainLink  # loads cryptography
 
     return {
         expiry._replace(kind=kind, position=position): link

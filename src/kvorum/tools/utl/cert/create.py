@@ -12,8 +12,8 @@ from typing import Final
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from kvorum.net.tls.chain_link import ChainLink
 from kvorum.net.tls.pem import Block
+from kvorum.net.tls.trust.chain_link import ChainLink
 from kvorum.runtime.system.file_sync import make_folder
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.utl.cert.files import create_file, find, read_certificates, read_chain, read_keys

@@ -15,8 +15,8 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import load_der_private_key
 
-from kvorum.net.tls.chain_link import ChainLink
 from kvorum.net.tls.pem import Block, blocks_of
+from kvorum.net.tls.trust.chain_link import ChainLink
 from kvorum.runtime.system.file_sync import sync_file, sync_path
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.utl.cert.signing import PrivateKey

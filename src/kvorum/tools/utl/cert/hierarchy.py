@@ -8,8 +8,8 @@ from typing import Final, final
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from kvorum.net.tls.chain_link import ChainLink
-from kvorum.net.tls.chains import WRONG_USAGE, Authorities
+from kvorum.net.tls.trust.chain_link import ChainLink
+from kvorum.net.tls.trust.chains import WRONG_USAGE, Authorities
 from kvorum.tools.utl.cert.listing import expiry, subject
 
 _USAGES: Final = (ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH)

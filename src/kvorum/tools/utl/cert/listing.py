@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from kvorum.net.tls.chain_link import ChainLink
+from kvorum.net.tls.trust.chain_link import ChainLink
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.cli.text_table import render
 from kvorum.tools.utl.cert.files import read_certificates, report_other_files

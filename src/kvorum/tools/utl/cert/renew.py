@@ -12,8 +12,8 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Final, final
 
-from kvorum.net.tls.chain_link import ChainLink
 from kvorum.net.tls.der import SEQUENCE, fields
+from kvorum.net.tls.trust.chain_link import ChainLink
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.utl.cert import files
 from kvorum.tools.utl.cert.hierarchy import Hierarchy, key_identifier, member_refusal

@@ -16,8 +16,8 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from kvorum.net.tls.chain_link import ChainLink
 from kvorum.net.tls.der import BIT_STRING, EXTENSIONS_TAG, SEQUENCE, fields, filled
+from kvorum.net.tls.trust.chain_link import ChainLink
 
 PrivateKey: TypeAlias = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
 _Extensions: TypeAlias = list[tuple[x509.ExtensionType, bool]]

@@ -18,13 +18,13 @@ from kvorum.storage.mvcc.backend import (
     Backend,
     lock_path,
 )
-from kvorum.storage.mvcc.check import are_consistent
 from kvorum.storage.mvcc.checksum import checksum_in, seal, unseal
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
 from kvorum.storage.mvcc.file_format import DIGESTS_KEY, FORMAT_KEY, parse_digests
 from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.lmdb.salvage import DamagedFile
 from kvorum.storage.mvcc.lmdb.walk import Lost
+from kvorum.storage.mvcc.maintenance.check import are_consistent
 from kvorum.storage.mvcc.revision import main_of
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.plausibility import is_plausible

@@ -17,7 +17,7 @@ from kvorum.cluster.membership import Cluster
 from kvorum.proto.go_messages import parse_from_go
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.raft.types import ENTRY_NORMAL
-from kvorum.server.observe.revision_times import TimesFile
+from kvorum.server.clocks.revision_times import TimesFile
 from kvorum.state import request_numbers
 from kvorum.storage.mvcc.backend import CONSISTENT_INDEX, KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.revision import MAX_MAIN, main_of

@@ -1,0 +1,1 @@
+"""The thread of a blocking client, and how all clients work with forks, gevent and uWSGI."""

@@ -1,0 +1,1 @@
+"""Work on the whole store: compacting, defragmenting, hashing, measuring, checking and replacing it."""

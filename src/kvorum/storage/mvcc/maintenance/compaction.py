@@ -1,0 +1,279 @@
+"""Compaction, done in slices.
+
+A compaction at R removes each key's revisions up to R except the newest. It removes that one too if it is a
+tombstone older than R (etcd ``key_index.go``: compact). It has two phases:
+
+1. Scan the revision tree up to R. Each record is read once, to verify it, to hash it so that members can
+   compare their keyspaces later (``hash.py``), and to remove it from the index unless it is kept.
+2. Delete those revisions from the tree, in the tree's order, so that whole pages become free. The scan has
+   noted their sizes and checksums, so their values are not read again.
+
+There is no hash if the compaction before this one was not complete when this one was requested. Members may
+then differ in what they have already deleted. Source: etcd ``checkPrevCompactionCompleted``. In that case the
+scan visits only the changes since the last compaction: a revision is superseded by a later change of its key,
+so a key with removable revisions has a record since then. It begins with the last compaction's own revision,
+because its tombstones were kept. The index supplies the older revisions of these keys, which are sorted in
+buckets by main revision, and verified when they are deleted.
+
+Deleting begins before the end of the scan only if the backlog reaches its limit. After a crash, the next
+start builds the index from what is left in the tree, and the scan begins again. It finds all remaining
+revisions that must be removed. The reason: the revisions of a key are deleted oldest first. So while any of
+them is left, the change that superseded them is left, too.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import deque
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Final, final
+
+import lmdb
+
+from kvorum.base.limits import COMPACTION_BATCH
+from kvorum.runtime import failpoint
+from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES, sum_of_checksums
+from kvorum.storage.mvcc.errors import DamagedDatabaseError
+from kvorum.storage.mvcc.history_pass import HistoryPass
+from kvorum.storage.mvcc.keyvalue import key_of_stored
+from kvorum.storage.mvcc.maintenance.hash import HashKvResult, KeyHasher
+from kvorum.storage.mvcc.revision import REVISION_BYTES, after_main, main_of
+from kvorum.storage.mvcc.scan import STEP_BYTES
+
+if TYPE_CHECKING:
+    from kvorum.storage.mvcc.store import Store
+
+MAX_COMPACTION_BATCH_PAGES: Final = 256
+"""Database pages that one compaction batch may change. A commit writes each of them, and the loop waits."""
+MAX_COMPACTION_HASHES: Final = 10
+"""Compactions whose hash a member remembers, so that members can compare them (etcd: hashStorageMaxSize)."""
+MAX_COMPACTION_BACKLOG_BYTES: Final = 48 * 1024 * 1024
+"""Memory for revisions that a compaction has found but not yet deleted: up to 3 million."""
+
+_SCAN_RECORDS: Final = 256
+_DELETE_RECORDS: Final = 64
+"""Records handled between two checks of the clock: less than a millisecond."""
+_GROUP_BYTES: Final = 192
+"""The memory of a group of verified records, besides their revisions."""
+_SORT_RECORDS: Final = 4096
+"""Revisions sorted at once: 1 ms."""
+_PAGE_RECORDS: Final = 8
+"""Main revisions per page of the database, roughly; used to estimate how many pages deletions touch."""
+_BUCKET_SHIFT: Final = 12
+"""A bucket holds revisions to delete from 4,096 consecutive main revisions."""
+
+
+def _records(packed: bytes) -> list[bytes]:
+    """Split concatenated packed revisions."""
+    return [packed[at : at + REVISION_BYTES] for at in range(0, len(packed), REVISION_BYTES)]
+
+
+@final
+class Compaction:
+    """One compaction, at ``revision``. Call ``step`` until it returns True."""
+
+    __slots__ = (
+        "_bound",
+        "_buckets",
+        "_doomed",
+        "_found",
+        "_hasher",
+        "_pass",
+        "_recent",
+        "_scanned",
+        "_store",
+        "_touched",
+        "_uncommitted",
+        "_verified",
+        "on_done",
+        "previous",
+        "revision",
+    )
+
+    def __init__(
+        self, store: Store, revision: int, on_done: Callable[[], None] | None, previous: int | None = None
+    ) -> None:
+        """``previous`` is the revision of the last compaction, or None if that was not complete."""
+        self._store = store
+        self.previous: Final = previous
+        self._hasher: KeyHasher | None = None
+        if previous is not None and revision:  # for HashKV, 0 stands for the current revision
+            self._hasher = KeyHasher(store, revision, previous, is_compaction=True)
+        self.revision: Final = revision
+        self.on_done: Final = on_done
+        self._bound: Final = after_main(revision)
+        self._pass: Final = HistoryPass(store.backend)
+        self._recent = b""
+        """Where the changes since the last compaction begin."""
+        self._verified: Final[deque[tuple[bytes, int, int]]] = deque()
+        """Groups of scanned records to delete: their revisions, the sum of their checksums, their size."""
+        self._scanned = False
+        self._buckets: dict[int, bytearray] = {}
+        self._doomed: list[bytes] = []
+        self._found = 0
+        self._uncommitted = 0
+        self._touched = 0
+
+    def backlog(self) -> Iterator[bytes]:
+        """Yield the revisions that were removed from the index and are still in the tree."""
+        for group in self._verified:
+            yield from _records(group[0])
+        yield from self._doomed
+        for bucket in self._buckets.values():
+            yield from _records(bytes(bucket))
+
+    def step(self, until: float, clock: Callable[[], float], batch: int = 0) -> bool:
+        """Work at least a little, and until the clock reaches ``until``; return True when all is done.
+
+        If ``batch`` is not 0, it also ends after visiting that many changes.
+        """
+        left = batch if batch > 0 else sys.maxsize
+        while True:
+            if self._uncommitted >= COMPACTION_BATCH or self._touched >= MAX_COMPACTION_BATCH_PAGES:
+                if failpoint.enabled:
+                    failpoint.hit("compactBeforeCommitBatch")
+                self._store.commit()
+                if failpoint.enabled:
+                    failpoint.hit("compactAfterCommitBatch")
+                self._uncommitted = self._touched = 0
+            elif not self._scanned and not self._doomed and self._found < MAX_COMPACTION_BACKLOG_BYTES:
+                left -= self._scan(min(left, _SCAN_RECORDS))
+            elif self._found:
+                self._delete()
+            else:
+                return True
+            if left <= 0 or clock() >= until:
+                return self._scanned and not self._found
+
+    def skip_hash(self) -> bool:
+        """Continue without a hash, if that saves reading old records. Returns whether it does.
+
+        A key has at most one record from before the last compaction. So its revisions are still deleted
+        oldest first, whether the scan has visited that record or not.
+        """
+        if self._pass.position >= self._recent:
+            return False
+        self._hasher, self._pass.position = None, self._recent
+        return True
+
+    def _keep_hash(self, hasher: KeyHasher) -> None:
+        assert self.previous is not None, "there is a hasher only if the last compaction was complete"
+        hashes = self._store.compaction_hashes
+        hashes[self.revision] = HashKvResult(
+            hasher.crc, self.previous, self.revision, hasher.is_comparable, self.revision
+        )
+        if len(hashes) > MAX_COMPACTION_HASHES:
+            del hashes[min(hashes)]
+
+    def _scan(self, count: int) -> int:
+        """Visit the next records. Returns how many are from after the last compaction: up to ``count``."""
+        store, hasher = self._store, self._hasher
+        if not self._recent:
+            # Set here and not in the constructor: the compactions before this one are complete only now.
+            self._recent = after_main(max(store.finished_compact_revision - 1, 0))
+            if hasher is None or store.finished_compact_revision <= 0:
+                self._pass.position = self._recent
+        is_recent, visited = self._pass.position >= self._recent, 0
+        end, count = (self._bound, count) if is_recent else (self._recent, _SCAN_RECORDS)
+        for revisions, stored in self._pass.step(end, count):
+            unkept = self._prune(revisions, stored)
+            if hasher is not None:
+                hasher.add(revisions, stored, unkept)
+            visited += len(revisions) if is_recent else 0
+        store.compaction_work += visited
+        self._scanned = self._pass.position >= self._bound
+        if self._scanned and hasher is not None:
+            self._keep_hash(hasher)
+        return visited
+
+    def _prune(self, revisions: list[bytes], stored: list[bytes]) -> list[int]:
+        """Move the records that are not kept, and older ones of their keys, from the index to the backlog.
+
+        Returns their positions in the batch.
+        """
+        index, compacted = self._store.index, after_main(self.revision - 1)
+        unkept: list[int] = []
+        for at, packed in enumerate(revisions):
+            gone = index.prune(key_of_stored(stored[at]), packed, compacted, self._bound)
+            if len(gone):
+                if gone.endswith(packed):
+                    unkept.append(at)
+                if gone != packed:
+                    self._collect(gone.removesuffix(packed))
+        index.prune_finished()
+        for first in range(0, len(unkept), _DELETE_RECORDS):
+            group = unkept[first : first + _DELETE_RECORDS]
+            self._add_group([revisions[at] for at in group], [stored[at] for at in group])
+        return unkept
+
+    def _add_group(self, revisions: list[bytes], stored: list[bytes]) -> None:
+        assert revisions[-1] < self._bound, "a compaction deletes nothing after its revision"
+        size = sum(len(value) - CHECKSUM_BYTES for value in stored)
+        self._verified.append((b"".join(revisions), sum_of_checksums(stored), size))
+        self._found += _GROUP_BYTES + len(revisions) * REVISION_BYTES
+
+    def _collect(self, gone: bytes) -> None:
+        self._found += len(gone)
+        buckets = self._buckets
+        for packed in _records(gone):
+            number = main_of(packed) >> _BUCKET_SHIFT
+            bucket = buckets.get(number)
+            if bucket is None:
+                buckets[number] = bytearray(packed)
+            else:
+                bucket += packed
+
+    def _take(self) -> None:
+        """Take and sort a part of the lowest bucket.
+
+        The scan finds the revisions of one key in their order, and the parts of a large bucket keep that
+        order.
+        """
+        number = min(self._buckets)
+        bucket = self._buckets[number]
+        size = min(len(bucket), _SORT_RECORDS * REVISION_BYTES)
+        self._doomed = sorted(_records(bytes(bucket[:size])), reverse=True)
+        assert self._doomed[0] < self._bound, "a compaction deletes nothing after its revision"
+        if size == len(bucket):
+            del self._buckets[number]
+        else:
+            del bucket[:size]
+
+    def _delete(self) -> None:
+        """Delete some of the lowest revisions found."""
+        if failpoint.enabled:
+            failpoint.hit("backend_before_compact_slice")
+        backend = self._store.backend
+        try:
+            deleted, size = self._delete_older() if self._doomed or self._buckets else self._delete_group()
+        except (lmdb.Error, DamagedDatabaseError) as error:
+            raise backend.fail("delete", error) from error
+        self._touched += min(len(deleted), 1 + (main_of(deleted[-1]) - main_of(deleted[0])) // _PAGE_RECORDS)
+        self._found -= len(deleted) * REVISION_BYTES
+        backend.key_value_bytes -= size
+        self._store.revisions_compacted(len(deleted))
+        self._uncommitted += len(deleted)
+
+    def _delete_group(self) -> tuple[list[bytes], int]:
+        """Delete records that the scan has verified. Returns their revisions and their size."""
+        packed, checksums, size = self._verified.popleft()
+        backend, revisions = self._store.backend, _records(packed)
+        backend.keys.delete_verified(backend.txn, revisions, checksums)
+        self._found -= _GROUP_BYTES
+        return revisions, size
+
+    def _delete_older(self) -> tuple[list[bytes], int]:
+        """Verify and delete records from before the start of the scan. Returns as ``_delete_group`` does."""
+        if not self._doomed:
+            self._take()
+        keys, txn = self._store.backend.keys, self._store.backend.txn
+        revisions: list[bytes] = []
+        size = 0
+        while self._doomed and len(revisions) < _DELETE_RECORDS and size < STEP_BYTES:
+            packed = self._doomed.pop()
+            deleted = keys.pop(txn, packed)
+            if deleted is None:
+                raise keys.missing(packed)
+            revisions.append(packed)
+            size += deleted
+        return revisions, size

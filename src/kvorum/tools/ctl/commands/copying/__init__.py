@@ -1,0 +1,1 @@
+"""The commands that copy and compare keys: between clusters, files and revisions."""

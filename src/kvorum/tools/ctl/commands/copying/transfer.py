@@ -1,0 +1,224 @@
+"""``export``, ``import``, ``history`` and ``diff``, which etcdctl does not have.
+
+Exported keys are lines of JSON, as from ``kvorumutl dump keys -w json``. So keys of a stopped member can be
+imported, too.
+"""
+
+import os
+from base64 import b64encode
+from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
+from itertools import count, islice
+from typing import Final, final
+
+from kvorum.base.golang import MAX_INT64, json_text, quote
+from kvorum.client import CompactedError, KeyRange, prefix
+from kvorum.config.flags import BOOL, INT, Flag
+from kvorum.diagnosis import replay
+from kvorum.diagnosis.times import TimeRange, spans_of
+from kvorum.errors import DEADLINE_EXCEEDED, UNAVAILABLE
+from kvorum.proto import kv_pb2 as mvccpb
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, CtlError
+from kvorum.tools.cli.terminal import ProgressLine
+from kvorum.tools.ctl.commands.copying.exported_keys import ExportedKeys, exported_line
+from kvorum.tools.ctl.commands.copying.mirror import MOST_OPERATIONS, Copy
+from kvorum.tools.ctl.commands.keys import Params, Words, key_pages
+from kvorum.tools.ctl.errors import CallError
+from kvorum.tools.ctl.session import Session
+
+_AT_ONCE: Final = 1000
+_IMPORT_TIMEOUTS: Final = 6
+"""``import`` retries a write for this multiple of ``--command-timeout``, which outlasts an election."""
+_RESUMPTIONS: Final = 3
+"""How often ``history`` continues after its watch has broken."""
+
+
+def export_options() -> list[Flag]:
+    """Return the flags of ``export``."""
+    return [
+        Flag("rev", INT, "0", "export the keys at this revision"),
+        Flag("text", BOOL, "false", "print keys and values as text instead of Base64"),
+    ]
+
+
+def import_options() -> list[Flag]:
+    """Return the flags of ``import``."""
+    return [Flag("text", BOOL, "false", "read keys and values as text instead of Base64")]
+
+
+def history_options() -> list[Flag]:
+    """Return the flags of ``history``."""
+    return [
+        Flag("prefix", BOOL, "false", "print the changes of all keys with this prefix"),
+        Flag("times", BOOL, "false", "print the time after each revision, as on a terminal"),
+    ]
+
+
+def diff_options() -> list[Flag]:
+    """Return the flags of ``diff``."""
+    return [
+        Flag("rev", INT, "0", "the older revision (required)"),
+        Flag("to-rev", INT, "0", "the newer revision, if not the current one"),
+    ]
+
+
+def run_export(session: Session, words: Words, params: Params) -> None:
+    """Print the keys with a prefix, all at one revision."""
+    with ProgressLine("Exporting keys", is_hidden=session.streams.columns() > 0) as progress:
+        for page in key_pages(session.range, _prefix(words), _revision(params, "rev")):
+            progress.total = progress.total or page.count
+            for pair in page.kvs:
+                session.printer.line(exported_line(pair, is_text=params["text"]))
+            progress.add(len(page.kvs))
+
+
+def run_import(session: Session, words: Words, params: Params) -> None:
+    """Check all exported keys on stdin, then put them. They get no lease."""
+    if words:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "import reads stdin and takes no arguments")
+    keys = ExportedKeys(session.streams.read(), is_text=params["text"])
+    for warning, place in keys.warnings.items():
+        session.streams.error(f"Warning: {place} {warning}\n")
+    patience_seconds = _IMPORT_TIMEOUTS * session.settings.command_timeout.seconds
+    copy = Copy(session, session.client, b"", b"", MOST_OPERATIONS, patience_seconds)
+    events = (mvccpb.Event(kv=mvccpb.KeyValue(key=key, value=value)) for key, value in keys.values.items())
+    try:
+        with ProgressLine("Importing keys") as progress:
+            progress.total = len(keys.values)
+            while batch := list(islice(events, _AT_ONCE)):
+                copy.copy(batch)
+                progress.add(len(batch))
+    except (CtlError, KeyboardInterrupt) as error:
+        is_refused = isinstance(error, CallError) and error.status not in (UNAVAILABLE, DEADLINE_EXCEEDED)
+        unsure = "" if is_refused else f", and perhaps up to {MOST_OPERATIONS} more"
+        session.streams.error(f"the first {copy.copied} of {len(keys.values)} keys were written{unsure}\n")
+        raise
+    session.printer.line(f"imported keys: {copy.copied}")
+
+
+def run_history(session: Session, words: Words, params: Params) -> None:
+    """Print the changes of a key that are not compacted, oldest first."""
+    if len(words) != 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "history takes one key")
+    keys = prefix(words[0]) if params["prefix"] else KeyRange(words[0] or b"\0", b"")
+    changes = _ChangePrinter(session, has_times=params["times"] or session.streams.columns() > 0)
+    for failures in count():
+        try:
+            _print_changes(session, keys, changes)
+            return
+        except CallError as error:  # after the loss of a member, another one continues
+            if error.status == UNAVAILABLE and failures < _RESUMPTIONS:
+                continue
+            if changes.revision:
+                session.streams.error(f"the changes after revision {changes.revision} are missing\n")
+            raise
+
+
+def _print_changes(session: Session, keys: KeyRange, changes: "_ChangePrinter") -> None:
+    """Print the changes that follow the printed ones, up to the present revision of the cluster."""
+    # This read is linearizable, so a member that lags or has no quorum cannot give a shorter history.
+    last = session.range(pb.RangeRequest(key=keys.start, count_only=True)).header.revision
+    client = session.client.for_recipes()
+
+    async def following(answers: AsyncIterator[Sequence[mvccpb.Event]]) -> Sequence[mvccpb.Event] | int:
+        """Return the next events, none at the end, or the revision at which the history begins."""
+        try:
+            return await anext(answers, None) or ()
+        except CompactedError as error:
+            if changes.revision or not 0 < error.compact_revision < MAX_INT64:  # the list would have a gap
+                raise
+            return error.compact_revision
+
+    answers = replay.changes(client, keys, changes.revision + 1, last)
+    while found := session.client.run(following(answers)):
+        if isinstance(found, int):
+            _print_compacted(session, keys, found, changes)
+            answers = replay.changes(client, keys, found + 1, last)
+        else:
+            changes.show(found)
+
+
+def _print_compacted(session: Session, keys: KeyRange, revision: int, changes: "_ChangePrinter") -> None:
+    """Print the versions that a compaction has kept, and say that the older ones are gone."""
+    request = pb.RangeRequest(
+        key=keys.start,
+        range_end=keys.end,
+        revision=revision,
+        sort_target=pb.RangeRequest.MOD,
+        sort_order=pb.RangeRequest.ASCEND,
+    )
+    kept = session.range(request).kvs
+    session.streams.error(
+        f"The history is compacted: up to revision {revision}, only the last value of each existing key"
+        " is left.\n"
+    )
+    changes.show([mvccpb.Event(kv=pair) for pair in kept])
+    changes.revision = revision
+
+
+@final
+class _ChangePrinter:
+    """Prints a line for each change. JSON always has the times."""
+
+    def __init__(self, session: Session, *, has_times: bool) -> None:
+        self._session: Final = session
+        self._is_json: Final = session.printer.format == "json"
+        self._has_times: Final = has_times or self._is_json
+        self.revision = 0
+        """The revision up to which all changes are printed."""
+        self._endpoints: list[str] = []
+        if self._has_times:
+            with suppress(CallError):  # the times are unknown then
+                self._endpoints = [one.endpoint for one in session.client.locate() if one.endpoint]
+
+    def show(self, events: Sequence[mvccpb.Event]) -> None:
+        client, spans = self._session.client, {}
+        if self._endpoints and events:
+            revisions = [event.kv.mod_revision for event in events]
+            spans = client.run(spans_of(client.for_recipes(), self._endpoints, revisions))
+        for event in events:
+            self._session.printer.line(self._line(event, spans.get(event.kv.mod_revision, TimeRange())))
+            self.revision = event.kv.mod_revision
+
+    def _line(self, event: mvccpb.Event, span: TimeRange) -> str:
+        pair, is_put = event.kv, event.type == mvccpb.Event.PUT
+        action, data = ("put", (pair.key, pair.value)) if is_put else ("delete", (pair.key,))
+        if self._is_json:
+            fields = {"revision": pair.mod_revision, "time": str(span), **span._asdict(), "action": action}
+            encoded = (b64encode(one).decode() for one in data)
+            return json_text(fields | dict(zip(("key", "value"), encoded, strict=False)))
+        when = [str(span)] if self._has_times else []
+        return "\t".join([str(pair.mod_revision), *when, action, *map(quote, data)])
+
+
+def run_diff(session: Session, words: Words, params: Params) -> None:
+    """Print which keys with a prefix differ between two revisions."""
+    if not params["rev"]:
+        raise CtlError(EXIT_BAD_ARGUMENTS, 'required flag(s) "rev" not set')
+    old, new = (
+        {
+            pair.key: pair.mod_revision
+            for page in key_pages(session.range, _prefix(words), revision, keys_only=True)
+            for pair in page.kvs
+        }
+        for revision in (_revision(params, "rev"), _revision(params, "to_rev"))
+    )
+    for key in sorted(old.keys() | new.keys()):
+        if old.get(key) != new.get(key):
+            what = "created" if key not in old else "deleted" if key not in new else "changed"
+            session.printer.line(f"{what}\t{quote(key)}")
+
+
+def _revision(params: Params, name: str) -> int:
+    """Return a revision. Members take a negative one for the present, which moves between two pages."""
+    revision: int = params[name]
+    if revision < 0:
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"--{name.replace('_', '-')} must not be negative")
+    return revision
+
+
+def _prefix(words: Words) -> bytes:
+    if len(words) > 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"more than one prefix: {' '.join(map(os.fsdecode, words))}")
+    return words[0] if words else b""

@@ -1,0 +1,1 @@
+"""Servers besides members that tests start: a name server and an object store."""
