@@ -6,7 +6,7 @@ SHELL  := /bin/bash
 PIP    := $(BIN)/python -m pip -q --disable-pip-version-check
 INSTALL = scripts/environment.sh '$(PYTHON)' $(VENV)
 INTO   := installed
-SOURCE := pyproject.toml scripts/build_hook.py scripts/metadata_hook.py $(wildcard scripts/compile*) $(shell find src -name '*.py' -o -path '*/static/*')
+SOURCE := pyproject.toml scripts/package/build_hook.py scripts/package/metadata_hook.py $(wildcard scripts/package/compile*) $(shell find src -name '*.py' -o -path '*/static/*')
 
 # The development tools are installed without bytecode, so Python must be allowed to cache what it imports.
 unexport PYTHONDONTWRITEBYTECODE
@@ -49,9 +49,9 @@ install: $(VENV)/.run ## install kvorum into installed/bin, compiled if possible
 	scripts/install.sh $(INTO)
 
 deb: ## write a package for this release of Debian or Ubuntu and this architecture to dist
-	scripts/deb.sh
+	scripts/package/deb.sh
 
-# The package for this machine, with machine code of the modules that scripts/compiled_modules.txt lists.
+# The package for this machine, with machine code of the modules that scripts/package/compiled_modules.txt lists.
 dist/compiled: $(SOURCE) requirements/compile.lock | $(VENV)/.run
 	rm -rf $@ $@.new
 	$(PIP) install --require-hashes -r requirements/compile.lock
@@ -71,7 +71,7 @@ wheels: dist/compiled ## write two packages to dist: one for any machine, and on
 	PATH=$(BIN):$$PATH auditwheel repair -w dist dist/compiled/*.whl
 
 artifacts: $(VENV)/.run ## write the sdist, both wheels, the Debian package, the chart and their checksums to dist/artifacts
-	scripts/artifacts.sh $(ARGS)
+	scripts/package/artifacts.sh $(ARGS)
 
 ##@ Develop
 
@@ -99,7 +99,7 @@ dist/sphinx: requirements/docs.lock | $(VENV)/.run
 	mv $@.new $@
 
 docs: dist/sphinx $(VENV)/.run $(VENV)/.dev ## build the manual as a site, with search and the Python reference: dist/site/index.html
-	PYTHONPATH=$(CURDIR)/dist/sphinx $(BIN)/python scripts/build_site.py
+	PYTHONPATH=$(CURDIR)/dist/sphinx $(BIN)/python scripts/pages/build_site.py
 
 reference: docs ## the same site in dist/reference, where the Python reference is docs/python/index.html
 	rm -rf dist/reference
@@ -112,7 +112,7 @@ lock: ## pin the newest allowed versions of all dependencies
 	PYTHON=$(PYTHON) scripts/lock.sh
 
 screenshot: dist/browser $(VENV)/.dev ## write docs/images again, and pictures of all pages to dist/screenshots (needs chromium)
-	PYTHONPATH=$(CURDIR)/dist/browser $(BIN)/python -m tests.system.browser.screenshot
+	PYTHONPATH=$(CURDIR)/dist/browser $(BIN)/python -m tests.system.release.browser.screenshot
 
 clean: ## remove everything that these targets made
 	rm -rf $(VENV) installed dist .ecosystem default.etcd bench/out
@@ -165,10 +165,10 @@ test-guides: dist/compiled dist/examples dist/patroni $(VENV)/.run $(VENV)/.dev 
 	-scripts/peers.sh guides
 	$(PYTEST) -n 4 $(call marked,slow and guide)
 
-# tests/system/portable hides what other systems lack, so that the fallbacks run.
+# tests/system/platforms/portable hides what other systems lack, so that the fallbacks run.
 test-portable: $(VENV)/.run $(VENV)/.dev ## the tests that touch the system, without what only Linux has
-	PYTHONPATH=$(CURDIR)/tests/system/portable $(PYTEST) $(call again,portable)
-	$(if $(TESTS),,$(PYTEST) -n 0 -m slow tests/system/portable/test_semaphores.py)
+	PYTHONPATH=$(CURDIR)/tests/system/platforms/portable $(PYTEST) $(call again,portable)
+	$(if $(TESTS),,$(PYTEST) -n 0 -m slow tests/system/platforms/portable/test_semaphores.py)
 
 # The packages in dist/lowest are used instead of those in .venv, because PYTHONPATH comes first.
 dist/lowest: pyproject.toml | $(VENV)/.run
@@ -208,7 +208,7 @@ dist/newest/.dev: requirements/dev.lock $(VENV)/.run
 	touch $@
 
 test-newest: dist/newest/.dev ## the newest supported Python, without what only Linux has (needs micromamba)
-	PYTHONPATH=$(CURDIR)/tests/system/portable dist/newest/bin/python -m pytest $(WORKERS) $(call again,portable or pythons)
+	PYTHONPATH=$(CURDIR)/tests/system/platforms/portable dist/newest/bin/python -m pytest $(WORKERS) $(call again,portable or pythons)
 
 # The compiled package for the newest Python, with AddressSanitizer. The checks cause false warnings, hence -w.
 dist/sanitized: NEWEST_PIP := dist/python/bin/python -m pip -q --disable-pip-version-check --python dist/newest
@@ -222,7 +222,7 @@ dist/sanitized: $(SOURCE) requirements/compile.lock dist/newest/.dev
 	mv $@.new $@
 
 test-sanitized: dist/sanitized ## AddressSanitizer in real clusters, and mutated inputs for both builds (needs gcc and micromamba); SEED=2 draws others
-	KVORUM_TEST_SEED=$(SEED) dist/newest/bin/python -m pytest -n 2 -m sanitized tests/system/sanitized $(ARGS)
+	KVORUM_TEST_SEED=$(SEED) dist/newest/bin/python -m pytest -n 2 -m sanitized tests/system/release/sanitized $(ARGS)
 
 VERSIONS = $(shell sed -nE 's/.*Python :: (3\.[0-9]+).*/\1/p' pyproject.toml)
 
@@ -240,7 +240,7 @@ dist/pyright: requirements/types.lock | $(VENV)/.run
 	mv $@.new $@
 
 test-types: dist/pyright $(VENV)/.dev ## what mypy and pyright say about programs that use the package
-	PYTHONPATH=$(CURDIR)/dist/pyright $(BIN)/python -m pytest tests/system/types
+	PYTHONPATH=$(CURDIR)/dist/pyright $(BIN)/python -m pytest tests/system/release/types
 
 # Playwright has 130 MB, so it is not among the development tools.
 dist/browser: requirements/browser.lock | $(VENV)/.run
@@ -249,7 +249,7 @@ dist/browser: requirements/browser.lock | $(VENV)/.run
 	mv $@.new $@
 
 test-browser: dist/browser $(VENV)/.dev ## the pages of the console (needs chromium); ARGS='-m slow' runs the costliest
-	PYTHONPATH=$(CURDIR)/dist/browser $(PYTEST) -n 2 tests/system/browser $(ARGS)
+	PYTHONPATH=$(CURDIR)/dist/browser $(PYTEST) -n 2 tests/system/release/browser $(ARGS)
 
 dist/coverage-tools dist/mutations-tools: dist/%-tools: requirements/%.lock | $(VENV)/.run
 	rm -rf $@ $@.new
@@ -294,20 +294,20 @@ sim-model: $(VENV)/.run $(VENV)/.dev ## the model checker of self-repair, with u
 	for events in 1 2 3; do $(BIN)/python -m kvorum.sim.repair_model --events $$events || exit; done
 
 differential: $(VENV)/.run $(VENV)/.dev ## send the same random requests to etcd and Kvorum, and compare the responses
-	$(BIN)/python -m tests.system.differential
-	$(BIN)/python -m tests.system.differential_v2 --seeds 0..199
+	$(BIN)/python -m tests.system.search.differential
+	$(BIN)/python -m tests.system.search.differential_v2 --seeds 0..199
 
 soak: $(VENV)/.run $(VENV)/.dev ## ten minutes of real clusters under load: killed, paused, damaged, moved, and with all jobs near the quota
-	$(BIN)/python -m tests.system.soak --minutes 10 $(ARGS)
+	$(BIN)/python -m tests.system.search.soak --minutes 10 $(ARGS)
 
 power-cuts: $(VENV)/.run $(VENV)/.dev ## a quarter of an hour of power cuts on real file systems (needs root, FUSE and loop devices)
-	$(BIN)/python -m tests.system.power $(ARGS)
+	$(BIN)/python -m tests.system.search.power $(ARGS)
 
 damage: $(VENV)/.run $(VENV)/.dev ## 1,000 trials that each damage one place of a member's files, and follow the remedy
-	PYTHONPATH=$(CURDIR)/tests/system/damage/short_log $(BIN)/python -m tests.system.damage $(ARGS)
+	PYTHONPATH=$(CURDIR)/tests/system/search/damage/short_log $(BIN)/python -m tests.system.search.damage $(ARGS)
 
 ecosystem: $(VENV)/.run $(VENV)/.dev ## real programs that use etcd: clients in five languages, Kubernetes, Patroni and others
-	$(BIN)/python -m tests.system.ecosystem
+	$(BIN)/python -m tests.system.platforms.ecosystem
 
 dist/kubernetes:
 	rm -rf $@.new
@@ -321,16 +321,16 @@ test-helm: dist/kubernetes $(VENV)/.dev ## the Helm chart with a real API server
 	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest -m helm
 
 test-hosts: dist/kubernetes $(VENV)/.dev ## deploy/ under real systemd and a real kubelet, in a QEMU guest (needs root on Debian, micromamba and make peers)
-	PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m tests.system.hosts $(ARGS)
+	PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m tests.system.platforms.hosts $(ARGS)
 
 test-deb: $(VENV)/.run $(VENV)/.dev ## the package, its unit and the guides with real packages, in containers with Debian 12 and 13 (needs root and debootstrap)
-	$(BIN)/python -m pytest --timeout=3600 $(patsubst %,tests/system/hosts/test_%.py,package mounts migration guides) $(ARGS)
+	$(BIN)/python -m pytest --timeout=3600 $(patsubst %,tests/system/platforms/hosts/test_%.py,package mounts migration guides) $(ARGS)
 
 test-artifacts: dist/twine dist/kubernetes $(VENV)/.dev ## the files of make artifacts, also as upgrades of the last release (needs root on Debian 12, debootstrap and make peers)
-	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest --timeout=3600 tests/system/hosts/test_artifacts.py $(ARGS)
+	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest --timeout=3600 tests/system/platforms/hosts/test_artifacts.py $(ARGS)
 
 test-machines: $(VENV)/.run $(VENV)/.dev ## make run and make test on bare Debian 12 and 13, with each Python and unusual settings (needs root, debootstrap and micromamba)
-	$(BIN)/python -m pytest --timeout=3600 tests/system/hosts/test_two_commands.py $(ARGS)
+	$(BIN)/python -m pytest --timeout=3600 tests/system/platforms/hosts/test_two_commands.py $(ARGS)
 
 test-network: $(VENV)/.run $(VENV)/.dev ## clusters with TLS in network namespaces, with slow links and dropped packets (needs make peers)
 	CI=true $(PYTEST) -n 2 -m network $(ARGS)
@@ -340,7 +340,7 @@ dist/arm64/python: scripts/arm64_python.sh requirements/run.lock $(MOVED) | $(VE
 	scripts/arm64_python.sh $(BIN)/python $(@D)
 
 test-arm64: dist/arm64/python $(VENV)/.dev ## an emulated ARM64 member among native ones, and the files of both (needs qemu-user on Debian)
-	CI=true $(BIN)/python -m pytest -m arm64 tests/system/machines
+	CI=true $(BIN)/python -m pytest -m arm64 tests/system/platforms/architectures
 
 # Python for Windows, with the packages that the client and the console need.
 dist/windows: | $(VENV)/.run

@@ -14,7 +14,7 @@ ARG COMMIT
 RUN if [ -n "$COMMIT" ]; then echo "$COMMIT" >src/kvorum/commit.txt; fi
 RUN make install INTO=/opt/kvorum
 COPY deploy/debian/copyright ./
-RUN cp NOTICE /opt/kvorum && scripts/licenses.sh copyright /opt/kvorum >/opt/kvorum/copyright
+RUN cp NOTICE /opt/kvorum && scripts/package/licenses.sh copyright /opt/kvorum >/opt/kvorum/copyright
 # If the compiler fails, make install continues with the slower build. An image must not.
 RUN /opt/kvorum/bin/kvorum --version | grep -x 'Build: compiled' || { cat dist/compile.log; exit 1; }
 # Some builders round the times of files, after which Python would ignore bytecode that is validated by time.

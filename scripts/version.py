@@ -21,8 +21,7 @@ DIGESTS = "tests/guards/released_digests.txt"
 SOURCE = (
     "src/kvorum/**/*", "deploy/**/*", "LICENSE", "NOTICE", "Makefile", "pyproject.toml",
     "requirements/compile.lock", "requirements/run.lock", "requirements/wheels.lock",
-    "scripts/*_hook.py", "scripts/artifacts.sh", "scripts/compile*", "scripts/deb.sh",
-    "scripts/environment.sh", "scripts/install.sh", "scripts/licenses.sh", "scripts/man_pages.py",
+    "scripts/package/*", "scripts/environment.sh", "scripts/install.sh", "scripts/pages/man_pages.py",
 )  # fmt: skip
 """The files that decide what a user installs."""
 NOT_SOURCE = re.compile(r"/__pycache__/|/\.|(~|\.orig|\.pyc|\.so|/commit\.txt)$")

@@ -97,7 +97,7 @@ def test_functions_with_faults_in_old_pythons_are_avoided(pattern, places, inste
 # --- compiled modules --------------------------------------------------------------------------------------
 
 COMPILED: Final = {
-    name: PACKAGE / f"{name}.py" for name in text_of(ROOT / "scripts/compiled_modules.txt").split()
+    name: PACKAGE / f"{name}.py" for name in text_of(ROOT / "scripts/package/compiled_modules.txt").split()
 }
 
 

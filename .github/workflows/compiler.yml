@@ -4,9 +4,9 @@ name: Compiler
 on:
   push:
     branches: [main]
-    paths: [requirements/compile.lock, "scripts/compile*"]
+    paths: [requirements/compile.lock, "scripts/package/compile*"]
   pull_request:
-    paths: [requirements/compile.lock, "scripts/compile*"]
+    paths: [requirements/compile.lock, "scripts/package/compile*"]
   workflow_dispatch:
 
 permissions:

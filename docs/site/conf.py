@@ -1,4 +1,4 @@
-"""The settings of Sphinx for the manual's site. scripts/build_site.py prepares the pages that it reads."""
+"""The settings of Sphinx for the manual's site. scripts/pages/build_site.py prepares the pages for it."""
 
 import re
 from typing import Any

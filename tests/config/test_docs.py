@@ -15,8 +15,10 @@ PAGE = ROOT / "docs" / "reference" / "configuration.md"
 
 
 def test_the_table_is_fresh() -> None:
-    done = subprocess.run([sys.executable, ROOT / "scripts" / "flags_doc.py", "--check"], check=False)
-    assert done.returncode == 0, "run scripts/flags_doc.py"
+    done = subprocess.run(
+        [sys.executable, ROOT / "scripts" / "pages" / "flags_doc.py", "--check"], check=False
+    )
+    assert done.returncode == 0, "run scripts/pages/flags_doc.py"
 
 
 def test_the_example_file_works() -> None:

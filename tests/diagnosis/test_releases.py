@@ -12,7 +12,7 @@ from tests.diagnosis.advice import at, wait_finding
 from tests.diagnosis.test_doctor import found, member
 from tests.support import process
 from tests.system.cluster.conftest import form as form
-from tests.system.operating.old_releases import release
+from tests.system.release.upgrades.old_releases import release
 from tests.system.repair.support import FAST, started
 
 

@@ -9,7 +9,7 @@ from tests.diagnosis.test_doctor import found, member
 from tests.support import process
 from tests.support.waiting import wait_until
 from tests.system.cluster.conftest import form as form
-from tests.system.operating.old_releases import release
+from tests.system.release.upgrades.old_releases import release
 from tests.system.repair.support import FAST, REPAIR, started
 
 TOKEN = "--initial-cluster-token=confidential"

@@ -18,7 +18,7 @@ from tests.support.certificates import Authority
 from tests.support.cluster import forming
 from tests.support.process import Member
 from tests.support.waiting import WAIT_SECONDS, wait_until
-from tests.system.portable import test_windows
+from tests.system.platforms.portable import test_windows
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.peers import program
 
-SCRIPT = Path(__file__).parents[2] / "scripts/compile_modules.py"
+SCRIPT = Path(__file__).parents[2] / "scripts/package/compile_modules.py"
 FAULTS = Path(__file__).with_name("mypyc_faults")
 SYMPTOMS = {
     "large_integer_leak": "3 references leaked",

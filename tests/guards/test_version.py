@@ -17,9 +17,9 @@ from tests.support.process import clean_environment
 
 ROOT = Path(__file__).parents[2]
 FILES = (
-    "LICENSE", "README.md", "pyproject.toml", "deploy/helm/Chart.yaml", "scripts/build_hook.py",
+    "LICENSE", "README.md", "pyproject.toml", "deploy/helm/Chart.yaml", "scripts/package/build_hook.py",
     "scripts/version.py", "src/kvorum/__init__.py", "src/kvorum/runtime/system/build.py",
-    "tests/guards/released_digests.txt", "NOTICE", "scripts/metadata_hook.py",
+    "tests/guards/released_digests.txt", "NOTICE", "scripts/package/metadata_hook.py",
 )  # fmt: skip
 
 
@@ -126,7 +126,7 @@ def test_each_script_and_lock_file_that_a_build_uses_counts_as_source():
     builds = "deploy/Dockerfile", "deploy/debian/rules", *fnmatch.filter(names, "scripts/*")
     texts = [(ROOT / name).read_text() for name in builds]
     texts.append((ROOT / "Makefile").read_text().partition("##@ Develop")[0])
-    used = set(re.findall(r"(?:scripts|requirements)/\w+\.(?:sh|py|lock|txt)", "\n".join(texts)))
+    used = set(re.findall(r"(?:scripts|requirements)/[\w/]+\.(?:sh|py|lock|txt)", "\n".join(texts)))
     assert {"Makefile", *used} <= {*names, "scripts/version.py"}
 
 

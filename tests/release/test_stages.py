@@ -12,7 +12,7 @@ import yaml
 
 from tests.release.runner import outside_make
 from tests.release.stages import STAGES
-from tests.system.hosts.__main__ import PARTS
+from tests.system.platforms.hosts.__main__ import PARTS
 from tests.tidy.source import ROOT, name_of
 
 
@@ -54,7 +54,7 @@ def test_each_test_runs_once_in_the_gate_or_else_in_a_stage(tmp_path):
     # pytest collects some folders only with their tools, and for a command that names them.
     files = set(map(name_of, (ROOT / "tests").rglob("test_*.py"))) - {test.split("::")[0] for test in tests}
     named = [(code, paths) for code, paths in release if paths]
-    for file in files - {f"tests/system/hosts/test_{part}.py" for part in PARTS}:
+    for file in files - {f"tests/system/platforms/hosts/test_{part}.py" for part in PARTS}:
         assert runs(file, [], named), file
         assert "mark.slow" not in (ROOT / file).read_text() or runs(file, ["slow"], named), file
 

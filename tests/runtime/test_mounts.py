@@ -1,4 +1,4 @@
-"""How hosts declare their mounts. ``tests/system/hosts/test_mounts.py`` mounts real ones under systemd."""
+"""How hosts declare their mounts. ``tests/system/platforms/hosts/test_mounts.py`` mounts real ones."""
 
 from pathlib import Path
 

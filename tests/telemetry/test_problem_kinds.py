@@ -25,10 +25,10 @@ def computed_kinds():
 
 def test_each_kind_is_documented():
     script, text = (
-        runpy.run_path(str(ROOT / "scripts" / "problems_doc.py")),
+        runpy.run_path(str(ROOT / "scripts" / "pages" / "problems_doc.py")),
         page("docs/reference/problems.md"),
     )
-    assert script["fresh_page"]() == text, "run scripts/problems_doc.py"
+    assert script["fresh_page"]() == text, "run scripts/pages/problems_doc.py"
     assert re.findall(r"^\| \**`([\w-]+)`", text, re.MULTILINE) == sorted(KINDS)
     assert script["DETAILS"].keys() <= KINDS.keys()
 

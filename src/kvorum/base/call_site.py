@@ -1,8 +1,8 @@
 """A stack frame for the calls that compiled code makes to a logger.
 
 A logger takes ``caller`` from the frame above it. Compiled functions have no frames, so it would name
-whatever interpreted code runs further up. ``scripts/compile_modules.py`` therefore routes their calls through
-this module, which must stay interpreted.
+whatever interpreted code runs further up. ``scripts/package/compile_modules.py`` therefore routes their
+calls through this module, which must stay interpreted.
 """
 
 from collections.abc import Callable

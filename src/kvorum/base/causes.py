@@ -1,6 +1,6 @@
 """``raise ... from`` for compiled code, in which mypyc ignores the cause.
 
-``scripts/compile_modules.py`` inserts the calls, so the source does not use this module.
+``scripts/package/compile_modules.py`` inserts the calls, so the source does not use this module.
 """
 
 

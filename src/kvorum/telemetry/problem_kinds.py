@@ -1,4 +1,4 @@
-"""The catalogue of problems. ``scripts/problems_doc.py`` writes the reference page from it."""
+"""The catalogue of problems. ``scripts/pages/problems_doc.py`` writes the reference page from it."""
 
 from functools import partial
 from typing import Final, NamedTuple

@@ -19,7 +19,7 @@ from tests.support.counting.turns import watched_turns
 from tests.support.inside import Inside, running_inside
 from tests.support.lanes import one_step_a_turn
 from tests.support.waiting import wait_until
-from tests.system.e2e.turns import Party
+from tests.system.single.turns import Party
 
 pytestmark = [pytest.mark.long, pytest.mark.interpreted]
 

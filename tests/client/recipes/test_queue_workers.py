@@ -10,7 +10,7 @@ import pytest
 from kvorum.client import AsyncClient, DeadlineExceededError, WaitTimeoutError, limits, prefix
 from tests.client.asynchronous import SECONDS, wait_keys, with_clients, without_space
 from tests.support import process
-from tests.system.operating.old_releases import source_of
+from tests.system.release.upgrades.old_releases import source_of
 
 pytestmark = pytest.mark.long
 

@@ -26,7 +26,7 @@ from tests.support.client import Client, op_put, refused_with
 from tests.support.counting.turns import watched_turns
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.waiting import NEVER_SECONDS, wait_until
-from tests.system.e2e.turns import Party
+from tests.system.single.turns import Party
 
 pytestmark = pytest.mark.long
 

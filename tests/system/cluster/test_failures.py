@@ -18,7 +18,7 @@ from tests.support.ports import free_port
 from tests.support.process import Member
 from tests.support.waiting import NEVER_SECONDS, wait_until
 from tests.system.cluster.conftest import Form
-from tests.system.e2e.turns import Party, Pending, key_of
+from tests.system.single.turns import Party, Pending, key_of
 
 pytestmark = pytest.mark.portable
 

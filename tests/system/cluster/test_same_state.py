@@ -58,7 +58,7 @@ from tests.support.logs import silent_log
 from tests.support.waiting import wait_until
 from tests.system.cluster.test_releases import replace, wait_version
 from tests.system.cluster.test_scrub import scrubbed
-from tests.system.operating.old_releases import FORMAT_5, release
+from tests.system.release.upgrades.old_releases import FORMAT_5, release
 from tests.tools.utl.conftest import kvorumutl  # noqa: F401
 from tests.tools.utl.repair.conftest import database_of
 

@@ -19,7 +19,7 @@ from tests.support import process
 from tests.support.client import Client
 from tests.support.cluster import LOOSE, forming
 from tests.system.cluster.test_catching_up import left_over
-from tests.system.operating.old_releases import FORMAT_2, read, release, write
+from tests.system.release.upgrades.old_releases import FORMAT_2, read, release, write
 
 pytestmark = pytest.mark.long
 

@@ -12,8 +12,8 @@ UNITS = {"": 1, "s": 1, "KiB": 2**10, "MiB": 2**20}
 
 
 def test_the_list_of_metrics_is_current():
-    fresh = runpy.run_path(str(ROOT / "scripts" / "metrics_doc.py"))["fresh_page"]()
-    assert fresh == METRICS, "run scripts/metrics_doc.py"
+    fresh = runpy.run_path(str(ROOT / "scripts" / "pages" / "metrics_doc.py"))["fresh_page"]()
+    assert fresh == METRICS, "run scripts/pages/metrics_doc.py"
 
 
 def test_each_metric_is_listed_once():

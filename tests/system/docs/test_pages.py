@@ -39,7 +39,7 @@ RUN: Final = {
     "docs/using/console.md": None,  # tests/console/test_command.py
     "docs/operating/kubernetes.md": None,  # tests/system/operating/test_kubernetes.py
     "docs/using/raft.md": None,
-    **dict.fromkeys(GUIDES),  # tests/system/operating/test_docs.py and tests/system/hosts
+    **dict.fromkeys(GUIDES),  # tests/system/operating/test_docs.py and tests/system/platforms/hosts
 }
 """The documents whose commands tests run, with their headings (None: all of them)."""
 WITH_SCRIPTS = (
@@ -47,7 +47,7 @@ WITH_SCRIPTS = (
     "CONTRIBUTING.md",
     "docs/operating/coredns.md",
     "docs/operating/migrate.md",
-    "docs/using/frameworks.md",  # tests/system/ecosystem/programs/frameworks.py
+    "docs/using/frameworks.md",  # tests/system/platforms/ecosystem/programs/frameworks.py
     "docs/operating/backups.md",
     "docs/operating/install.md",
 )

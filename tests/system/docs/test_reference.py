@@ -20,7 +20,7 @@ def test_the_limits_are_those_of_the_code():
 
 
 def test_the_pages_of_the_tools_are_fresh():
-    pages = runpy.run_path(str(ROOT / "scripts" / "tools_doc.py"))["pages"]()
+    pages = runpy.run_path(str(ROOT / "scripts" / "pages" / "tools_doc.py"))["pages"]()
     assert len(pages) == 2
     for path, text in pages.items():
-        assert path.read_text() == text, "run scripts/tools_doc.py"
+        assert path.read_text() == text, "run scripts/pages/tools_doc.py"

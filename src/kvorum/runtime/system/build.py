@@ -1,6 +1,7 @@
 """Which build of Kvorum runs: its commit, and whether it is compiled (docs/design/compiled-modules.md).
 
-``scripts/build_hook.py`` runs this module outside the package, so it imports only the standard library.
+``scripts/package/build_hook.py`` runs this module outside the package, so it imports only the standard
+library.
 """
 
 import re

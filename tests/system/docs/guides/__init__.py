@@ -7,7 +7,7 @@ system, and anyone may write there. The reader is root, and has one shell on eac
 
 ``systemctl``, ``journalctl``, ``ssh``, ``scp`` and ``apt-get`` are stand-ins (``commands.py``). If the
 tests run as root, a service really runs as its user, so a file that it needs must be readable by that user.
-``tests/system/hosts/debian_hosts.py`` has hosts with the real programs, for which it needs root.
+``tests/system/platforms/hosts/debian_hosts.py`` has hosts with the real programs, for which it needs root.
 
 **Commands** are in ``console`` blocks, each followed by its output, in which ``...`` matches any text::
 

@@ -11,8 +11,8 @@ import pytest
 
 from tests.support import process
 from tests.support.cluster import Cluster
-from tests.system.operating.old_releases import release
 from tests.system.operating.support import slow
+from tests.system.release.upgrades.old_releases import release
 from tests.system.repair.scenarios.site import Site
 from tests.system.repair.scenarios.table import SCENARIOS
 from tests.system.repair.support import FAST, REPAIR

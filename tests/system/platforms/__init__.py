@@ -1,0 +1,1 @@
+"""Suites of ``make test-platforms``: other systems and architectures, real hosts, the ecosystem."""

@@ -1,0 +1,1 @@
+"""Upgrades: the files of earlier releases, and clusters whose members run different releases."""

@@ -1,0 +1,50 @@
+"""Self-repair works between members of earlier releases and of this one."""
+
+import pytest
+
+from tests.support import process
+from tests.support.clients.load import Load
+from tests.support.cluster import forming
+from tests.system.release.upgrades.old_releases import (
+    FIRST_WITH_HASHES,
+    FORMAT_5,
+    LAST_OF_0_1,
+    LAST_RELEASE,
+    LAST_THAT_FOLLOWS,
+    release,
+)
+from tests.system.repair.support import REPAIR, flip, read, wait_replaced, wait_voters, wipe
+
+pytestmark = pytest.mark.long
+
+
+def damage(member):
+    member.stop()
+    flip(member)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "commit", [FORMAT_5, FIRST_WITH_HASHES, LAST_THAT_FOLLOWS, LAST_OF_0_1, LAST_RELEASE]
+)
+def test_each_release_repairs_the_other_and_a_change_of_release_keeps_all_ids(commit, tmp_path):
+    """The first member to change is the only one of its release, so the other release leads its repairs."""
+    old = release(commit)
+    with forming(tmp_path, [old] * 3, REPAIR) as cluster:
+        ids = wait_voters(cluster, cluster.members[0], 3)
+        cluster.client(cluster.members[0]).put(b"account", b"amount=1000")
+        with Load(cluster, 1, workers=1).running(0.05) as load:
+            for program, members in ((process.kvorum(), cluster.members), (old, cluster.members[::-1])):
+                for member in members:
+                    member.stop()
+                    member.program = program
+                    assert read(cluster, member.start(), b"account") == b"amount=1000"
+                    load.wait_acknowledged(3)
+                    assert wait_voters(cluster, member, 3) == ids
+                    for accident in (wipe, damage) if member is members[0] else ():
+                        accident(member)
+                        after = wait_replaced(cluster, member.start(wait=False), ids)
+                        assert [name for name in ids if after[name] != ids[name]] == [member.name]
+                        ids = after
+        load.check()
+        assert wait_voters(cluster, member, 3) == ids
