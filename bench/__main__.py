@@ -17,7 +17,7 @@ from bench.harness import report, results, servers
 from bench.harness.lines import cell
 from bench.harness.model import FULL, QUICK, ROUNDS, Part
 from bench.harness.parts import footprint
-from bench.harness.rows import HEADLINES, PARTS, ROWS, TOPICS
+from bench.harness.rows import DEFAULTS, HEADLINES, PARTS, ROWS
 from bench.harness.run import Samples, missing, run
 from bench.harness.servers import COMPILED, ETCD, FOLDERS, OUT, Server
 
@@ -41,7 +41,7 @@ def _added(text: str) -> tuple[str, Path]:
 
 def _arguments() -> argparse.Namespace:
     listed = (
-        f"{part.name}: {' '.join(row.name + '*' * (row.name in TOPICS) for row in part.rows)}"
+        f"{part.name}: {' '.join(row.name + '*' * (row.name in DEFAULTS) for row in part.rows)}"
         for part in PARTS
     )
     parser = argparse.ArgumentParser(
@@ -66,7 +66,7 @@ def _arguments() -> argparse.Namespace:
         action="append",
         default=[],
         metavar="NAME=FOLDER",
-        help="a further Kvorum to compare the compiled build with, such as old=../old/dist/unpacked",
+        help="a further Kvorum to compare the compiled build with, such as old=../old/dist/bench/package",
     )
     arguments = parser.parse_args()
     arguments.folders = FOLDERS | dict(arguments.add)
@@ -97,7 +97,7 @@ def _wanted(arguments: argparse.Namespace) -> list[str]:
         for part in PARTS
         for row in part.rows
         if not named or part.name in named or row.name in named
-        if (arguments.only or arguments.all or row.name in TOPICS) and row.name not in done
+        if (arguments.only or arguments.all or row.name in DEFAULTS) and row.name not in done
     ]
 
 
@@ -151,6 +151,9 @@ def main() -> int:
     if not servers.kernel_workers():
         conditions += ("CPU times without the kernel's workers (not visible), which favours Kvorum",)
     about = report.about("bench", *conditions, build=COMPILED)
+    for server in measured:
+        if server.package is not None:
+            _say(f"bench: {server.name} runs on {report.python_for(server.package.parent)}")
     file, began = OUT / f"{datetime.now(UTC):%Y%m%d-%H%M%S}.json", time.monotonic()
     samples: Samples = {}
     failures: list[str] = []
@@ -167,7 +170,8 @@ def main() -> int:
             samples.setdefault(row.name, {}).setdefault(server.name, []).append(sample)
         file.write_text(json.dumps(report.as_json(samples, about), indent=1))
         if sizes == FULL:  # the titles of the rows name these sizes
-            results.save([line for line in report.lines(samples, rounds) if line.row in part.rows], about)
+            lines = [line for line in report.lines(samples, rounds) if line.row in part.rows]
+            results.save(lines, about | report.build_columns(part.build))
     if samples:
         console = Console(width=None if sys.stdout.isatty() else _TABLE_COLUMNS)
         console.print(*report.tables(report.lines(samples, rounds), [server.name for server in measured]))

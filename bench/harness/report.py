@@ -5,7 +5,6 @@ import math
 import os
 import platform
 import subprocess
-import sysconfig
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -14,13 +13,13 @@ from typing import Any, Final
 import psutil
 from rich.table import Table
 
-from bench.harness import results
+from bench.harness import pythons, results
 from bench.harness.lines import Line, ratio_text
 from bench.harness.model import BOUND, RATE
 from bench.harness.rows import ROWS
 from bench.harness.run import Samples
-from bench.harness.servers import COMPILED, ETCD, INTERPRETED
-from kvorum.runtime.system.build import build_kind
+from bench.harness.servers import COMPILED, ETCD, FOLDERS, INTERPRETED, python_of
+from kvorum import __version__
 
 _BUSY_CORES: Final = 0.2
 _LOAD_SECONDS: Final = 1.0
@@ -101,7 +100,17 @@ def _command(module: str) -> str:
     return " ".join(["python -m", module, *parser.parse_known_args()[1]])
 
 
-def about(module: str, *conditions: str, build: str = "") -> dict[str, str]:
+def python_for(folder: Path) -> str:
+    """Describe the Python that runs the package in a folder, as in "optimized CPython 3.11"."""
+    return str(pythons.inspected(python_of(folder)))
+
+
+def build_columns(build: str) -> dict[str, str]:
+    """Return the part of ``about`` that differs between the builds of one run."""
+    return {"build": build, "Python": python_for(FOLDERS[build])}
+
+
+def about(module: str, *conditions: str, build: str = INTERPRETED) -> dict[str, str]:
     """Return what the results of ``python -m module`` depend on. Nothing identifies the machine's owner."""
     cpu = [line for line in _read("/proc/cpuinfo").splitlines() if line.startswith("model name")]
     memory = _read("/proc/meminfo").split()
@@ -114,17 +123,15 @@ def about(module: str, *conditions: str, build: str = "") -> dict[str, str]:
     # The load average would still show the previous command.
     load = sum(psutil.cpu_percent(_LOAD_SECONDS, percpu=True)) / 100
     conditions += (f"load {load:.1f} at the start{' (busy)' if load > _BUSY_CORES else ''}",)
-    if "--enable-optimizations" not in (sysconfig.get_config_var("CONFIG_ARGS") or ""):
-        conditions += ("unoptimized Python",)
-    build = build or build_kind()
     changed = first_line("git", "status", "--porcelain", "src")
     return {
         "date": datetime.now(UTC).strftime("%Y-%m-%d"),
+        "version": __version__,
         "commit": (first_line("git", "rev-parse", "--short=8", "HEAD") or "unknown")
-        + (" with changes" if changed else ""),
+        + (results.UNCOMMITTED if changed else ""),
         "command": _command(module),
         "machine": ", ".join(machine),
-        "Python": f"{platform.python_implementation()} {sysconfig.get_python_version()}, {build}",
+        **build_columns(build),
         "conditions": ", ".join(conditions),
     }
 

@@ -1,9 +1,9 @@
-"""Rewrite the tables of ``bench/RESULTS.md``, and what the README, its chart and the sizing page show.
+"""Rewrite ``bench/RESULTS.md``, the README's chart, and the table of the sizing page.
 
 Each section has one table, and appears when its first row is recorded. A row's first cell is its name, and
-its last cell names a row of the section "Runs". The methods are in ``bench/README.md``.
-The comparisons with etcd are generated from the samples in ``bench/results.json``.
-``python -m bench.results`` does that again without measuring.
+its last cell names a row of the section "Runs", from which the head of the page and the line above each
+table follow. The comparisons with etcd are generated from the samples in ``bench/results.json``.
+``python -m bench.results`` does that again without measuring. The README's sentences are written by hand.
 """
 
 import json
@@ -13,15 +13,17 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from bench.harness import chart
-from bench.harness.lines import KVORUM, Line, Ratio
+from bench.harness.lines import Line, Ratio
 from bench.harness.model import ROUNDS, Sample
-from bench.harness.rows import BUILDS, CLAIMS, HEADLINES, PARTS, ROWS, TOPICS
+from bench.harness.rows import BUILDS, HEADLINES, PARTS, ROWS
 from bench.harness.servers import COMPILED, ETCD
 
 ROOT: Final = Path(__file__).parents[2]
 RUNS: Final = "Runs"
 RESULTS: Final = "bench/RESULTS.md"
 SAVED: Final = "bench/results.json"
+UNCOMMITTED: Final = " and uncommitted changes"
+"""Follows the commit of a run if the source differed from it."""
 OVERVIEW: Final = "Overview"
 CHART: Final = "docs/images/ratios.svg"
 SIZING: Final = "Cores, followers and proxies"
@@ -30,11 +32,10 @@ SIZING_PAGE: Final = "docs/reference/limits.md"
 _SIZING_ROWS: Final = ("kubernetes-deadlines", "node-leases", "get-2kB", "txn-swap")
 _HEADINGS: Final = ("", "etcd", "Kvorum", "ratio", "ahead", "run")
 _UNMEASURED: Final = "not yet measured"
-_NAMED_TOPICS: Final = 8
-"""How many further leads of etcd the README names. It counts the rest, so that it stays short."""
 _RENEWAL_SECONDS: Final = 10
 """How often a kubelet updates the Lease object of its node, by default."""
-_RUN_COLUMNS: Final = ("date", "commit", "command", "machine", "Python", "conditions")
+_RUN_COLUMNS: Final = ("date", "version", "commit", "command", "machine", "build", "Python", "conditions")
+_CAPTION: Final = "Build:"
 
 
 class Result(NamedTuple):
@@ -82,16 +83,56 @@ def _number(about: Mapping[str, str], runs: dict[str, list[str]]) -> str:
 def updated(
     text: str, section: str, headings: Sequence[str], rows: Iterable[Sequence[str]], about: Mapping[str, str]
 ) -> str:
-    """Return the results with these rows in place of those with their names, and without unused runs."""
+    """Return the results with these rows as the whole table of a section, and without unused runs."""
     runs = read(text, RUNS)
     number = _number(about, runs)
-    table = read(text, section) | {row[0]: [*row, number] for row in rows}
-    return _with_used_runs(_replace(text, section, (*headings, "run"), table.values()), runs)
+    table = ([*row, number] for row in rows)
+    return _with_used_runs(_replace(text, section, (*headings, "run"), table), runs)
+
+
+def _origin(runs: Sequence[Mapping[str, str]]) -> str:
+    """Return the sentences of the page's head that say whether its rows belong together."""
+    versions, commits, machines = (
+        sorted({run[name] for run in runs}) for name in ("version", "commit", "machine")
+    )
+    if len(commits) == len(machines) == 1:
+        return f"all rows with Kvorum {versions[0]} (commit {commits[0]}), on one machine: {machines[0]}"
+    differing = [
+        f"{len(values)} different {name}"
+        for name, values in (("commits", commits), ("machines", machines))
+        if len(values) > 1
+    ]
+    return (
+        f"**the rows come from {' and '.join(differing)}**, with Kvorum {_listed(versions)}."
+        " Compare figures only within one run"
+    )
+
+
+def _caption(runs: Mapping[str, Mapping[str, str]]) -> str:
+    """Return the line that names the builds and Pythons of a table, and their runs if they differ."""
+    numbers: dict[str, list[str]] = {}
+    for number, run in runs.items():
+        numbers.setdefault(f"{run['build']}, on {run['Python']}", []).append(number)
+    if len(numbers) == 1:
+        return f"{_CAPTION} {next(iter(numbers))}."
+    return f"{_CAPTION} {'; '.join(f'{build} (run {_listed(its)})' for build, its in numbers.items())}."
 
 
 def _with_used_runs(text: str, runs: Mapping[str, Sequence[str]]) -> str:
-    used = re.findall(r"\| (\d+) \|$", text, re.M)
-    return _replace(text, RUNS, ("run", *_RUN_COLUMNS), (row for row in runs.values() if row[0] in used))
+    """Return the results with the runs that their rows name, and with the lines that describe those."""
+
+    def named_in(part: str) -> dict[str, dict[str, str]]:
+        used = re.findall(r"\| (\d+) \|$", part, re.M)
+        return {number: dict(zip(_RUN_COLUMNS, runs[number][1:], strict=True)) for number in used}
+
+    used = named_in(text)
+    text = _replace(text, RUNS, ("run", *_RUN_COLUMNS), (runs[number] for number in sorted(used, key=int)))
+    sections = re.split(r"^(?=## )", re.sub(rf"^{_CAPTION} .*\n\n", "", text, flags=re.M), flags=re.M)
+    text = "".join(
+        section.replace("\n\n", f"\n\n{_caption(its)}\n\n", 1) if (its := named_in(section)) else section
+        for section in sections
+    )
+    return _with_line(text, "Measured:", _origin([*used.values()]))
 
 
 def _stored(root: Path) -> dict[str, Any]:
@@ -154,7 +195,8 @@ def _with_line(page: str, label: str, text: str) -> str:
 def _with_conditions(page: str, results: Iterable[Result]) -> str:
     """Return a page that names the latest run of these rows, and says if others had different conditions."""
     used = {
-        f"{run['date']}, on {run['machine'].partition(',')[0]} with {run['Python'].partition(',')[0]}"
+        f"{run['date']}, on {run['machine'].partition(',')[0]} with "
+        + run["Python"].removeprefix("unoptimized ")
         for _, _, run in results
     }
     others = ", and partly in earlier runs" if len(used) > 1 else ""
@@ -166,44 +208,8 @@ def _listed(phrases: Sequence[str]) -> str:
     return f"{', '.join(others)} and {last}" if others else last
 
 
-def _main_leads(server: str, results: Mapping[str, Result]) -> str:
-    """Return the sentences, without the first subject, for the rows of ``CLAIMS`` that a server has won."""
-    winner, loser = (ETCD, COMPILED) if server == ETCD else (COMPILED, ETCD)
-    claims = [
-        f"{claim} ({result.line.shown(winner)} against {result.line.shown(loser)})"
-        for name, claim in CLAIMS.items()
-        if (result := results.get(name)) and result.ratio.ahead == server
-    ]
-    sentences = (_listed(claims[first : first + 2]) for first in range(0, len(claims), 2))
-    return ". It ".join(sentences) or "has no clear lead in failover, peak throughput or start time"
-
-
-def _other_leads_of_etcd(results: Mapping[str, Result]) -> str:
-    """Return a further sentence with the topics of etcd's other leads, the largest first, if it has any."""
-    ratios = {
-        name: ratio.median
-        for name, (_, ratio, _) in results.items()
-        if ratio.ahead == ETCD and BUILDS[name] == COMPILED and name not in CLAIMS
-    }
-    if not ratios:
-        return ""
-    names = sorted(ratios, key=ratios.__getitem__, reverse=True)
-    topics = [*dict.fromkeys(TOPICS.get(name, "other loads") for name in names)]
-    topics[0] += f" (by a factor of up to {ratios[names[0]]:.1f})"
-    if len(rest := topics[_NAMED_TOPICS:]) > 1:
-        topics[_NAMED_TOPICS:] = [f"{len(rest)} more areas"]
-    return f". It leads in some tests of {_listed(topics)}"
-
-
 def _with_headlines(readme: str, results: Mapping[str, Result]) -> str:
-    readme = _with_line(readme, "- **Kvorum**", _main_leads(KVORUM, results))
-    readme = _with_line(readme, "- **etcd**", _main_leads(ETCD, results) + _other_leads_of_etcd(results))
-    interpreted = results.get("interpreted-writes-20")
-    cost = (
-        f"needs {interpreted.ratio.median:.1f} times etcd's CPU time" if interpreted else f"is {_UNMEASURED}"
-    )
-    readme = _with_line(readme, "At 20 writes a second, the interpreted build of `make run`", cost)
-    return _with_conditions(readme, results.values())
+    return _with_conditions(readme, (results[name] for name in HEADLINES if name in results))
 
 
 def _rounded(value: float) -> str:
@@ -254,7 +260,7 @@ def record(
     about: Mapping[str, str],
     root: Path = ROOT,
 ) -> None:
-    """Write rows into their section, which may be new. Get ``about`` from ``report.about`` before the run."""
+    """Replace the table of a section, or add it. Get ``about`` from ``report.about`` before the run."""
     file = root / RESULTS
     file.write_text(updated(file.read_text("utf-8"), section, headings, rows, about), "utf-8")
 

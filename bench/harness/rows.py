@@ -187,7 +187,7 @@ STANDING: Final = (
 """Rows with long-lived streams. The memory row must come first."""
 
 _THREE: Final = (0, 0, 0)
-_FOOTPRINT: Final = "Disk writes and idle memory"
+_FOOTPRINT: Final = "Disk writes"
 _RECOVERY: Final = "Start and reconnection"
 _METHODS: Final = "Every method"
 PARTS: Final = (
@@ -227,7 +227,8 @@ PARTS: Final = (
     Part("slow-disks", "Three members", _SLOW_DISKS, (5, 5, 5), prepare=_write_key),
     Part("slow-member", "Three members", _SLOW_MEMBER, (0, 0, 50)),
     Part("shares", "CPU time of each process", cluster.SHARES, _THREE, prepare=_write_key),
-    Part("quiet", _FOOTPRINT, footprint.QUIET, _THREE, has_tls=True),
+    Part("resting", everyday.ALL_JOBS.section, footprint.QUIET[:1], _THREE, has_tls=True),
+    Part("quiet", _FOOTPRINT, footprint.QUIET[1:], _THREE, has_tls=True),
     Part("wear", _FOOTPRINT, [footprint.KUBERNETES], has_tls=True),
     Part(
         "recovery",
@@ -263,52 +264,17 @@ HEADLINES: Final = (
 )
 """The rows that decide a user's choice. They open the results, and the README's chart shows them."""
 
-CLAIMS: Final = {
-    "kill-leader": "replaces a killed leader sooner",
-    "peak-put": "handles more writes under full load",
-    "peak-get": "serves more reads",
-    "api-objects": "spends less CPU time on creating Kubernetes objects",
-    "start": "starts a cluster faster",
-    "idle-resident": "needs less memory when idle",
-}
-"""What the README says about the server that is ahead in a row, whichever that is."""
-
-_ROWS_BY_TOPIC: Final = {
-    "idle CPU time": "idle",
-    "CPU time of occasional writes": "writes-20 writes-200 five-writes-20",
-    "write latency": "writes-20-latency writes-200-latency",
-    "Kubernetes requests": "api-objects kubernetes-deadlines node-leases",
-    "idle memory": "idle-resident",
-    "memory use": "api-memory idle-heap",
-    "peak throughput": "peak-put peak-get",
-    "p99 latency under saturation": "tls-put-p99",
-    "disk writes": "paced-bytes",
-    "failover": "kill-leader",
-    "start time": "start",
-    "TLS handshakes": "reconnect",
-    "health probes": "probes-15",
-    "gets": "gets-200 get-2kB",
-    "concurrent writes": "put-delete txn-swap",
-    "streamed reads": "list-stream",
-    "counts at old revisions": "time-old-count",
-    "watches": "events-20 watch-cancel",
-    "lease renewals": "renewals-50 lease-renew",
-    "lease renewals under overload": "overload-renewal",
-    "lease management": "lease-grant lease-list lease-revoke follower-lease-ttl",
-    "locks and elections": "lock election-campaign election-leader election-proclaim",
-    "compaction": "compact",
-    "defragmentation": "defragment",
-    "backups": "snapshot",
-    "hashing the whole database for a corruption check": "hash-database hash-kv",
-    "status requests": "member-list status alarm-list downgrade auth-status",
-    "membership changes": "member-add member-update member-promote",
-    "leadership transfers": "move-leader",
-    "logins": "login-first auth-switch",
-    "user management": "user-add user-password user-grant user-get user-list",
-    "role management": "role-add role-grant role-get role-list",
-    "Patroni's requests": "patroni-50",
-    "v2 API writes": "v2-put-64",
-    "the interpreted build": "interpreted-writes-20",
-}
-TOPICS: Final = {name: topic for topic, names in _ROWS_BY_TOPIC.items() for name in names.split()}
-"""The rows of a default run, each with the words that the README uses if etcd is ahead in it."""
+_FURTHER_DEFAULTS: Final = (
+    "idle-heap probes-15 renewals-50 events-20 writes-200-latency patroni-50",
+    "five-writes-20 interpreted-writes-20 tls-put-p99 kubernetes-deadlines node-leases",
+    "get-2kB list-stream put-delete txn-swap compact watch-cancel",
+    "lease-grant lease-renew lease-list lease-revoke follower-lease-ttl",
+    "lock election-campaign election-leader election-proclaim",
+    "member-list member-add member-update member-promote move-leader",
+    "status alarm-list downgrade hash-database hash-kv snapshot defragment",
+    "login-first auth-switch auth-status user-add user-password user-grant user-get user-list",
+    "role-add role-grant role-get role-list",
+    "v2-put-64 overload-renewal paced-bytes reconnect time-old-count",
+)
+DEFAULTS: Final = frozenset((*HEADLINES, *" ".join(_FURTHER_DEFAULTS).split()))
+"""The rows of a default run."""

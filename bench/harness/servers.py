@@ -13,13 +13,16 @@ import psutil
 from tests.support import peers, process
 from tests.support.process import Program
 
+from bench.harness import pythons
+
 ROOT: Final = Path(__file__).parents[2]
 OUT: Final = ROOT / "bench" / "out"
 ETCD: Final = "etcd"
 INTERPRETED: Final = "interpreted"
 COMPILED: Final = "compiled"
-FOLDERS: Final = {INTERPRETED: ROOT / "src", COMPILED: ROOT / "dist" / "unpacked"}
+FOLDERS: Final = {INTERPRETED: ROOT / "src", COMPILED: ROOT / "dist" / "bench" / "package"}
 """The folders with the package ``kvorum`` of each build. ``make bench`` fills the second one."""
+COMPILED_PYTHON: Final = FOLDERS[COMPILED].parent / "bin" / "python"
 
 _MAIN: Final = "from {}.main import main; raise SystemExit(main())"
 _SYNCS: Final = "fdatasync,fsync,msync,pwritev2"
@@ -47,9 +50,27 @@ def etcd() -> Server:
     return Server(ETCD, process.etcd37(), process.etcd34(), (peers.ETCDUTL_3_7,))
 
 
+def python_of(folder: Path) -> str:
+    """Return the Python that runs the package in a folder.
+
+    All compiled packages that can do so share one Python, so that a comparison of two shows only their code.
+    The source runs on the project's Python, as it does in ``make run``.
+    """
+    if COMPILED_PYTHON.exists():
+        suffix = pythons.inspected(str(COMPILED_PYTHON)).suffix
+        if any(folder.glob(f"kvorum/raft/*{suffix}")):
+            return str(COMPILED_PYTHON)
+    return sys.executable
+
+
+def best_build() -> str:
+    """Return the compiled build if it exists, and otherwise the interpreted one."""
+    return COMPILED if FOLDERS[COMPILED].is_dir() else INTERPRETED
+
+
 def kvorum(name: str, folder: Path) -> Server:
     """Return the Kvorum whose package is in ``folder``. Earlier releases have ``utl`` in another place."""
-    python = "/usr/bin/env", f"PYTHONPATH={folder.absolute()}", sys.executable, "-c"
+    python = "/usr/bin/env", f"PYTHONPATH={folder.absolute()}", python_of(folder), "-c"
     utl = "kvorum.utl" if (folder / "kvorum" / "utl" / "main.py").exists() else "kvorum.tools.utl"
     program = Program(f"kvorum-{name}", (*python, _MAIN.format("kvorum")))
     return Server(name, program, program, (*python, _MAIN.format(utl)), folder / "kvorum")

@@ -21,11 +21,10 @@ from tests.support.client import Client
 from tests.support.process import Member
 from tests.support.servers.minio import BUCKET, Minio
 
-from bench.harness import report, results, servers
+from bench.harness import servers
 from bench.harness.load import generator, h2load, messages
 from bench.harness.parts.large import FLAGS, anonymous_bytes
 
-SECTION: Final = "The archive"
 ROUNDS: Final = 20
 PUTS: Final = 150_000
 STORE_KEYS: Final = (100_000, 500_000)
@@ -97,18 +96,17 @@ def _snapshot_memory(server: servers.Server, folder: Path, env: dict[str, str], 
 
 
 def main() -> int:
-    """Run the benchmark, and record it in RESULTS.md."""
+    """Run the benchmark, and print its results."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--build", choices=servers.FOLDERS, default=servers.COMPILED)
     build = parser.parse_args().build
-    server, about = servers.kvorum(build, servers.FOLDERS[build]), report.about("bench.archive", build=build)
+    server = servers.kvorum(build, servers.FOLDERS[build])
     with tempfile.TemporaryDirectory() as name, Minio(Path(name, "minio")) as minio:
         os.environ.update(minio.env)
         rows = _puts_and_restore(server, Path(name), minio.env)
         rows += [_snapshot_memory(server, Path(name), minio.env, keys) for keys in STORE_KEYS]
     for row in rows:
         print(": ".join(row))
-    results.record(SECTION, ("", "result"), rows, about)
     return 0
 
 

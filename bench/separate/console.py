@@ -24,7 +24,6 @@ from tests.support.process import Member
 from tests.system.release.browser import sample
 from tests.system.release.browser.pages import PLACES, go_to
 
-from bench.harness import report, results
 from bench.harness.load import generator, h2load, messages
 from kvorum.client import Client
 from kvorum.proto import rpc_pb2 as pb
@@ -125,7 +124,6 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", nargs="*", choices=LIVE_PAGES, default=LIVE_PAGES)
     given = parser.parse_args()
-    about = report.about("bench.console")
     with (
         tempfile.TemporaryDirectory() as folder,
         Member(
@@ -143,9 +141,7 @@ def main() -> None:
             ("The cost of an open page", costs(member, page, given.only, given.seconds, given.rounds)),
         ):
             headings, *rows = table
-            print(*map(" | ".join, (headings, *rows)), sep="\n", flush=True)
-            if given.keys == KEYS:
-                results.record(section, headings, rows, about)
+            print(section, *map(" | ".join, (headings, *rows)), sep="\n", flush=True)
 
 
 if __name__ == "__main__":

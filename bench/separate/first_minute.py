@@ -1,8 +1,7 @@
 """A new user's first minute: ``python -m bench.first_minute`` installs Kvorum and times what follows.
 
 It builds the pure wheel of this checkout, and installs it into a new environment of this Python, or of the
-one that is given as an argument. Short times are the medians of several runs. Without an argument, the
-results go to ``bench/RESULTS.md``.
+one that is given as an argument. Short times are the medians of several runs.
 """
 
 import json
@@ -15,8 +14,6 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, final
-
-from bench.harness import report, results
 
 ROOT: Final = Path(__file__).parents[2]
 RUNS: Final = 7
@@ -151,14 +148,11 @@ def measure(directory: Path, python: str = sys.executable) -> dict[str, str]:
 
 
 def main() -> None:
-    """Print the results, and record those of this Python."""
-    about = report.about("bench.first_minute")
+    """Print the results."""
     with tempfile.TemporaryDirectory() as directory:
         steps = measure(Path(directory), *sys.argv[1:2])
     for step, result in steps.items():
         print(f"{step:45} {result:>8}")
-    if not sys.argv[1:]:
-        results.record("The first minute", ("step", "result"), steps.items(), about)
 
 
 if __name__ == "__main__":

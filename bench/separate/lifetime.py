@@ -1,6 +1,6 @@
 """A member's memory in each phase of its life: ``python -m bench.lifetime`` (Linux, a few minutes).
 
-The member is compiled if ``dist/unpacked`` exists. It has the production guide's settings and the smallest
+The member is compiled if ``make bench`` has built it. It has the production guide's settings and the smallest
 budget. The exit status is 1 if, together with its child processes, it exceeds 128 MiB in any phase. The index
 of data beyond 10 MB is allowed in addition.
 
@@ -221,7 +221,7 @@ def main() -> int:
     """Run the benchmark. With the default settings, record it in RESULTS.md."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--megabytes", type=int, nargs="+", default=[10, 100], help="the sizes of the data")
-    build = servers.COMPILED if servers.FOLDERS[servers.COMPILED].is_dir() else servers.INTERPRETED
+    build = servers.best_build()
     parser.add_argument("--package", type=Path, default=servers.FOLDERS[build], help="the folder with Kvorum")
     options = parser.parse_args()
     about = report.about("bench.lifetime", build=build)

@@ -3,6 +3,7 @@
 Slow watchers, slow readers of large ranges and a flood of large puts meet a member with a budget of 256 MiB.
 Its anonymous memory must stay within idle size + index + 1.5 x budget. Then the member is killed and started
 again, and must have every put that it acknowledged. The exit status is 1 if a check fails.
+The member is compiled if ``make bench`` has built it.
 """
 
 import argparse
@@ -24,7 +25,7 @@ from tests.support.client import Client
 from tests.support.cluster import forming
 from tests.support.memory import pool_metric
 
-from bench.harness import report, results
+from bench.harness import report, results, servers
 from bench.harness.parts.large import anonymous_bytes
 from kvorum.proto import rpc_pb2 as pb
 
@@ -115,7 +116,8 @@ class Load:
 def measure(folder: Path, budget: int, size: int, seconds: float) -> tuple[list[tuple[str, str]], bool]:
     """Return the rows of the report, and whether all checks hold."""
     flags = [f"--memory-budget-bytes={budget}", f"--quota-backend-bytes={8 << 30}"]
-    with forming(folder, [process.kvorum()] * size, flags) as cluster:
+    program = servers.kvorum("measured", servers.FOLDERS[servers.best_build()]).program
+    with forming(folder, [program] * size, flags) as cluster:
         leader = cluster.wait_leader()
         members = [leader, *cluster.followers()]
         idle = anonymous_bytes(leader)  # without any key, so the index must fit into the bound as well
@@ -152,7 +154,7 @@ def main() -> int:
     parser.add_argument("--members", type=int, default=1)
     parser.add_argument("--seconds", type=float, default=40)
     options = parser.parse_args()
-    about = report.about("bench.memory")
+    about = report.about("bench.memory", build=servers.best_build())
     with tempfile.TemporaryDirectory() as folder:
         rows, holds = measure(Path(folder), options.budget_mib * MIB, options.members, options.seconds)
     for name, text in rows:

@@ -11,27 +11,22 @@ import argparse
 import sys
 from pathlib import Path
 
-from bench.harness import report, results, servers
+from bench.harness import servers
 from bench.separate.pairs import puts, row, together
 
 
 def main() -> int:
-    """Run the benchmark, and record the cost of the audit log in RESULTS.md."""
+    """Run the benchmark, and print the cost of the audit log."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--before", type=Path)
     before = parser.parse_args().before
     new = servers.kvorum(servers.COMPILED, servers.FOLDERS[servers.COMPILED]).program
-    about = report.about("bench.observing", build=servers.COMPILED)
-    about["command"] = "python -m bench.observing"
     if before:
         old = servers.kvorum("before", before).program
         print(*row("no change, to show the noise", together(puts, (old, []), (old, []))), sep="  ")
         print(*row("top, slow and the times of revisions", together(puts, (old, []), (new, []))), sep="  ")
     audit = row("--audit-log", together(puts, (new, []), (new, ["--audit-log=audit.log"])))
     print(*audit, sep="  ")
-    results.record(
-        "Observing requests", ("", "CPU time of a put without", "with", "relative throughput"), [audit], about
-    )
     return 0
 
 

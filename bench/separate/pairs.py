@@ -20,11 +20,10 @@ from typing import Final, TypeAlias
 from tests.support.client import Client
 from tests.support.process import Member, Program
 
-from bench.harness import report, results, servers
+from bench.harness import servers
 from bench.harness.load import generator, h2load, messages
 from bench.harness.parts import go_load, large
 
-SECTION: Final = "Two builds in pairs"
 ROUNDS: Final = 12
 PUTS: Final = 100_000
 RANGE_KEYS: Final = 10_000
@@ -109,12 +108,11 @@ def _on_one_core(folder: Path) -> Kind:
 
 
 def main() -> int:
-    """Run the benchmark. With ``--record``, write it to RESULTS.md."""
+    """Run the benchmark, and print its results."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--before", type=Path, required=True, help="a folder with the package kvorum")
     parser.add_argument("--after", type=Path, default=servers.FOLDERS[servers.COMPILED])
     parser.add_argument("--pairs", type=int, default=4, help="pairs of members for each row (4)")
-    parser.add_argument("--record", action="store_true", help=f"write the rows to the section {SECTION!r}")
     loads = _LOADS | _GO_LOADS
     parser.add_argument(
         "--only", nargs="+", choices=loads, default=list(_LOADS), help=f"({' '.join(_LOADS)})"
@@ -124,15 +122,10 @@ def main() -> int:
         if not (folder / "kvorum").is_dir():  # Python would silently import the installed package
             parser.error(f"{folder} does not have the package kvorum")
     old, new = _on_one_core(options.before), _on_one_core(options.after)
-    about = report.about("bench.pairs", build=servers.COMPILED)
-    about["command"] = "python -m bench.pairs --before FOLDER --record"
-    rows = []
     for name in options.only:
         title, load = loads[name]
-        rows.append(row(title, _in_pairs(load, old, old if name == "noise" else new, options.pairs)))
-        print(" | ".join(rows[-1]), flush=True)
-    if options.record:
-        results.record(SECTION, ("", "CPU time before", "after", "relative throughput"), rows, about)
+        cells = row(title, _in_pairs(load, old, old if name == "noise" else new, options.pairs))
+        print(" | ".join(cells), flush=True)
     return 0
 
 

@@ -198,7 +198,7 @@ def _install_aetcd(directory: Path) -> Path:
 
 
 def main() -> None:
-    """Print the rows, and record them in RESULTS.md, except the comparison with an older tree."""
+    """Print the rows. If all loads ran, record them, except the comparison with an older tree."""
     arguments = _arguments()
     if arguments.asyncio:
         section = "Python clients for asyncio"
@@ -225,7 +225,7 @@ def main() -> None:
             title, *_ = (cells := row(load, turns)).values()
             print(title, *(f"  {name:36}{cell:>26}" for name, cell in cells.items() if name), sep="\n")
             rows.append(cells)
-    if arguments.no_record:
+    if arguments.no_record or len(rows) < len(ASYNC_LOADS if arguments.asyncio else LOADS):
         return
     results.record(section, names, ([row[name] for name in names] for row in rows), about)
 

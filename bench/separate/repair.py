@@ -29,7 +29,7 @@ import grpc
 from tests.support.client import Client
 from tests.support.process import Member
 
-from bench.harness import report, results, servers
+from bench.harness import servers
 from bench.harness.load import h2load
 from bench.harness.load.h2load import LoadError
 from bench.harness.model import FULL, Bench, Part
@@ -172,14 +172,14 @@ def wiped_rows(server: Server, work: Path, keys: int) -> list[tuple[str, str]]:
 
 
 def main() -> int:
-    """Run the benchmark. With the compiled build and the full size, record it in RESULTS.md."""
+    """Run the benchmark, and print its results."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--build", choices=servers.FOLDERS, default=servers.COMPILED)
     parser.add_argument("--only", choices=("scrub", "wiped"))
     parser.add_argument("--rounds", type=int, default=3, help="scrubs for each size of the cluster (3)")
     parser.add_argument("--keys", type=int, default=FULL.keys, help="keys of the wiped member (1,000,000)")
     options = parser.parse_args()
-    server, about = stores.server_of(options.build), report.about("bench.repair", build=options.build)
+    server = stores.server_of(options.build)
     if options.only != "wiped" and not h2load.available():
         raise SystemExit(h2load.MISSING)
     stores.require_space(servers.OUT, options.keys * _DISK_BYTES_PER_KEY)
@@ -192,8 +192,6 @@ def main() -> int:
         if options.only in (None, name):
             rows = measure()
             print(*map(": ".join, rows), sep="\n", flush=True)
-            if options.build == servers.COMPILED and options.keys == FULL.keys:
-                results.record(SECTION, ("", "result"), rows, about)
     return 0
 
 

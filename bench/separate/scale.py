@@ -29,14 +29,13 @@ import psutil
 from tests.support.cluster import LOOSE
 from tests.support.process import Member
 
-from bench.harness import report, results, servers
+from bench.harness import servers
 from bench.harness.load.h2load import LoadError
 from bench.harness.model import Bench
 from bench.harness.parts import large
 from bench.harness.servers import Server
 from bench.separate import stores
 
-SECTION: Final = "Growth with the data"
 GIGABYTES: Final = (2.0, 20.0)
 VALUE: Final = large.VALUE[:1950]
 """Two such records fill a page. A value of 2 kB would take a whole page, and double the size of the file."""
@@ -164,25 +163,22 @@ def _cell(cost: Cost) -> str:
 
 
 def main() -> int:
-    """Run the benchmark. With the compiled build and the default sizes, record each row in RESULTS.md."""
+    """Run the benchmark, and print each step's cost, and its growth with the size."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--build", choices=servers.FOLDERS, default=servers.COMPILED)
     parser.add_argument("--only", nargs="+", choices=STEPS, default=list(STEPS))
     parser.add_argument("--gigabytes", nargs=2, type=float, default=GIGABYTES, help="the two sizes (2 20)")
     parser.add_argument("--folder", type=Path, default=servers.OUT, help="for the members' files (bench/out)")
     options = parser.parse_args()
-    server, about = stores.server_of(options.build), report.about("bench.scale", build=options.build)
+    server = stores.server_of(options.build)
     stores.require_space(options.folder, int(max(options.gigabytes) * 1e9 * _COPIES))
-    headings = ("", *(f"{size:g} GB" for size in options.gigabytes), "growth of the time", "of the heap")
-    is_recorded = options.build == servers.COMPILED and tuple(options.gigabytes) == GIGABYTES
     earlier: dict[str, Cost] = {}
     for size in options.gigabytes:
         for title, cost in costs(server, options.folder.absolute(), size, options.only):
             print(f"{size:g} GB, {title}: {_cell(cost)}", flush=True)
-            if (small := earlier.setdefault(title, cost)) is not cost and is_recorded:
+            if (small := earlier.setdefault(title, cost)) is not cost:
                 growth = cost.seconds / small.seconds, cost.heap_bytes / small.heap_bytes
-                row = [title, _cell(small), _cell(cost), *(f"{factor:.1f} times" for factor in growth)]
-                results.record(SECTION, headings, [row], about)
+                print("  {:.1f} times the time, and {:.1f} times the heap".format(*growth), flush=True)
     return 0
 
 

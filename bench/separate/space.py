@@ -14,7 +14,6 @@ import psutil
 from tests.support import process
 from tests.support.process import Member
 
-from bench.harness import report, results
 from bench.harness.load import generator, messages
 from kvorum.client import Client
 
@@ -53,7 +52,6 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--keys", type=int, default=1_000_000)
     keys = parser.parse_args().keys
-    about = report.about("bench.space")
     with tempfile.TemporaryDirectory() as folder, Member(process.kvorum(), Path(folder, "d")) as member:
         bodies = messages.txns(messages.scattered(keys), b"value")
         generator.run(member.endpoint, messages.TXN_PATH, bodies, connections=4, in_flight=4)
@@ -61,8 +59,6 @@ def main() -> None:
         rows = [_row(member, "none", lambda: time.monotonic() < end)]
         rows += [_command(member, "du"), _command(member, "ls")]
     print(*map(" | ".join, (_HEADINGS, *rows)), sep="\n")
-    if keys == parser.get_default("keys"):
-        results.record("Listing and measuring keys", _HEADINGS, rows, about)
 
 
 if __name__ == "__main__":

@@ -121,7 +121,6 @@ QUIET: Final = (
         lambda bench: written(_paced_puts, bench),
     ),
 )
-"""The memory row must come first."""
 KUBERNETES: Final = Row(
     "kubernetes-bytes",
     "Disk writes: a Kubernetes request",

@@ -10,7 +10,7 @@ from bench.__main__ import chosen
 from bench.harness.load.h2load import LoadError
 from bench.harness.model import QUICK, Part
 from bench.harness.parts import go_load
-from bench.harness.rows import ROWS, TOPICS
+from bench.harness.rows import DEFAULTS, ROWS
 from bench.harness.run import started
 from bench.harness.servers import CpuTime
 
@@ -23,7 +23,7 @@ def test_every_method_has_a_row_in_the_default_run() -> None:
     files = (module.DESCRIPTOR for module in (rpc_pb2, v3election_pb2, v3lock_pb2))
     services = (service for file in files for service in file.services_by_name.values())
     methods = [method.name for service in services for method in service.methods]
-    assert sorted({method for name in TOPICS for method in ROWS[name].methods}) == sorted(methods)
+    assert sorted({method for name in DEFAULTS for method in ROWS[name].methods}) == sorted(methods)
 
 
 def test_each_method_gets_new_members() -> None:

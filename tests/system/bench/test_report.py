@@ -8,10 +8,11 @@ from dataclasses import astuple
 from xml.etree import ElementTree
 
 import pytest
+from bench import everything
 from bench.harness import report, results
 from bench.harness.lines import Line, cell
 from bench.harness.model import BOUND, COST, RATE, ROUNDS, Bench, Row, Sample
-from bench.harness.rows import CLAIMS, HEADLINES, PARTS, ROWS, TOPICS
+from bench.harness.rows import DEFAULTS, HEADLINES, PARTS, ROWS
 from rich.console import Console
 
 pytestmark = pytest.mark.long
@@ -21,10 +22,12 @@ RESULTS = "bench/RESULTS.md"
 PAGES = (RESULTS, "README.md", results.CHART, results.SIZING_PAGE)
 ABOUT = {
     "date": "2026-01-02",
+    "version": "9.0.0",
     "commit": "0123abcd",
     "command": "python -m bench",
     "machine": "96 cores, Z80",
-    "Python": "CPython 3.11, interpreted",
+    "build": "compiled",
+    "Python": "optimized CPython 3.11",
     "conditions": "quiet",
 }
 
@@ -47,6 +50,10 @@ def _row(kind: str, target: float | None, unit: str = "ms") -> Row:
 
 def _line(row: Row, *values: float) -> Line:
     return Line(row, {name: [Sample(value)] * ROUNDS for name, value in zip(SERVERS, values, strict=False)})
+
+
+def _table_lines(text: str) -> list[str]:
+    return re.findall(r"^\|.*", text.partition("## Runs")[0], re.M)
 
 
 def _shown(lines, servers) -> str:
@@ -140,19 +147,19 @@ def test_rows_and_parts_have_names_of_their_own() -> None:
     names = [name for part in PARTS for name in (part.name, *(row.name for row in part.rows))]
     assert len(set(names)) == len(names)
     assert len({row.title for row in ROWS.values()}) == len(ROWS)
-    assert {*CLAIMS} <= {*HEADLINES} <= {*TOPICS} <= {*ROWS}
+    assert {*HEADLINES} <= {*DEFAULTS} <= {*ROWS}
 
 
 def test_a_run_replaces_only_its_whole_rows(root):
     put, get = ROWS["peak-put"], ROWS["peak-get"]
     results.save([_line(put, 1, 2, 3), _line(get, 1, 2, 3)], ABOUT | {"commit": "earlier"}, root)
-    before = (root / RESULTS).read_text().partition("## Runs")[0].splitlines()
+    before = _table_lines((root / RESULTS).read_text())
     results.save([_line(put, 400, 200, 800), _line(get, 5, 6)], ABOUT, root)
     text = (root / RESULTS).read_text()
-    after = text.partition("## Runs")[0].splitlines()
+    after = _table_lines(text)
     (changed,) = (new for old, new in zip(before, after, strict=True) if new != old)
     assert changed.startswith(f"| {put.title} | 400/s | 800/s | 0.50 (0.50 to 0.50) | Kvorum |")
-    assert results.read(text, "Runs")[changed.split()[-2]][2:5] == [
+    assert results.read(text, "Runs")[changed.split()[-2]][3:6] == [
         "0123abcd",
         "`python -m bench`",
         "96 cores, Z80",
@@ -166,20 +173,11 @@ def test_too_few_or_unfinished_rounds_are_not_recorded(root, rounds, finished):
     assert ABOUT["commit"] not in (root / results.SAVED).read_text()
 
 
-def test_the_readme_says_where_each_is_ahead_and_the_chart_has_the_headlines(root):
-    values = {"hash-kv": 200, "hash-database": 600, "start": 300, "peak-put": 50, "idle": 50}
-    values |= {"compact": 150, "peak-get": 400}
+def test_the_chart_has_the_headlines_and_the_readme_their_conditions(root):
+    values = {"peak-put": 50, "idle": 50}
     results.save([_line(row, 100, 900, values.get(name, 100)) for name, row in ROWS.items()], ABOUT, root)
     readme = (root / "README.md").read_text()
-    assert "- **Kvorum** serves more reads (400/s against 100/s).\n" in readme
-    assert (
-        "- **etcd** handles more writes under full load (100/s against 50.0/s)"
-        " and starts a cluster faster (100 s against 300 s)."
-        " It leads in some tests of hashing the whole database for a corruption check"
-        " (by a factor of up to 6.0) and compaction.\n"
-    ) in readme
-    assert "`make run` needs 9.0 times etcd's CPU time.\n" in readme
-    assert "2026-01-02, on 96 cores" in readme
+    assert "Measured: 2026-01-02, on 96 cores with optimized CPython 3.11.\n" in readme
 
     drawn = ElementTree.parse(root / results.CHART).getroot()
     assert int(drawn.get("height")) < 500
@@ -191,12 +189,39 @@ def test_the_readme_says_where_each_is_ahead_and_the_chart_has_the_headlines(roo
     assert 0 < double - equal == pytest.approx(equal - half, abs=0.2)
 
 
-def test_the_readme_stays_short_if_etcd_is_ahead_everywhere(root):
-    results.save([_line(row, 2, 3, 1 if row.kind == RATE else 3) for row in ROWS.values()], ABOUT, root)
-    readme = (root / "README.md").read_text()
-    assert "- **Kvorum** has no clear lead" in readme
-    assert re.search(r" and \d+ more areas\.\n", readme)
-    assert len(readme.split()) < 1000
+def test_the_figures_of_the_readme_are_those_of_the_results():
+    summary = (results.ROOT / "README.md").read_text().partition("ratios.svg)")[2].partition("Measured:")[0]
+    figures = set(re.findall(r"\d+(?:[,.]\d+)*", summary))
+    recorded = results.saved()
+    shown = " ".join(
+        f"{line.row.title} {' '.join(map(line.shown, line.rounds))} {ratio.median:.2f}"
+        for line, ratio, _ in (recorded[name] for name in (*HEADLINES, "interpreted-writes-20"))
+    )
+    assert figures
+    assert not figures - set(re.findall(r"\d+(?:[,.]\d+)*", shown)), 'correct "Speed" in README.md by hand'
+
+
+@pytest.mark.parametrize(
+    ("other", "head"),
+    [
+        ({"command": "new"}, "all rows with Kvorum 9.0.0 (commit 0123abcd), on one machine: 96 cores, Z80."),
+        ({"commit": "4567"}, "**the rows come from 2 different commits**, with Kvorum 9.0.0."),
+        ({"machine": "1 core"}, "**the rows come from 2 different machines**, with Kvorum 9.0.0."),
+    ],
+)
+def test_the_head_says_whether_the_rows_belong_together(other, head):
+    text = results.updated("Measured: never.\n\n## Runs\n\n| run |\n|---|\n", "A", [""], [["a"]], ABOUT)
+    assert results.updated(text, "B", [""], [["b"]], ABOUT | other).startswith(f"Measured: {head}")
+
+
+def test_a_table_names_the_builds_and_pythons_of_its_rows(root):
+    results.save([_line(row, 1, 2, 3) for row in ROWS.values()], ABOUT, root)
+    other = ABOUT | {"build": "interpreted", "Python": "unoptimized CPython 3.14"}
+    results.save([_line(ROWS["interpreted-writes-20"], 1, 2)], other, root)
+    text = (root / RESULTS).read_text()
+    assert "## Overview\n\nBuild: compiled, on optimized CPython 3.11.\n\n|" in text
+    both = r"compiled, on optimized CPython 3.11 \(run \d+\); interpreted, on unoptimized CPython 3.14 \(run"
+    assert re.search(rf"## An ordinary day\n\nBuild: {both}", text)
 
 
 def test_a_deleted_row_leaves_the_results(root):
@@ -253,7 +278,7 @@ def test_the_sizing_page_gets_the_limit_and_the_cores_of_etcd(root):
 
 
 def test_a_run_without_rows_is_removed(root):
-    results.record("New", ("step", "time"), [("a", "1 s")], ABOUT, root)
+    results.record("New", ("step", "time"), [("a", "1 s"), ("b", "1 s")], ABOUT, root)
     results.record(
         "New", ("step", "time"), [("a", "2 s")], report.about("bench.new") | {"command": "new"}, root
     )
@@ -266,7 +291,7 @@ def test_a_section_appears_when_it_is_recorded():
     before = "## Runs\n\n| run |\n|---|\n"
     text = results.updated(before, "New", ("step", "time"), [("a", "1 s")], ABOUT)
     table = "| step | time | run |\n|---|---:|---:|\n| a | 1 s | 1 |\n"
-    assert text.startswith(f"## New\n\n{table}\n## Runs\n")
+    assert text.startswith(f"## New\n\nBuild: compiled, on optimized CPython 3.11.\n\n{table}\n## Runs\n")
 
 
 def test_the_recorded_rows_exist_and_name_their_runs():
@@ -288,4 +313,11 @@ def test_the_pages_show_the_saved_results(root):
 
 
 def test_every_default_row_is_recorded():
-    assert not TOPICS.keys() - results.saved().keys(), "run make bench ARGS=--missing on a quiet machine"
+    assert not DEFAULTS - results.saved().keys(), "run make bench ARGS=--missing on a quiet machine"
+
+
+def test_make_bench_measures_every_recorded_row():
+    assert results.saved().keys() <= DEFAULTS, "delete the other rows from bench/results.json"
+    runs = results.read((results.ROOT / RESULTS).read_text(), "Runs").values()
+    modules = {re.search(r"python -m ([\w.]+)", " ".join(run))[1] for run in runs}
+    assert modules <= everything.COMMANDS.keys()
