@@ -360,22 +360,24 @@ test-windows: dist/windows $(VENV)/.dev ## the tests for Windows (needs wine and
 
 ##@ Benchmarks
 
+# The compiled build, for the system's Python if that is optimized, as the Debian package's is.
+dist/bench/package: $(SOURCE) requirements/run.lock requirements/compile.lock | $(VENV)/.run $(VENV)/.dev
+	$(BIN)/python -m bench.harness.build
+
 # Without a C compiler, the benchmark leaves out the compiled build, and without micromamba the API server.
 bench: $(VENV)/.run $(VENV)/.dev ## compare Kvorum with etcd 3.7 (needs make peers); ARGS=--help shows the options
 	scripts/peers.sh bench
 	-$(MAKE) dist/kubernetes
-	$(MAKE) dist/unpacked || rm -rf dist/unpacked
-	$(BIN)/python -m bench $(ARGS)
-	$(if $(ARGS),,$(BIN)/python -m bench.python_clients)
-	$(if $(ARGS),,$(BIN)/python -m bench.lifetime)
+	-$(MAKE) dist/bench/package
+	$(BIN)/python -m $(if $(ARGS),bench $(ARGS),bench.everything)
 
-bench-archive: dist/unpacked $(VENV)/.dev ## the cost of --archive-url, and the speed of a restore (needs make peers)
+bench-archive: dist/bench/package $(VENV)/.dev ## the cost of --archive-url, and the speed of a restore (needs make peers)
 	$(BIN)/python -m bench.archive
 
-bench-repair: dist/unpacked $(VENV)/.dev ## the cost of a scrub, and the return of a wiped member (needs h2load)
+bench-repair: dist/bench/package $(VENV)/.dev ## the cost of a scrub, and the return of a wiped member (needs h2load)
 	$(BIN)/python -m bench.repair $(ARGS)
 
-bench-scale: dist/unpacked $(VENV)/.dev ## time and heap of start, scrub and repair at 2 GB and 20 GB (needs 45 GB of disk)
+bench-scale: dist/bench/package $(VENV)/.dev ## time and heap of start, scrub and repair at 2 GB and 20 GB (needs 45 GB of disk)
 	$(BIN)/python -m bench.scale $(ARGS)
 
 bench-console: dist/browser $(VENV)/.dev ## the pages of the console with a million keys, and their cost (needs chromium and h2load)
