@@ -104,7 +104,7 @@ def _origin(runs: Sequence[Mapping[str, str]]) -> str:
     ]
     return (
         f"**the rows come from {' and '.join(differing)}**, with Kvorum {_listed(versions)}."
-        " Compare figures only within one run"
+        " Compare numbers only within one run"
     )
 
 

@@ -189,7 +189,7 @@ def test_the_chart_has_the_headlines_and_the_readme_their_conditions(root):
     assert 0 < double - equal == pytest.approx(equal - half, abs=0.2)
 
 
-def test_the_figures_of_the_readme_are_those_of_the_results():
+def test_the_numbers_of_the_readme_are_those_of_the_results():
     summary = (results.ROOT / "README.md").read_text().partition("ratios.svg)")[2].partition("Measured:")[0]
     figures = set(re.findall(r"\d+(?:[,.]\d+)*", summary))
     recorded = results.saved()
