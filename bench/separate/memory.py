@@ -135,9 +135,9 @@ def measure(folder: Path, budget: int, size: int, seconds: float) -> tuple[list[
     bound = idle + budget * 3 // 2
     rows = [
         ("budget", f"{budget // MIB} MiB"),
-        ("idle size", f"{idle // MIB} MiB"),
-        ("bound: idle size + 1.5 x budget", f"{bound // MIB} MiB"),
-        ("highest anonymous memory", ", ".join(f"{peak // MIB} MiB" for peak in peaks)),
+        ("heap of the idle member, without TLS or an archive", f"{idle // MIB} MiB"),
+        ("bound: idle heap + 1.5 x budget", f"{bound // MIB} MiB"),
+        ("highest heap under overload", ", ".join(f"{peak // MIB} MiB" for peak in peaks)),
         ("acknowledged puts of 1 MiB", str(len(load.acknowledged))),
         ("of these, lost after `kill -9`", str(lost)),
         *((f"puts that failed with `{text}`", str(n)) for text, n in Counter(load.errors).items()),
