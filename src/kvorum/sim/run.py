@@ -88,7 +88,7 @@ class Verdict:
     what: str = ""
     tail: tuple[str, ...] = ()
     exemptions: tuple[str, ...] = ()
-    """The reasons for which a check was left out, by their names in ``docs/design/simulator.md``."""
+    """Why a check was left out: ``history-lost``, ``majority-lost``, or keys of ``comparison.EXEMPTIONS``."""
 
 
 def run(
