@@ -22,8 +22,9 @@ def seconds_left(
     ``snapshots`` are in the order of the log. ``since_last`` is the time that is known to have passed since
     the last one. It counts in place of newer snapshots, of which a full store gets none.
 
-    A snapshot that came early counts only for its share of an interval. One whose time is in the future, or
-    before that of an earlier one, does not count, and is removed when a later one has expired.
+    A snapshot that came early counts only for its share of an interval, so a clock that jumps ahead, however
+    far, gains at most one snapshot. One whose time is in the future, or before that of an earlier one, does
+    not count, and is removed when a later one has expired.
     """
     dated: list[FullSnapshot] = []
     for each in snapshots:

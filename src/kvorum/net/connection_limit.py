@@ -67,7 +67,10 @@ class UsedConnection(QuietConnection, Protocol):
 
 
 def _client_of(connection: UsedConnection) -> tuple[str, object]:
-    """Return the client's host, and whatever else the leaked connections of one program have in common."""
+    """Return the client's host, and whatever else the leaked connections of one program have in common.
+
+    Connections count as one client if they have the same host, certificate, protocol and gRPC method.
+    """
     address, session = connection.extra_info("peername"), connection.extra_info("ssl_object")
     certificate = None
     if session is not None:
@@ -104,7 +107,9 @@ def _victims(quiet: _Quiet, total: int, now: float, *, is_urgent: bool) -> list[
     """Return the quiet connections to close next, when ``total`` connections compete for room.
 
     The kind that causes the shortage pays for it. Otherwise, a flood of unused connections or a leak of
-    watches would displace the clients that only pause between their requests.
+    watches would displace the clients that only pause between their requests. So if a quarter of all
+    connections have never sent a request, those go first, after ``UNUSED_CONNECTION_SECONDS``. If less than a
+    quarter are quiet, one that has sent a request is kept for ``FORGOTTEN_CONNECTION_SECONDS``.
     """
     crowd = total * _CROWD_SHARE
     unused = [(since, one) for since, one in quiet if not one.is_used()]

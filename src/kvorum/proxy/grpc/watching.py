@@ -239,7 +239,11 @@ class WatchProxy:
         self._reap(broadcast.stream_key)
 
     def _is_assured(self, watcher: ClientWatcher) -> bool:
-        """Return whether a watcher may use the reserve. The replicas of a leaking program share one part."""
+        """Return whether a watcher may use the reserve. The replicas of a leaking program share one part.
+
+        Each client may have ``ASSURED_WATCH_BYTES``, divided by the number of other clients that have as many
+        watches, but at least ``_FEW_WATCHES_BYTES``, which is about 30 watches.
+        """
         size = watcher.connection_bytes
         if size > ASSURED_WATCH_BYTES or size <= _FEW_WATCHES_BYTES:
             return size <= _FEW_WATCHES_BYTES

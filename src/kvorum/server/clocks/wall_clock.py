@@ -36,7 +36,10 @@ def _uptime_seconds() -> float:
 
 @final
 class WallClock:
-    """Reads both clocks. Slewing changes the rate of both, so only steps count, and small ones add up."""
+    """Reads both clocks. Slewing changes the rate of both, so only steps count, and small ones add up.
+
+    A suspend of the host is not a step either, because ``_uptime_seconds`` continues through it.
+    """
 
     def __init__(
         self,

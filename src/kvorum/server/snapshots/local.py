@@ -336,6 +336,7 @@ class Snapshots:
     def _catch_up_bytes(self) -> int:
         """Return how much of the log a follower may need. With more, a snapshot is cheaper.
 
+        That is twice the pool ``raft_log``, or the database's size if that is larger, up to half the budget.
         The budget's limit doubles with each further snapshot, or steady writes could outrun all of them.
         """
         attempts = max([1, *map(len, self._sent.values())])
