@@ -40,7 +40,9 @@ class AsyncCached(Mapping[str, T]):
     In a program with threads, the mapping can change between two reads. So use ``copy``, ``items`` or
     ``values`` to read several keys, and not ``dict(config)``.
 
-    Raises, when it is read:
+    The errors below are raised when the mapping is read.
+
+    Raises:
         ValueError: ``decode`` has refused this value. The others can still be read.
         EtcdError: The user may not read the keys any more, the client was closed, or the background task has
             failed. If that task was only cancelled, as at a shutdown, the mapping keeps its values and is
