@@ -144,7 +144,11 @@ class _Contest:
     def _reporting(self, server: Server, step: str) -> Iterator[None]:
         try:
             yield
-        except Exception as error:  # no failure may cost the rest of a long run
+        except KeyboardInterrupt:
+            raise
+        # No failure may cost the rest of a long run. For a missing program, the tests' helpers raise a
+        # BaseException.
+        except BaseException as error:
             if benches := self.benches.pop(server, None):
                 print(benches[self.rounds[0]].cluster.tails(5), file=sys.stderr)
             self.failed(f"the part {self.part.name} failed with {server.name}, in {step}: {error}")

@@ -194,6 +194,13 @@ def test_without_h2load_it_says_how_to_get_it(tmp_path: Path) -> None:
     assert "without h2load (see `make peers`), these rows are left out: put-1 get-1" in done.stderr
 
 
+def test_another_program_named_etcd_fails_its_row_and_not_the_run(tmp_path: Path) -> None:
+    (tmp_path / "etcd").symlink_to(peers.program("true"))
+    (tmp_path / "wrk").symlink_to(peers.program("true"))
+    done = _bench("--quick", "--only", "v2-put-64", "--servers", "etcd", PATH=str(tmp_path))
+    assert "bench: FAILED: the part v2 failed with etcd, in its start: no etcd 3.4" in done.stderr
+
+
 def test_rows_are_chosen_by_their_name_or_their_part() -> None:
     parts = chosen(["failover", "hash"], [KVORUM])
     assert [row.name for part in parts for row in part.rows] == ["hash", "kill-leader"]
