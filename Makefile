@@ -13,7 +13,8 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help run demo install deb wheels artifacts \
 	dev peers check docs reference proto lock screenshot clean \
-	test test-long test-release coverage mutations test-compiled test-guides test-portable test-lowest test-types test-browser \
+	test test-long test-release test-platforms search test-recorded test-upgrades test-browser-slow \
+	coverage mutations test-compiled test-guides test-portable test-lowest test-types test-browser \
 	test-arm64 test-artifacts test-deb test-debian test-machines test-newest test-pythons test-sanitized test-stress \
 	slow sim sim-seeds sim-model differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-network test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
@@ -84,14 +85,14 @@ dev: $(VENV)/.run $(VENV)/.dev ## install kvorum and the development tools into 
 peers: ## install programs for some tests and benchmarks, with apt-get (needs root)
 	scripts/peers.sh
 
-check: $(VENV)/.run $(VENV)/.dev ## formatter, linter, type checker and tidy test
+check: $(VENV)/.run $(VENV)/.dev ## formatter, linter, type checker, tidy test, and whether the version fits the source
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/lint-imports --no-cache
 	$(BIN)/mypy
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin src
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 src/kvorum/client src/kvorum/console src/kvorum/tools/ctl
-	$(BIN)/python -m pytest -n 2 -m tidy tests/test_tidy.py
+	$(BIN)/python -m pytest -n 2 -m tidy tests/test_tidy.py tests/guards/test_version.py
 
 dist/sphinx: requirements/docs.lock | $(VENV)/.run
 	rm -rf $@ $@.new
@@ -136,8 +137,20 @@ test: $(VENV)/.run $(VENV)/.dev ## the quick tests; about two minutes on two cor
 test-long: $(VENV)/.run $(VENV)/.dev ## the other tests that CI runs; twenty minutes or more
 	$(PYTEST) $(call marked,long and not slow)
 
-test-release: $(VENV)/.run $(VENV)/.dev ## all that CI leaves out, for many hours; continues after an interruption
+test-release: $(VENV)/.run $(VENV)/.dev ## the release check, with fixed seeds; repeats only the stages whose files have changed
 	$(BIN)/python -m tests.release $(SEED:%=--seed %) $(ARGS)
+
+test-platforms: $(VENV)/.run $(VENV)/.dev ## other Pythons and systems, real hosts and the ecosystem, for hours; ARGS='--only test-deb' runs a part
+	$(BIN)/python -m tests.release --kind platforms $(SEED:%=--seed %) $(ARGS)
+
+search: $(VENV)/.run $(VENV)/.dev ## look for faults with new seeds for an hour, or for MINUTES=10
+	$(BIN)/python -m tests.release --kind search $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(ARGS)
+
+test-recorded: $(VENV)/.run $(VENV)/.dev ## repeat the findings of earlier searches, from tests/release/recorded_seeds.txt
+	$(PYTEST) -n 2 -m recorded tests/release/test_recorded_seeds.py
+
+test-upgrades: $(VENV)/.run $(VENV)/.dev ## the files of earlier releases, and clusters of mixed releases, as far as CI leaves them out
+	$(PYTEST) -n 3 $(call marked,slow and upgrade) tests/system/release/upgrades
 
 # The compiled modules run instead of the source, because PYTHONPATH comes first. Python's debug allocator
 # ends a process that has written outside a block, and overwrites freed blocks, so that their use is noticed.
@@ -248,8 +261,11 @@ dist/browser: requirements/browser.lock | $(VENV)/.run
 	$(PIP) install --no-warn-conflicts --require-hashes --target $@.new -r requirements/browser.lock
 	mv $@.new $@
 
-test-browser: dist/browser $(VENV)/.dev ## the pages of the console (needs chromium); ARGS='-m slow' runs the costliest
+test-browser: dist/browser $(VENV)/.dev ## the pages of the console (needs chromium)
 	PYTHONPATH=$(CURDIR)/dist/browser $(PYTEST) -n 2 tests/system/release/browser $(ARGS)
+
+test-browser-slow: dist/browser $(VENV)/.dev ## the costliest tests of these pages
+	PYTHONPATH=$(CURDIR)/dist/browser $(PYTEST) -n 2 -m slow tests/system/release/browser
 
 dist/coverage-tools dist/mutations-tools: dist/%-tools: requirements/%.lock | $(VENV)/.run
 	rm -rf $@ $@.new
@@ -270,15 +286,15 @@ mutations: dist/mutations-tools $(VENV)/.dev ## plant 100 bugs in a copy of the 
 	PYTHONHASHSEED=0 PYTHONPATH=$(CURDIR)/dist/mutations-tools $(BIN)/python -u scripts/measuring/mutations.py \
 		$(TESTS) $(SEED:%=--seed %) $(ARGS)
 
-##@ The longest stages of test-release
+##@ Suites of the search
 
 slow: dist/examples $(VENV)/.run $(VENV)/.dev ## the slow tests, and property tests with all their examples
 	scripts/peers.sh bench
 	scripts/peers.sh stores
 	KVORUM_TEST_ALL_EXAMPLES=1 $(PYTEST) -n 3 \
-		$(call marked,(slow or hypothesis) and not (arm64 or guide or helm or kubernetes or network or sanitized))
+		$(call marked,(slow or hypothesis) and not (arm64 or guide or helm or kubernetes or network or recorded or sanitized or upgrade))
 
-# SEED is the first of $(1) seeds. test-release draws a new one.
+# SEED is the first of $(1) seeds. `make search` draws a new one.
 seeds = --seeds $$(($(SEED) + 0))..$$(($(SEED) + $(1) - 1))
 
 sim: sim-seeds sim-model ## sim-seeds and sim-model
@@ -293,18 +309,20 @@ sim-seeds: $(VENV)/.run $(VENV)/.dev ## a thousand simulated clusters with fault
 sim-model: $(VENV)/.run $(VENV)/.dev ## the model checker of self-repair, with up to three events
 	for events in 1 2 3; do $(BIN)/python -m kvorum.sim.repair_model --events $$events || exit; done
 
-differential: $(VENV)/.run $(VENV)/.dev ## send the same random requests to etcd and Kvorum, and compare the responses
-	$(BIN)/python -m tests.system.search.differential
-	$(BIN)/python -m tests.system.search.differential_v2 --seeds 0..199
+differential: $(VENV)/.run $(VENV)/.dev ## send the same random requests to etcd and Kvorum, and compare the responses; PROGRAMS=20 is a short run
+	$(BIN)/python -m tests.system.search.differential $(subst ..,-,$(call seeds,$(or $(PROGRAMS),400)))
+	$(BIN)/python -m tests.system.search.differential_v2 $(call seeds,$(or $(PROGRAMS),200))
 
 soak: $(VENV)/.run $(VENV)/.dev ## ten minutes of real clusters under load: killed, paused, damaged, moved, and with all jobs near the quota
-	$(BIN)/python -m tests.system.search.soak --minutes 10 $(ARGS)
+	$(BIN)/python -m tests.system.search.soak --minutes 10 $(SEED:%=--seed %) $(ARGS)
 
 power-cuts: $(VENV)/.run $(VENV)/.dev ## a quarter of an hour of power cuts on real file systems (needs root, FUSE and loop devices)
-	$(BIN)/python -m tests.system.search.power $(ARGS)
+	$(BIN)/python -m tests.system.search.power $(SEED:%=--seed %) $(ARGS)
 
 damage: $(VENV)/.run $(VENV)/.dev ## 1,000 trials that each damage one place of a member's files, and follow the remedy
-	PYTHONPATH=$(CURDIR)/tests/system/search/damage/short_log $(BIN)/python -m tests.system.search.damage $(ARGS)
+	PYTHONPATH=$(CURDIR)/tests/system/search/damage/short_log $(BIN)/python -m tests.system.search.damage $(SEED:%=--seed %) $(ARGS)
+
+##@ Programs, hosts and networks
 
 ecosystem: $(VENV)/.run $(VENV)/.dev ## real programs that use etcd: clients in five languages, Kubernetes, Patroni and others
 	$(BIN)/python -m tests.system.platforms.ecosystem

@@ -21,7 +21,7 @@ jobs:
       options: --init
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v6
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+      - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: make test-sanitized

@@ -25,9 +25,9 @@ jobs:
       - name: Check that the release has a maintainer
         if: vars.KVORUM_MAINTAINER == ''
         run: echo '::error::Set the variable KVORUM_MAINTAINER, as docs/design/releasing.md says.'; exit 1
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
       # The lock files are resolved for this version.
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@ece7cb06caefa5fff74198d8649806c4678c61a1 # v6.3.0
         with:
           python-version: "3.11"
       - run: make artifacts ARGS='sdist wheel chart'
@@ -37,7 +37,7 @@ jobs:
           fail() { echo "::error::$1"; exit 1; }
           [[ -e dist/artifacts/kvorum-${GITHUB_REF_NAME#v}.tar.gz ]] || fail 'The tag differs from the version in src/kvorum/__init__.py.'
           [[ $GITHUB_REF_NAME != *.dev* ]] || fail 'A development version is not a release.'
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
         with:
           name: files-portable
           path: dist/artifacts/kvorum*
@@ -51,9 +51,9 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
       - run: pipx run cibuildwheel==4.4.0 --output-dir dist
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
         with:
           name: files-compiled-${{ matrix.runner }}
           path: dist/*.whl
@@ -72,13 +72,13 @@ jobs:
       DEBIAN_FRONTEND: noninteractive
     steps:
       - run: apt-get update && apt-get install -y build-essential debhelper git python3-dev python3-venv
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
           fetch-depth: 0 # the version counts the commits
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: make deb
       - run: apt-get install -y ./dist/kvorum_*.deb && /usr/lib/kvorum/bin/python3 -m kvorum.sim --seeds 0..4
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
         with:
           name: files-deb-${{ strategy.job-index }}
           path: dist/*.deb
@@ -95,7 +95,7 @@ jobs:
     env:
       ARCHITECTURE: ${{ matrix.architecture }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
       - run: |
           commit=$(git rev-parse HEAD)
           version=$(sed -n 's/^appVersion: //p' deploy/helm/Chart.yaml)
@@ -105,7 +105,7 @@ jobs:
           docker run -d --name member "kvorum:$ARCHITECTURE"
           docker exec member kvorumctl --dial-timeout=60s --command-timeout=60s put colour green
           docker save -o "$ARCHITECTURE.tar" "kvorum:$ARCHITECTURE"
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
         with:
           name: image-${{ matrix.architecture }}
           path: ${{ matrix.architecture }}.tar
@@ -118,7 +118,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
         with:
           pattern: files-*
           path: dist
@@ -138,7 +138,7 @@ jobs:
     permissions:
       id-token: write # for trusted publishing, which needs no stored token
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
         with:
           pattern: files-*
           path: files
@@ -154,7 +154,7 @@ jobs:
     timeout-minutes: 20
     environment: release
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
         with:
           pattern: image-*
           merge-multiple: true

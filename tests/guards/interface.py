@@ -25,6 +25,11 @@ from tests.support.inside import running_inside
 from tests.support.process import clean_environment
 
 _SPECIAL = re.compile(r"__(init|call|a?enter|a?exit|a?iter|a?next|await|len|bool|contains|getitem)__")
+_RELEASED_FOLDERS = re.compile(
+    r"dist/(arm64/python|browser|compiled|coredns|(coverage|mutations)-tools|examples|kubernetes|lowest"
+    r"|patroni|pyright|sphinx|twine|unpacked|windows)"
+)
+"""Targets below ``dist`` are internal. These were released, so they stay, but no others are recorded."""
 
 
 def _signature(name, function):
@@ -111,7 +116,9 @@ def metric():
 def make():
     text = (Path(__file__).parents[2] / "Makefile").read_text()
     for targets in re.findall(r"^([a-z][\w/ -]*):(?!=)", text, re.M):
-        yield from (f"make {target}" for target in targets.split())
+        for target in targets.split():
+            if not target.startswith("dist/") or _RELEASED_FOLDERS.fullmatch(target):
+                yield f"make {target}"
 
 
 KINDS = python, command, route, metric, make

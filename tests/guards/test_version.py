@@ -55,6 +55,7 @@ def commit_in(folder):
     return run(folder, "git", "rev-parse", "HEAD")[:8]
 
 
+@pytest.mark.tidy  # so that a contributor's first edit after a release does not fail `make test`
 def test_the_version_fits_this_source():
     assert error_of(ROOT, "check") == ""
 

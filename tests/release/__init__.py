@@ -1,1 +1,8 @@
-"""``make test-release``: all tests that the gate in ``.ci/run`` leaves out."""
+"""The tests beyond the gate: ``make test-release``, ``make test-platforms`` and ``make search``.
+
+stages.py           the stages of each kind, with what they need and which files they do not read
+runner.py           runs stages, and keeps each result for as long as it is valid
+search.py           takes turns among the suites that draw from a seed, until the time is up
+recorded_seeds.txt  the findings of earlier searches, which the release check repeats
+needs.py            the programs that this machine lacks, and how to install them
+"""

@@ -1,66 +1,105 @@
-"""The stages of a release, the shorter ones first. ``test_stages.py`` checks that they leave no test out."""
+"""The stages of each kind of test. ``test_stages.py`` checks that together they leave no test out."""
 
-import os
-import shutil
 from typing import NamedTuple
 
 from tests.support import peers
 
 
 class Stage(NamedTuple):
-    """A make target with its variables, and the programs, files or "root" without which it cannot run."""
+    """A make target with its variables, and the programs, files or "root" without which it cannot run.
+
+    A stage counts as reading every file of the checkout, except those that match a pattern in ``unread``.
+    In a pattern, ``*`` also matches slashes.
+    """
 
     target: str
     variables: tuple[str, ...] = ()
     needs: tuple[str, ...] = ()
-
-    def missing(self):
-        """Return what this machine lacks."""
-        return [need for need in self.needs if not _has(need)]
+    unread: tuple[str, ...] = ()
 
 
-def _has(need):
-    if need == "root":
-        return os.geteuid() == 0
-    return os.path.exists(need) if os.path.isabs(need) else shutil.which(need)
+class Turn(NamedTuple):
+    """A minute or two of the search: a shell command, in which ``{seed}`` is the first of ``seeds`` new ones.
+
+    A command without a seed would find nothing new the second time, so it runs once.
+    """
+
+    name: str
+    command: str
+    needs: tuple[str, ...] = ()
+    seeds: int = 1
 
 
 _PEERS = "etcd", peers.ETCD_3_7, peers.MINIO
 _CONDA = *_PEERS, "micromamba"
+_DISKS = "root", "/dev/fuse", "/dev/loop-control", "mkfs.ext4"
 
-STAGES = (
-    Stage("peers"),
+_PROSE = "docs/*", "*.md"
+_PROSE_BUT_README = "docs/*", "bench/*.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"
+"""For a stage that builds a wheel, because the README is the wheel's description."""
+
+RELEASE = (
+    Stage("peers", unread=_PROSE),
     Stage("docs"),
-    Stage("test-types"),
+    Stage("test-recorded", needs=_PEERS, unread=_PROSE),
+    Stage("differential", ("PROGRAMS=30",), _PEERS, _PROSE),
+    Stage("test-types", unread=_PROSE),
+    Stage("test-upgrades", needs=_PEERS, unread=_PROSE),
+    Stage("damage", ("ARGS=--trials 60",), unread=_PROSE),
+    Stage("soak", ("ARGS=--minutes 3",), _PEERS, _PROSE),
+    Stage("power-cuts", ("ARGS=--minutes 2",), _DISKS, _PROSE),
     Stage("test-compiled", ("ONLY=not long",), (*_PEERS, "cc")),
+    Stage("test-guides", needs=(*_CONDA, "cc", "root")),
+    Stage("test-browser", needs=(*_PEERS, "chromium"), unread=_PROSE),
+    Stage("test-sanitized", needs=("micromamba", "gcc"), unread=_PROSE_BUT_README),
+    Stage("test-artifacts", needs=(*_CONDA, "root", "debootstrap", "dh", "ip", peers.HELM)),
+)
+"""The release check. The cheap stages come first, so that most faults show within minutes."""
+
+PLATFORMS = (
+    Stage("peers", unread=_PROSE),
     Stage("test-debian", needs=(*_PEERS, "/usr/bin/python3")),
     Stage("test-newest", needs=_CONDA),
-    Stage("test-sanitized", needs=("micromamba", "gcc")),
     Stage("test-pythons", needs=_CONDA),
     Stage("test-windows", needs=("wine", "micromamba")),
-    Stage("test-browser", ("ARGS=-m 'slow or not slow'",), (*_PEERS, "chromium")),
-    Stage("test-guides", needs=(*_CONDA, "cc", "root")),
     Stage("test-long", ("ONLY=not interpreted",), _PEERS),
-    Stage("test-stress", needs=_PEERS),
-    Stage("differential", needs=_PEERS),
-    Stage("soak", needs=_PEERS),
-    Stage("power-cuts", needs=("root", "/dev/fuse", "/dev/loop-control", "mkfs.ext4")),
-    Stage("damage"),
-    Stage("test-arm64", needs=("qemu-aarch64", "apt-get")),
+    Stage("test-arm64", needs=("qemu-aarch64", "apt-get"), unread=_PROSE),
     Stage("test-deb", needs=("root", "debootstrap", "ip")),
-    Stage("test-artifacts", needs=(*_CONDA, "root", "debootstrap", "dh", "ip", peers.HELM)),
     Stage("test-machines", needs=("root", "debootstrap", "ip", "micromamba")),
-    Stage("test-network", needs=(*_PEERS, "nft", "tc")),
+    Stage("test-network", needs=(*_PEERS, "nft", "tc"), unread=_PROSE),
     Stage("test-kubernetes", needs=_CONDA),
     Stage("test-helm", needs=(*_CONDA, "root", peers.HELM)),
     Stage(
         "ecosystem", needs=(*_CONDA, "go", "npm", "mvn", "cargo", "postgres", "nginx", "cc", "uwsgi_python3")
     ),
-    Stage("slow", needs=_CONDA),
     Stage(
         "test-hosts",
         needs=(*_CONDA, "root", "buildah", "debootstrap", "qemu-img", "qemu-system-x86_64", "ssh"),
     ),
-    Stage("sim-seeds"),
-    Stage("sim-model"),
+)
+
+LONG_RUNS = (
+    Stage("test-stress", needs=_PEERS),
+    Stage("test-browser-slow", needs=(*_PEERS, "chromium"), unread=_PROSE),
+    Stage("slow", needs=_CONDA),
+    Stage("sim-seeds", unread=_PROSE),
+    Stage("sim-model", unread=_PROSE),
+)
+"""The part of the search that cannot be cut into turns. Each runs to its end, when ``--only`` names it."""
+
+_SIM = ".venv/bin/python -m kvorum.sim --processes 2 --seeds {seed}..{last}"
+_PERMISSIONS = ".venv/bin/python -m tests.system.search.differential.auth --permissions --seeds {seed}-{last}"
+
+TURNS = (
+    Turn("simulator", _SIM, seeds=40),
+    Turn("differential", "make differential PROGRAMS=20 SEED={seed}", _PEERS, seeds=20),
+    Turn("damage", "make damage SEED={seed} ARGS='--trials 40'"),
+    Turn("sim-repair", f"{_SIM} --repair", seeds=16),
+    Turn("soak", "make soak SEED={seed} ARGS='--minutes 3'", _PEERS),
+    Turn("sim-operator", f"{_SIM} --operator", seeds=12),
+    Turn("power-cuts", "make power-cuts SEED={seed} ARGS='--minutes 2'", _DISKS),
+    Turn("permissions", _PERMISSIONS, _PEERS, seeds=40),
+    Turn("sim-paired", f"{_SIM} --paired", seeds=8),
+    Turn("sim-slow-links", f"{_SIM} --set link_bytes_per_second=125000", seeds=4),
+    Turn("model-checker", ".venv/bin/python -m kvorum.sim.repair_model --events 2"),
 )

@@ -44,7 +44,7 @@ def seeds(root):
 def test_the_table_has_each_result_and_a_failure_ends_no_other_stage(root, capsys):
     assert run([Stage("bad"), Stage("odd", needs=("no-such-program",)), Stage("good")], root) == 1
     table = (
-        r"bad +failed .* dist/.*/bad.failed-1.log\nodd +could not run .* needs no-such-program\ngood +passed"
+        r"bad +failed .* dist/.*/bad.*failed-1.log\nodd +could not run .* needs no-such-program\ngood +passed"
     )
     assert re.search(table, capsys.readouterr().out)
 
@@ -63,12 +63,44 @@ def test_a_second_run_repeats_only_what_has_not_passed(root, capsys):
     assert len(seeds(root)) == 1
 
 
-def test_other_files_or_a_fresh_run_need_new_results_with_new_seeds(root):
+def test_other_files_or_a_fresh_run_need_new_results_with_the_same_seed(root):
     run([Stage("good")], root)
     run([Stage("good")], root, is_fresh=True)
     (root / "new.py").touch()
     run([Stage("good")], root)
-    assert len(set(seeds(root))) == 3
+    run([Stage("good")], root, seed=7)
+    assert seeds(root) == ["1", "1", "1", "7"]
+
+
+def test_a_change_to_prose_repeats_only_the_stages_that_read_it(root, capsys):
+    def commit(name):
+        (root / name).write_text("new")
+        git = "git", "-c", "user.name=Ada", "-c", "user.email=ada@example.com", "-c", "commit.gpgsign=false"
+        subprocess.run([*git, "add", "."], cwd=root, check=True)
+        subprocess.run([*git, "commit", "-qm", name], cwd=root, check=True)
+        return subprocess.check_output([*git, "rev-parse", "HEAD"], cwd=root, text=True)[:8]
+
+    stages = Stage("good", unread=("*.md",)), Stage("whole")
+    first = commit("code.py")
+    run(stages, root)
+    second = commit("README.md")
+    assert run(stages, root) == 0
+    table = (root / "dist/release/check/table.txt").read_text()
+    assert re.search(rf"good +passed +[\d.]+  {first}\nwhole +passed +[\d.]+  {second}\n", table)
+    assert table in capsys.readouterr().out
+    commit("more.py")
+    run(stages, root)
+    assert len(seeds(root)) == 2
+
+
+def test_missing_programs_are_named_with_their_packages_before_the_first_stage(root, capsys, monkeypatch):
+    (folder := root / "dist/bin").mkdir(parents=True)
+    for name in ("git", "make"):
+        (folder / name).symlink_to(program(name))
+    monkeypatch.setenv("PATH", str(folder))
+    run([Stage("whole"), Stage("good", needs=("mvn", "qemu-img", "etcd"))], root)
+    before = capsys.readouterr().out.partition("make whole")[0]
+    assert "mvn, qemu-img: apt-get install maven qemu-utils\n  etcd: make peers" in before
 
 
 def test_the_environment_narrows_no_stage(root, monkeypatch):
@@ -79,6 +111,11 @@ def test_the_environment_narrows_no_stage(root, monkeypatch):
 
 def test_a_stage_does_not_pass_if_the_files_change_meanwhile(root):
     assert run([Stage("editing")], root) == 1
+
+
+def test_a_pass_is_outdated_when_a_later_stage_changes_its_files(root, capsys):
+    assert run([Stage("good"), Stage("editing", unread=("new.py",))], root) == 1
+    assert re.search(r"good +outdated.*\nediting +passed", capsys.readouterr().out)
 
 
 def test_an_interrupted_run_prints_its_table_and_continues(root):

@@ -1,4 +1,4 @@
-"""Each test belongs to the gate or to a stage of the release, by the commands that make would run."""
+"""Each test belongs to the gate or to one of the three kinds, by the commands that make would run."""
 
 import json
 import re
@@ -10,10 +10,20 @@ from collections import Counter
 import pytest
 import yaml
 
+from tests.release import needs
+from tests.release.__main__ import stages_named
 from tests.release.runner import outside_make
-from tests.release.stages import STAGES
+from tests.release.stages import LONG_RUNS, PLATFORMS, RELEASE, TURNS
 from tests.system.platforms.hosts.__main__ import PARTS
 from tests.tidy.source import ROOT, name_of
+
+STAGES = *RELEASE, *PLATFORMS, *LONG_RUNS
+RELEASED_STAGES = """
+    peers docs test-types test-compiled test-debian test-newest test-sanitized test-pythons test-windows
+    test-browser test-guides test-long test-stress differential soak power-cuts damage test-arm64 test-deb
+    test-artifacts test-machines test-network test-kubernetes test-helm ecosystem slow test-hosts sim-seeds
+    sim-model
+"""
 
 
 def make(*arguments):
@@ -59,10 +69,50 @@ def test_each_test_runs_once_in_the_gate_or_else_in_a_stage(tmp_path):
         assert "mark.slow" not in (ROOT / file).read_text() or runs(file, ["slow"], named), file
 
 
-def test_the_scheduled_workflow_has_every_stage():
-    workflow = yaml.safe_load((ROOT / ".github/workflows/test-release.yml").read_text())
-    groups = workflow["jobs"]["stages"]["strategy"]["matrix"]["stages"]
-    assert ["peers", *" ".join(groups).split()] == [stage.target for stage in STAGES]
+def test_each_stage_of_an_earlier_release_can_still_be_named():
+    for name in RELEASED_STAGES.split():
+        assert [stage.target for stage in stages_named([name], "check")] == [name]
+    assert [stage.target for stage in stages_named(["sim"], "check")] == ["sim-seeds", "sim-model"]
+
+
+@pytest.mark.long
+def test_the_release_check_gives_its_seed_to_each_suite_that_draws_from_one():
+    for stage in RELEASE:
+        text = make("--dry-run", stage.target, *stage.variables, "SEED=4711")
+        for line in re.findall(r".*(?:tests.system.search|-m sanitized).*", text):
+            assert "4711" in line
+
+
+@pytest.mark.long
+def test_the_search_and_the_release_check_run_every_suite_that_draws_from_a_seed():
+    suites = [path.parent.name for path in ROOT.glob("tests/system/search/*/__main__.py")]
+    assert len(suites) >= 5
+    targets = [turn.command.split()[1] for turn in TURNS if turn.command.startswith("make ")]
+    for text in (make("--dry-run", *targets), make("--dry-run", *(stage.target for stage in RELEASE))):
+        assert [name for name in suites if f"-m tests.system.search.{name} " not in text] == []
+
+
+def test_each_need_has_a_remedy():
+    remedies = needs.remedies(need for stage in (*STAGES, *TURNS) for need in stage.needs)
+    assert [line for line in remedies if "no remedy" in line] == []
+
+
+def matrix(name):
+    workflow = yaml.safe_load((ROOT / f".github/workflows/{name}.yml").read_text())
+    return " ".join(workflow["jobs"]["stages"]["strategy"]["matrix"]["stages"]).split()
+
+
+def test_the_scheduled_workflows_have_every_stage():
+    assert ["peers", *matrix("platforms")] == [stage.target for stage in PLATFORMS]
+    assert matrix("search") == [*(turn.name for turn in TURNS), *(stage.target for stage in LONG_RUNS)]
+
+
+def test_the_workflows_name_actions_by_their_commits():
+    texts = [path.read_text() for path in ROOT.glob(".github/**/*.yml")]
+    used = set(re.findall(r"uses: (\w\S+)", "".join(texts)))
+    assert {name for name in used if not re.search(r"@[0-9a-f]{40}$", name)} == {
+        "pypa/gh-action-pypi-publish@release/v1"
+    }
 
 
 def test_the_help_begins_with_ten_targets_and_names_each_target_once():

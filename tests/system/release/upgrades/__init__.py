@@ -1,1 +1,3 @@
 """Upgrades: the files of earlier releases, and clusters whose members run different releases."""
+
+MARKERS = ("upgrade",)
