@@ -109,7 +109,7 @@ def test_a_large_revision_for_a_watcher_causes_no_scan_of_all_objects() -> None:
     scans_of_all: list[bool] = []
     gc.callbacks.append(lambda *_: scans_of_all.append(garbage._scans_all))
     hub.notify(2, changes)
-    while hub.catch_up():
+    while hub.catch_up.step():
         pass
     assert hub.events_built == keys
     assert set(scans_of_all) == {False}

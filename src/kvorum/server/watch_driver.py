@@ -65,5 +65,5 @@ class WatchDriver:
 
     def _catch_up(self) -> None:
         self._lane.spend()  # a slice is as long as the share
-        if not self._stopped and self._hub.catch_up():
+        if not self._stopped and self._hub.catch_up.step():
             self._begin()

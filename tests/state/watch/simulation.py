@@ -88,7 +88,7 @@ class HubSimulation:
 
     def catch_up(self) -> None:
         if self.has_unsynced:
-            self.has_unsynced = self.hub.catch_up()
+            self.has_unsynced = self.hub.catch_up.step()
 
     def compact(self, back: int) -> None:
         revision = self.history.revision - back
@@ -113,7 +113,7 @@ class HubSimulation:
         streams = [reader.stream for reader in self.readers]
         check_hub(self.hub, streams)
         assert self.hub.streams.keys() == set(streams)
-        assert self.has_unsynced or not self.hub.catching_up, "on_unsynced was not called"
+        assert self.has_unsynced or not self.hub.catch_up.has_work, "on_unsynced was not called"
         self.ready.update(id(stream) for stream in self.hub.take_ready())
         queued = [
             len(WatchResponse.FromString(bytes(body)).events) for stream in streams for body in stream.queue

@@ -33,10 +33,10 @@ def test_more_watchers_of_the_same_keys_than_fit_in_a_step_catch_up(end):
     stream = hub.open_stream(0.0)
     for _ in range(5):
         watch(stream, b"k", range_end=end, start_revision=start)
-    assert [hub.is_reading_before(start + later) for later in (0, 1)] == [False, True]
+    assert [hub.catch_up.is_reading_before(start + later) for later in (0, 1)] == [False, True]
     synced = 0
-    while hub.catching_up:
-        hub.catch_up()
+    while hub.catch_up.has_work:
+        hub.catch_up.step()
         check_hub(hub, [stream])
         assert hub.synced.size <= synced + 2
         synced = hub.synced.size

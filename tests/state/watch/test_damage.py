@@ -28,7 +28,7 @@ def test_only_the_watches_that_need_a_damaged_record_end(tmp_path, request, othe
     for start, prev_kv, fails in ((2, False, True), (4, True, True), (4, False, False)):
         stream = hub.open_stream(0.0)
         watch(stream, b"k", start_revision=start, prev_kv=prev_kv)
-        while hub.catch_up():
+        while hub.catch_up.step():
             pass
         _, got = responses_of(stream)
         assert (got.canceled, "is damaged" in got.cancel_reason) == (fails, fails)

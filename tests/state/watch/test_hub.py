@@ -47,7 +47,7 @@ class HubWithStore:
         return self.history.revision
 
     def catch_up(self) -> None:
-        while self.hub.catch_up():
+        while self.hub.catch_up.step():
             pass
 
 
@@ -177,7 +177,7 @@ def test_a_progress_request_waits_for_unsynced_watchers() -> None:
     watch(stream, b"k", start_revision=2)
     stream.request_progress()
     stream.request_progress()
-    assert setup.hub.catch_up()
+    assert setup.hub.catch_up.step()
     assert [got.watch_id for got in responses_of(stream)] == [0, 0]
     setup.catch_up()
     *events, progress = responses_of(stream)
@@ -342,7 +342,7 @@ def test_an_event_for_very_many_watchers_is_delivered_in_steps() -> None:
     responses_of(late)
     before = setup.hub.events
     steps = [0]
-    while setup.hub.catch_up():
+    while setup.hub.catch_up.step():
         steps.append(setup.hub.events - before)
     assert max(after - step for step, after in pairwise(steps)) < 2 * 15_000
     assert [[event.kv.value for event in got.events] for got in responses_of(late)] == 15_000 * [[b"2", b"3"]]
@@ -363,7 +363,7 @@ def test_very_many_watches_are_blocked_in_steps() -> None:
     while stream.queue or setup.hub.slow_watchers:
         for got in responses_of(stream):
             received.setdefault(got.watch_id, []).extend(event.kv.key for event in got.events)
-        setup.hub.catch_up()
+        setup.hub.catch_up.step()
     assert received == {watch_id: [b"x", b"y"] for watch_id in range(6000)}
 
 
@@ -407,7 +407,7 @@ def test_long_previous_values_are_read_in_steps() -> None:
     steps = [setup.history.previous_bytes - before]
     while setup.hub.slow_watchers:
         before = setup.history.previous_bytes
-        setup.hub.catch_up()
+        setup.hub.catch_up.step()
         steps.append(setup.history.previous_bytes - before)
         for stream, events in received.items():
             events += [event for got in responses_of(stream) for event in got.events]
@@ -424,7 +424,7 @@ def test_history_with_long_values_is_read_in_steps() -> None:
         setup.put(b"k", value=bytes(500_000))
     watch(setup.hub.open_stream(0.0), b"other", start_revision=2)
     setup.history.reads = 0
-    setup.hub.catch_up()
+    setup.hub.catch_up.step()
     assert setup.history.reads < 6
 
 
@@ -436,7 +436,7 @@ def test_many_watchers_of_large_revisions_begin_in_steps() -> None:
     for revision in range(2, 52):
         watch(stream, b"0", start_revision=revision)
     setup.history.reads = 0
-    setup.hub.catch_up()
+    setup.hub.catch_up.step()
     assert setup.history.reads < 50
     setup.catch_up()
     assert len(keys(responses_of(stream))) == 50 * 51 // 2
@@ -498,7 +498,7 @@ def test_blocked_watchers_return_a_few_at_a_time() -> None:
     setup.put(b"k", value=bytes(1000))
     assert len(stream.blocked) == 100
     received = len(keys(responses_of(stream)))
-    setup.hub.catch_up()
+    setup.hub.catch_up.step()
     assert len(stream.blocked) >= 90
     while setup.hub.slow_watchers:
         setup.catch_up()
@@ -519,7 +519,7 @@ def test_a_blocked_watcher_does_not_wait_for_a_long_read_of_its_stream() -> None
     watch(stream, b"other", start_revision=2)
     assert keys(responses_of(stream)) == [b"k"]
     for _ in range(4):
-        setup.hub.catch_up()
+        setup.hub.catch_up.step()
     assert keys(responses_of(stream)) == [b"k"]
     assert setup.hub.slow_watchers == 1
 
@@ -532,7 +532,7 @@ def test_watches_of_future_revisions_are_moved_in_steps() -> None:
     responses_of(stream)
     setup.put(*(b"k%d" % number for number in range(30)))
     assert setup.hub.synced.size == 0
-    setup.hub.catch_up()
+    setup.hub.catch_up.step()
     setup.put(b"l")
     setup.catch_up()
     setup.put(b"m")
@@ -553,9 +553,9 @@ def test_watchers_of_two_revisions_meet_in_steps() -> None:
         watch(stream, b"%d" % number if number % 100 else b"k", start_revision=2 + number % 2 * 60)
     watchers = [*stream.watchers.values()]
     most = 0
-    while setup.hub.unsynced:
+    while setup.hub.catch_up.unsynced:
         before = [watcher.group for watcher in watchers]
-        setup.hub.catch_up()
+        setup.hub.catch_up.step()
         check_hub(setup.hub, [stream])
         moved = sum(old is not watcher.group for old, watcher in zip(before, watchers, strict=True))
         most = max(most, moved)
@@ -572,7 +572,7 @@ def test_very_many_watchers_of_compacted_revisions_end_in_steps() -> None:
     for _ in range(1000):
         watch(stream, b"k", start_revision=2)
     setup.history.compact(50)
-    setup.hub.catch_up()
+    setup.hub.catch_up.step()
     assert 980 <= setup.hub.watchers < 1000
     check_hub(setup.hub, [stream])
     setup.catch_up()
@@ -617,7 +617,7 @@ def test_a_nearly_synced_watcher_does_not_wait_for_a_long_read() -> None:
     watch(far, b"k", start_revision=2)
     watch(near, b"k", start_revision=998)
     for _ in range(4):
-        setup.hub.catch_up()
+        setup.hub.catch_up.step()
     assert len(keys(responses_of(near))) == 4
     assert len(keys(responses_of(far))) < 1000
     setup.catch_up()
@@ -633,7 +633,7 @@ def test_new_watchers_of_old_revisions_do_not_hold_up_a_returning_one() -> None:
     responses_of(returning)
     for _ in range(200):
         watch(past, b"unused", start_revision=2)
-        setup.hub.catch_up()
+        setup.hub.catch_up.step()
     assert keys(responses_of(returning)) == [b"300"]
     setup.catch_up()
 
@@ -646,7 +646,7 @@ def test_new_watchers_near_the_head_do_not_hold_up_a_nearer_one() -> None:
     watch(near, b"0", start_revision=head)
     for _ in range(30):
         watch(past, b"unused", start_revision=2)
-        setup.hub.catch_up()
+        setup.hub.catch_up.step()
     assert keys(responses_of(near)) == [b"0"]
 
 
@@ -724,7 +724,7 @@ def test_watchers_read_the_real_store(tmp_path: Path) -> None:
         hub.notify(store.revision, txn.changes)
     late = hub.open_stream(0.0)
     watch(late, b"\0", range_end=b"\0", start_revision=2, prev_kv=True)
-    while hub.catch_up():
+    while hub.catch_up.step():
         pass
     from_live = [event for got in responses_of(live) for event in got.events]
     from_history = [event for got in responses_of(late) for event in got.events]

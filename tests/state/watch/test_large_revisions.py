@@ -34,13 +34,13 @@ def test_large_old_revisions_do_not_delay_a_recent_one() -> None:
     responses_of(live)
     for _ in range(50):
         watch(past, b"unused", start_revision=old)
-        setup.hub.catch_up()
+        setup.hub.catch_up.step()
     setup.put(*(b"k%d" % number for number in range(30)))
     setup.put(b"k")
     for _ in range(20):
-        setup.hub.catch_up()
+        setup.hub.catch_up.step()
     assert keys(responses_of(live)) == [b"k"]
-    assert len(setup.hub.large) == 2, "the first watch, and all others together"
+    assert len(setup.hub.catch_up.large) == 2, "the first watch, and all others together"
     setup.catch_up()
 
 
@@ -57,12 +57,12 @@ def test_many_overlapping_ranges_do_not_delay_the_next_large_revision(is_synced:
     if is_synced:
         setup.put(*names)
     for _ in range(300):
-        setup.hub.catch_up()
+        setup.hub.catch_up.step()
     watch(live, b"k")
     setup.put(*(b"k%d" % number for number in range(30)))
     setup.put(b"k")
     for _ in range(300):
-        setup.hub.catch_up()
+        setup.hub.catch_up.step()
     assert keys(responses_of(live)) == [b"k"]
     setup.catch_up()
     check_hub(setup.hub, [greedy, live])
@@ -77,13 +77,13 @@ def test_reading_stops_when_the_last_watcher_is_cancelled(cancelled: list[int]) 
     for key in (b"k0", b"k1"):
         watch(stream, key, start_revision=revision)
     for _ in range(10):
-        setup.hub.catch_up()
-    assert setup.hub.large
+        setup.hub.catch_up.step()
+    assert setup.hub.catch_up.large
     for watch_id in cancelled:
         stream.cancel(watch_id)
     for _ in range(10):
-        setup.hub.catch_up()
-    assert setup.hub.catching_up == (len(cancelled) == 1)
+        setup.hub.catch_up.step()
+    assert setup.hub.catch_up.has_work == (len(cancelled) == 1)
     setup.catch_up()
     assert keys(responses_of(stream)) == [b"k%d" % number for number in (0, 1) if number not in cancelled]
     check_hub(setup.hub, [stream])
@@ -99,8 +99,8 @@ def test_a_new_revision_is_freed_in_steps(is_cancelled: bool) -> None:
         stream.cancel(0)
     gc.collect()
     blocks = [sys.getallocatedblocks()]
-    while hub.catching_up:
-        hub.catch_up()
+    while hub.catch_up.has_work:
+        hub.catch_up.step()
         blocks.append(sys.getallocatedblocks())
     assert blocks[0] - blocks[-1] > 40_000
     assert max(before - after for before, after in pairwise(blocks)) < 10_000
@@ -130,7 +130,7 @@ def test_a_revision_with_few_long_values_is_read_in_steps() -> None:
     more = True
     while more:
         before = setup.history.reads
-        more = setup.hub.catch_up()
+        more = setup.hub.catch_up.step()
         assert setup.history.reads - before <= 4
     assert len(keys(responses_of(stream))) == 20
 
@@ -142,8 +142,8 @@ def test_no_slice_of_a_large_revision_does_much_of_its_work(monkeypatch: pytest.
     watch(hub.open_stream(0.0), b"a", range_end=b"b", fragment=True)
     changes = [KeyValue(key=b"a%06d" % n, mod_revision=2).SerializeToString() for n in range(5000)]
     lines = [count_lines(hub.notify, 2, changes)]
-    while hub.catching_up:
-        lines.append(count_lines(hub.catch_up))
+    while hub.catch_up.has_work:
+        lines.append(count_lines(hub.catch_up.step))
     assert hub.events == len(changes)
     assert max(lines) < sum(lines) / 40
 
@@ -156,7 +156,7 @@ def test_a_revision_that_is_compacted_while_it_is_read_is_freed_in_steps() -> No
 
     hub = HubWithStore().hub
     watch(hub.open_stream(0.0), b"k")
-    steps = LargeRevision(2, hub.synced, parts(), hub, 500).steps(lambda: False)
+    steps = LargeRevision(2, hub.synced, parts(), hub.deliverer, 500).steps(lambda: False)
     blocks: list[int] = []
     with pytest.raises(CompactedError):
         blocks.extend(sys.getallocatedblocks() for _ in steps)
@@ -178,7 +178,7 @@ def test_the_ranges_that_contain_a_key_are_searched_in_steps(end: bytes, is_sync
     stream.advance(len(stream.queue))
     lines = [count_lines(hub.notify, 2, changes)] if is_synced else []
     while len(stream.queue) < 3000:
-        lines.append(count_lines(hub.catch_up))
+        lines.append(count_lines(hub.catch_up.step))
     assert lines[0] < sum(lines) / 20, "the first step"
     assert sorted(got.watch_id for got in responses_of(stream)) == list(range(3000))
 
@@ -206,7 +206,7 @@ def test_no_responses_are_built_for_watchers_whose_stream_is_full() -> None:
     tracemalloc.start()
     try:
         hub.notify(2, kvs)
-        while hub.catch_up():
+        while hub.catch_up.step():
             pass
         assert tracemalloc.get_traced_memory()[1] < 5 * sum(map(len, kvs))
     finally:
@@ -254,7 +254,7 @@ def test_a_blocked_watcher_does_not_wait_for_those_that_a_full_hub_delays() -> N
     setup.catch_up()
     setup.put(b"b")  # the responses to the requests have filled the queue
     responses_of(stream)
-    assert not all(setup.hub.catch_up() for _ in range(100))
+    assert not all(setup.hub.catch_up.step() for _ in range(100))
     assert keys(responses_of(stream)) == [b"b"]
 
 
@@ -267,7 +267,7 @@ def test_a_full_hub_copies_no_long_values_of_the_history() -> None:
         setup.catch_up()
         assert not keys(responses_of(stream))
         stream.close()
-    assert [len(large.cohorts) for large in setup.hub.large] == [1], "empty cohorts are dropped"
+    assert [len(large.cohorts) for large in setup.hub.catch_up.large] == [1], "empty cohorts are dropped"
 
 
 def test_a_full_hub_delays_no_watcher_for_long_values_of_other_keys() -> None:
@@ -290,7 +290,7 @@ def test_a_full_hub_delivers_a_long_history_of_short_values(prev_kv: bool) -> No
     watch(stream, b"k", start_revision=first, prev_kv=prev_kv)
     received = []
     for _ in range(50):
-        setup.hub.catch_up()
+        setup.hub.catch_up.step()
         received += keys(responses_of(stream))
     assert len(received) == 8
 

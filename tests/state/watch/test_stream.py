@@ -44,7 +44,7 @@ def test_no_event_of_a_large_revision_is_built_for_a_full_stream():
     setup = HubSimulation(queue_bytes=1, steps=4, matches=4)
     watch(setup.reader(0).stream, b"k", range_end=b"l")  # its response fills the queue
     setup.transact([(b"k%d" % number, b"v") for number in range(50)])
-    while setup.hub.catch_up():
+    while setup.hub.catch_up.step():
         pass
     assert (setup.hub.slow_watchers, setup.hub.events_built) == (1, 0)
 

@@ -9,7 +9,6 @@ from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods, parse
 from kvorum.net.grpc.server import StreamCall
 from kvorum.proto.space_pb2 import SizesRequest
-from kvorum.server.observe.sizes import sizes
 from kvorum.server.reads.reader import Reader
 
 
@@ -27,6 +26,8 @@ class SpaceService:
         methods.stream(SIZES, self._sizes, "server_stream")
 
     async def _sizes(self, call: StreamCall) -> None:
+        from kvorum.server.observe.sizes import sizes  # imported late, because few members get this call
+
         with self.streams.track(call):
             request = parse(SizesRequest, await call.read() or b"")
             key, end = request.key or b"\0", request.range_end

@@ -364,4 +364,4 @@ class BackgroundJobs:
         if not not_begun or store.finished_compact_revision < store.intact_revision:
             return False
         revision, until = not_begun[0]
-        return self._timers.time() < until and self._hub.is_reading_before(revision)
+        return self._timers.time() < until and self._hub.catch_up.is_reading_before(revision)

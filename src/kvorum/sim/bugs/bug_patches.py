@@ -368,8 +368,8 @@ def drop_first_change(original: Function) -> Function:
 def restart_too_early(original: Function) -> Function:
     """Restart the watcher one revision too early."""
 
-    def park(watch_hub: Any, watchers: Any, revision: int) -> None:
-        original(watch_hub, watchers, max(1, revision - 1))
+    def park(deliverer: Any, watchers: Any, revision: int) -> None:
+        original(deliverer, watchers, max(1, revision - 1))
 
     return park
 
@@ -387,10 +387,10 @@ def drop_second_fragment(original: Function) -> Function:
 def deliver_twice(original: Function) -> Function:
     """Deliver every sixteenth revision twice."""
 
-    def deliver(watch_hub: Any, lot: Any, batch: Any, revision: int, bound: int) -> Any:
+    def deliver(deliverer: Any, lot: Any, batch: Any, revision: int, bound: int) -> Any:
         if revision % 16 == 0:
-            original(watch_hub, lot, batch, revision, bound)
-        return original(watch_hub, lot, batch, revision, bound)
+            original(deliverer, lot, batch, revision, bound)
+        return original(deliverer, lot, batch, revision, bound)
 
     return deliver
 

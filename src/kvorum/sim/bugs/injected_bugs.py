@@ -49,7 +49,8 @@ from kvorum.sim.platform import process
 from kvorum.sim.run import Verdict, run
 from kvorum.state.apply import alarms, applier, auth, decode
 from kvorum.state.lease.lessor import Lessor
-from kvorum.state.watch import hub
+from kvorum.state.watch import catch_up
+from kvorum.state.watch.delivery import Deliverer
 from kvorum.state.watch.hub import WatchHub
 from kvorum.state.watch.response import EventBatch
 from kvorum.state.watch.stream import WatchStream
@@ -424,17 +425,17 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "watch-gap": Bug(
         "a watcher that catches up misses an event",
-        ((hub, "read_changes", bug_patches.drop_first_change),),
+        ((catch_up, "read_changes", bug_patches.drop_first_change),),
         ("watch",), 5, _WATCHES,
     ),
     "watch-repeat": Bug(
         "a watcher whose queue was full restarts at an earlier revision",
-        ((WatchHub, "_block", bug_patches.restart_too_early),),
+        ((Deliverer, "block", bug_patches.restart_too_early),),
         ("watch",), 10, _WATCHES,
     ),
     "watch-twice": Bug(
         "some events are delivered twice",
-        ((WatchHub, "_deliver", bug_patches.deliver_twice),),
+        ((Deliverer, "deliver", bug_patches.deliver_twice),),
         ("watch",), 5, _WATCHES,
     ),
     "watch-fragment-lost": Bug(

@@ -6,8 +6,8 @@ revisions may be applied. No watcher is added to the cohort after the first step
 The changes are sorted by key, so a watcher receives a *section* of them. This takes two numbers per range,
 even if very many ranges overlap. Watchers leave the cohort as soon as they are served, those with the fewest
 events first. So they do not wait for a client that watches very many ranges. If the delivery takes long
-while other revisions wait or the queues are full, it stops. The hub then reads the revision again for the
-remaining watchers.
+while other revisions wait or the queues are full, it stops. ``CatchUp`` then reads the revision again for
+the remaining watchers.
 
 All watchers have to catch up after such a revision. So that they are not cancelled through no fault of their
 own, a compaction waits up to 3 seconds for watchers that are catching up.
@@ -43,9 +43,11 @@ _FREED_PER_EVENT: Final = 3
 
 
 class Delivery(PreviousValues, Protocol):
-    """The parts of the hub that deliver the events."""
+    """What delivers the events (``delivery.Deliverer``)."""
 
-    max_response_bytes: int
+    @property
+    def max_response_bytes(self) -> int:
+        """Larger responses are split for watchers that requested fragments."""
 
     @property
     def is_full(self) -> bool:
@@ -69,7 +71,7 @@ class LargeRevision:
         revision: the revision of all changes.
         cohort: the first watchers; the group belongs to this object until the last step is done.
         parts: the changes, one part per step.
-        delivery: the hub.
+        delivery: queues the events.
         at_once: number of events created, or watchers served, in one step.
     """
 

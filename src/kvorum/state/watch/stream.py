@@ -335,7 +335,7 @@ class WatchStream:
         hub = self._hub
         hub.responses_written(size, events)
         if self.blocked and self.has_room:
-            hub.unblock(self)
+            hub.catch_up.unblock(self)
 
     @property
     def has_room(self) -> bool:

@@ -5,9 +5,9 @@ a whole cohort, and a cohort that reaches another's cursor joins it. So each str
 however many clients reconnect at the same time. (etcd instead reads everything from the oldest watcher's
 revision to the head, for up to 512 watchers at a time: ``server/mvcc/watchable_store.go``, syncWatchers.)
 
-The hub scans the cohorts in round-robin order, from the oldest to the head (the newest revision). So cohorts
-merge on the way, and new watchers of old revisions cannot starve the others. Every other scan serves a cohort
-near the head, so that a watcher that is nearly synced does not wait for one that reads a long history.
+``CatchUp`` scans the cohorts in round-robin order, from the oldest to the head (the newest revision). So
+cohorts merge on the way, and new watchers of old revisions cannot starve the others. Every other scan serves
+a cohort near the head, so that a watcher that is nearly synced does not wait for one with a long history.
 
 Large cohorts merge in steps, so that the event loop is not blocked. Their scan continues after the merge.
 
