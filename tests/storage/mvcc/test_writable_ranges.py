@@ -27,7 +27,9 @@ def test_later_commits_write_only_within_the_ranges(tmp_path):
     pages = range(0, len(after), PAGE)
     dropped = {at for start, size in ranges for at in range(start, start + (size or len(after)), PAGE)}
     assert {at for at in pages if before[at : at + PAGE] != after[at : at + PAGE]} <= dropped
-    assert PAGE > 4096 or not dropped.issuperset(pages)
+    # Each range is as long as a huge page. With pages above 4 KiB, one of those covers this whole file.
+    if PAGE == 4096:
+        assert not dropped.issuperset(pages), "a start after a crash would read the whole file again"
 
 
 def test_all_of_a_damaged_file_is_dropped(tmp_path):

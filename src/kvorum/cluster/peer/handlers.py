@@ -413,8 +413,10 @@ class _Body:
         now = asyncio.get_running_loop().time()
         if self._waiting_since is not None and now - self._waiting_since >= PEER_SNAPSHOT_SILENCE_SECONDS:
             return True
-        seconds = now - self._started - limits.PEER_SNAPSHOT_TRIAL_SECONDS
-        return not self._is_whole and 0 <= seconds * limits.PEER_SNAPSHOT_BYTES_PER_SECOND >= self._size
+        seconds_after_trial = now - self._started - limits.PEER_SNAPSHOT_TRIAL_SECONDS
+        if self._is_whole or seconds_after_trial < 0:
+            return False
+        return self._size <= seconds_after_trial * limits.PEER_SNAPSHOT_BYTES_PER_SECOND
 
 
 @final

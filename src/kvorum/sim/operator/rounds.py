@@ -13,6 +13,7 @@ from kvorum.sim.operator.commands import member_remove
 from kvorum.sim.operator.comparison import Sample, ServiceRecord
 from kvorum.sim.operator.hosts import Hosts, Round
 from kvorum.sim.operator.remedies import Remedies
+from kvorum.sim.operator.situation import HostSituation
 from kvorum.sim.operator.tasks import EXCHANGE_SECONDS, OBSERVED_SECONDS, OperatorTasks
 from kvorum.sim.operator.writes import WriteChecker
 from kvorum.sim.parts import silent_log
@@ -28,14 +29,6 @@ ABSENCE_SECONDS: Final = (1.0, 4.0, 8.0, 18.0)
 def _has_recovered(host: SimulatedMember) -> bool:
     is_running = host.self_repair is not None and host.self_repair.shell.state is RepairState.RUNNING
     return is_running and host.volume.hidden is None
-
-
-def _can_describe_log(host: SimulatedMember) -> bool:
-    return host.config.auto_repair and host.volume.exists(str(host.config.wal_path))
-
-
-def _has_left_all(host: SimulatedMember) -> bool:
-    return host.running is not None and len(host.running.node.cluster.members) == 1
 
 
 @final
@@ -109,29 +102,8 @@ class Rounds:
             await asyncio.sleep(1.0)
 
     async def _sample(self, host: SimulatedMember, first_id: int, samples: dict[str, Sample]) -> None:
-        hosts, done = self._hosts, self._hosts.round
-        reached = [member for member in hosts.reached_by(host) if member not in hosts.stopped]
-        trusted = {member.name for member in reached} - done.lost - done.copied - done.unmounted
-        is_copy = host in hosts.clones or host.name in done.copied & done.unannounced
-        is_among_etcd = not any(member.config.auto_repair for member in hosts.members if member is not host)
-        waiting = [member for member in reached if member.waits_for_directory]
-        state = None if host.self_repair is None else host.self_repair.shell.state
-        samples[host.name] = Sample(
-            await self._writes.sample(host),
-            was_forced_beside_leader=host.name in done.forced_beside_leader,
-            is_unannounced_copy=is_copy and host not in hosts.separate,
-            lacks_trusted_majority=2 * len(trusted) <= len(hosts.members) < 2 * len(reached),
-            misses_a_status=sum(map(_can_describe_log, reached)) < len(hosts.members),
-            waits_for_directory=host.waits_for_directory
-            or (bool(waiting) and 2 * (len(reached) - len(waiting)) <= len(hosts.members)),
-            waits_beside_other_history=(done.is_forked or done.has_new_ids)
-            and state in (RepairState.OTHER_HISTORY, RepairState.REMOVED),
-            exits_as_removed=host.exits_as_removed,
-            has_joined_empty=host.id != first_id and host.name in done.lost | done.unmounted,
-            is_beside_refused_force=bool(done.forced_beside_leader)
-            and not any(map(_has_left_all, hosts.members)),
-            is_outdated_among_etcd=is_among_etcd and (host.name in done.lost or done.has_new_ids),
-        )
+        situation = HostSituation(self._hosts, host, first_id)
+        samples[host.name] = situation.sample(await self._writes.sample(host))
 
     def _found(self) -> None:
         if self._cluster.profile.founded_as_etcd or self._cluster.profile.etcd_members:
