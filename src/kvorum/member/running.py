@@ -44,7 +44,6 @@ from kvorum.member.start.bootstrap import MemberParts
 from kvorum.member.start.catch_up_check import CatchUpCheck
 from kvorum.member.start.files import MemberFiles
 from kvorum.member.start.history_check import HistoryCheck
-from kvorum.member.start.listed_peers import ListedPeers
 from kvorum.member.start.lone_member import warn_if_always_alone
 from kvorum.member.start.lost_log import LostLog
 from kvorum.member.start.opening import Opening
@@ -178,11 +177,14 @@ class RunningMember:
     def _add_services(self, catch_up_check: CatchUpCheck, opening: Opening, stop_clients: Step) -> None:
         """Add the services that use the node. They stop from the last to the first, before the node."""
         add, node, ports, cluster = self._services.add, self.node, self._ports, self._cluster_services
-        clock, follows_peers = self._revision_clock, self.config.follows_peers
+        clock = self._revision_clock
         tokens, archiving = self._starting.tokens, self._starting.archiving
         add("token keys", start=tokens.start, stop=tokens.stop)
-        listed = ListedPeers(self.config, node, opening.repair.exchange, self.log) if follows_peers else None
-        if listed is not None:
+        listed = None
+        if self.config.follows_peers:
+            from kvorum.member.start.listed_peers import ListedPeers  # late, because few members need it
+
+            listed = ListedPeers(self.config, node, opening.repair.exchange, self.log)
             add("listed peers", start=listed.begin, stop=listed.stop)
         config, parts, connections = self.config, self._parts, self._transport.connections
         histories = HistoryCheck(config, parts, self.driver, connections, opening.repair.exchange, self.log)

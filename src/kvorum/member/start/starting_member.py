@@ -9,11 +9,10 @@ from kvorum.api.load.limit_file import read_rules
 from kvorum.api.v3.interceptors.tracing import Traces, open_traces
 from kvorum.base.duration import MILLISECOND, Duration
 from kvorum.config.settings import MILLION, Config
-from kvorum.member.ports import Ports
+from kvorum.member.ports import Ports, advertise_bound_ports
 from kvorum.member.security import Security
 from kvorum.member.services import Services
 from kvorum.member.serving.audit_log import close_audit_log, open_audit_log
-from kvorum.member.start.bound_ports import advertise_bound_ports
 from kvorum.member.start.local_address import choose_local_address
 from kvorum.member.tokens import Tokens
 from kvorum.runtime.system.build import COMMIT
