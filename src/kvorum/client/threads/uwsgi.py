@@ -21,7 +21,7 @@ from typing import Any, Final, final
 from kvorum.client import limits
 from kvorum.client.threads import forks
 
-_LOGGER: Final = logging.getLogger(__name__)
+_LOGGER: Final = logging.getLogger("kvorum.client.uwsgi")
 _LOOP_OPTIONS: Final = ("gevent", "asyncio", "tornado")
 """With these, a worker waits for requests in Python, which releases the GIL."""
 _APPLICATION_OPTIONS: Final = ("module", "wsgi", "wsgi-file", "file", "eval", "paste", "ini-paste", "pecan")
