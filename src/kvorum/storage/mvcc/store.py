@@ -82,6 +82,7 @@ class Store:
         "_consistent_written",
         "_freeze_above",
         "_has_part",
+        "_is_abandoned",
         "_meta",
         "_restored_keys",
         "_writing",
@@ -146,6 +147,8 @@ class Store:
         self.compactions_held = 0
         """Number of running jobs for which compactions wait."""
         self._writing: WriteTxn | None = None
+        self._is_abandoned = False
+        """Whether the index has a part of a transaction that will never end."""
         self.pinned_revisions: dict[int, int] = {}
         """Revision -> number of readers. Compactions at a higher revision wait for these readers."""
         self.paused = False
@@ -285,7 +288,7 @@ class Store:
         self.compaction_hashes.clear()
         self.compaction_fault = ""
         self._load_position(other.revision)
-        self._has_part = False
+        self._has_part = self._is_abandoned = False
         self.generation += 1
         self._freeze_keys()
         for job in replaced:
@@ -467,10 +470,10 @@ class Store:
         """The revision that the index represents.
 
         During a write transaction it is that transaction's revision, or -1 while the transaction is paused
-        and other readers must not see its changes.
+        or was abandoned, and other readers must not see its changes.
         """
         if self._writing is None:
-            return self.revision
+            return -1 if self._is_abandoned else self.revision
         return -1 if self.paused else self._writing.revision
 
     def pin(self, revision: int) -> None:
@@ -485,7 +488,8 @@ class Store:
 
     def abandon_write(self) -> None:
         """Drop the open transaction without undoing it: the database has failed, or ``install`` must
-        follow."""
+        follow. Until then, readers see the revision before it."""
+        self._is_abandoned |= self._writing is not None
         self._writing = None
         self.paused = False
 

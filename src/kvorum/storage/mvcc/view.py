@@ -186,7 +186,7 @@ class ReadView:
     def get(self, key: bytes) -> bytes | None:
         """Return the serialized KeyValue of a key, None if it does not exist."""
         store = self._check()
-        if self.revision == store.revision:
+        if store.head == self.revision:
             return store.get(key)
         found = store.index.get_at(key, self.revision)
         return None if found is None else store.record(found)
@@ -195,7 +195,7 @@ class ReadView:
         """Return what a range of one key finds at a revision, 0 for the view's. Raises as ``range``."""
         store = self._check()
         store.ranges += 1
-        if not revision and self.revision == store.revision:
+        if not revision and store.head == self.revision:
             return store.get(key)
         return read_key(store, self.revision, key, revision)
 

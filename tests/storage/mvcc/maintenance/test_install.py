@@ -327,6 +327,19 @@ def test_keys_are_sorted_in_steps(count: int) -> None:
         found.check_invariants()
 
 
+@pytest.mark.parametrize("is_abandoned", [False, True])
+def test_no_read_sees_a_transaction_that_a_disk_error_has_ended(store: Store, is_abandoned) -> None:
+    """A member serves reads until it has stopped, and nothing pauses or undoes the transaction then."""
+    txn = store.write()
+    txn.delete_range_count(b"own0")
+    if is_abandoned:
+        store.abandon_write()
+    view = store.read()
+    seen = view.get(b"own0"), view.read_key(b"own0", 0), view.range(b"own", b"\0", count_only=True).count
+    store.abandon_write()
+    assert (None in seen, seen[2]) == (False, 3)
+
+
 def test_an_open_transaction_and_an_open_scan_end(store: Store, tmp_path: Path) -> None:
     """A snapshot arrives while a transaction and a scan are between two steps."""
     expected = snapshot(tmp_path / "got")
@@ -339,6 +352,7 @@ def test_an_open_transaction_and_an_open_scan_end(store: Store, tmp_path: Path) 
     assert store.read().range(b"own", b"\0", count_only=True).count == 3
     store.abandon_write()
     store.install(prepared)
+    assert store.head == store.revision
     with pytest.raises(StoreReplacedError):
         scan.read()
     scan.close()
