@@ -57,7 +57,7 @@ class Pair:
 
     def _begin(self) -> None:
         """Empty both stores and bring them to the same revision, without history."""
-        revision = max(side.clean() for side in self._sides) + 2
+        revision = max(side.clean() for side in self._sides) + 4
         for side in self._sides:
             side.begin(revision)
 

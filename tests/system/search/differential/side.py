@@ -161,15 +161,23 @@ class Side:
         return self.client.delete(b"\0", b"\0").header.revision
 
     def begin(self, revision: int) -> None:
-        """Bring the empty store to a revision, at least two later, and compact everything before it."""
+        """Bring the empty store to a revision, at least four later, and compact everything before it.
+
+        It compacts twice, because HashKV at a compacted revision covers the changes since the compaction
+        before. Those of ``clean`` may differ between the servers, since waiting lock calls race with it.
+        """
+        self._compact_at(revision - 2)
+        self._compact_at(revision)
+        self.base = revision - 1  # programs count from 1, the revision of a fresh store
+        self._began = time.monotonic()
+
+    def _compact_at(self, revision: int) -> None:
         at = self.client.put(MARKER, b"").header.revision
         while at < revision - 1:
             at = self.client.put(MARKER, b"").header.revision
         at = self.client.delete(MARKER).header.revision
         assert at == revision, f"{self.name} stands at {at}, not {revision}"
         self.client.compact(at, physical=True)
-        self.base = at - 1  # programs count from 1, the revision of a fresh store
-        self._began = time.monotonic()
 
     def close(self) -> None:
         """Close all open calls and streams."""

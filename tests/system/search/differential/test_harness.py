@@ -1,6 +1,7 @@
 """The comparison itself: it ignores only what it should, and it finds and shrinks a difference."""
 
 from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from tests.system.search.differential.__main__ import main
 from tests.system.search.differential.difference import first_difference, in_one_line
 from tests.system.search.differential.members import Members
 from tests.system.search.differential.programs import SURFACES, make
+from tests.system.search.differential.programs.kv import HashKv
 from tests.system.search.differential.runner import Pair, shrunk
 from tests.system.search.differential.side import Side
 from tests.system.search.differential.transcript import MARKER, Item, transcribe
@@ -128,6 +130,20 @@ def test_a_difference_is_found_and_shrunk(tmp_path: Path) -> None:
     finally:
         pair.close()
         members.close()
+
+
+@dataclass(frozen=True)
+class PutsServerName:
+    """A step that leaves a different history on each server, as the races of the cleanup can."""
+
+    def perform(self, side: Side) -> object:
+        return side.client.put(b"name", side.name.encode()).header.revision
+
+
+def test_no_hash_depends_on_an_earlier_program(tmp_path: Path) -> None:
+    with closing(Members(tmp_path)) as members, closing(Pair(members)) as pair:
+        assert pair.run([PutsServerName()]) is None
+        assert pair.run([HashKv(1)]) is None
 
 
 def test_the_long_run(capsys: pytest.CaptureFixture[str]) -> None:
