@@ -63,6 +63,18 @@ def test_writes_go_through_the_log_and_return_their_event(inside: Inside) -> Non
     assert too_large.value == ERR_REQUEST_TOO_LARGE()
 
 
+def test_a_failed_member_refuses_reads_because_it_may_have_applied_a_part_of_a_write(inside: Inside) -> None:
+    v2 = inside.node.v2
+    inside.run(v2.do(put("/1/k", "v")))
+
+    def fail_and_read() -> None:
+        inside.node.store.backend.forbid_commits()
+        with pytest.raises(V2Error, match="has failed"):
+            v2.get("/1/k")
+
+    inside.call(fail_and_read)
+
+
 def test_the_discovery_service_leaves_half_of_the_tree_to_others(
     inside: Inside, monkeypatch: pytest.MonkeyPatch
 ) -> None:

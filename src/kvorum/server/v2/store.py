@@ -56,6 +56,8 @@ Done: TypeAlias = Callable[[Outcome], None]
 
 LACKS_WRITES: Final = "this member has missed v2 writes and waits for the v2 tree of another member"
 """The cause of the error while this member's tree is not complete."""
+HAS_FAILED: Final = "this member has failed and is stopping"
+"""The cause of the error after a failure, which may have left a part of a write in the tree."""
 REGISTRY: Final = "/_etcd/registry"
 """The directory of the discovery service's tokens."""
 _IN_REGISTRY: Final = f"/1{REGISTRY}/"
@@ -113,6 +115,7 @@ class V2Server:
         self._is_compared = False
         self._cluster: Final = cluster
         self._position: Final = position
+        self._tables: Final = tables
         self._reads: Final = reads
         self._long_reads: Final = reader.long_reads
         self._proposer: Final = proposer
@@ -146,6 +149,8 @@ class V2Server:
             raise V2Error(RAFT_INTERNAL, WRONG_DATA)
         if self.store.lacks_after is not None:
             raise V2Error(RAFT_INTERNAL, LACKS_WRITES)
+        if self._tables.backend.has_failed:
+            raise V2Error(RAFT_INTERNAL, HAS_FAILED)
 
     def check_undisputed(self) -> None:
         """Raise V2Error, RAFT_INTERNAL, if a quorum read could have another result on another member."""

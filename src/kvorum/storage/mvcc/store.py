@@ -445,7 +445,8 @@ class Store:
 
     def get(self, key: bytes) -> bytes | None:
         """Return the serialized KeyValue of a key at the current revision, None if the key does not exist."""
-        found = self.index.get_at(key, self.revision) if self.paused else self.index.get(key)
+        is_ahead = self.paused or self._is_abandoned
+        found = self.index.get_at(key, self.revision) if is_ahead else self.index.get(key)
         return None if found is None else self.record(found)
 
     def record(self, revision: bytes) -> bytes:
