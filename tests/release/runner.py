@@ -89,6 +89,8 @@ def _inputs(stage, root, seed):
 def _run_stage(stage, root, folder, inputs, lock):
     if missing := needs.missing(stage.needs):
         return {"result": "could not run", "detail": f"needs {', '.join(missing)}"}
+    if stage.builds_commit and commit_of(root).endswith("+"):
+        return {"result": "could not run", "detail": "it builds the last commit, so commit all changes first"}
     log, began = folder / f"{stage.target}.log", time.monotonic()
     say(f"make {stage.target}, with its output in {log.relative_to(root)}")
     status = run_logged(["make", stage.target, *stage.variables, f"SEED={inputs['seed']}"], root, log, lock)

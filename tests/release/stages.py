@@ -9,13 +9,15 @@ class Stage(NamedTuple):
     """A make target with its variables, and the programs, files or "root" without which it cannot run.
 
     A stage counts as reading every file of the checkout, except those that match a pattern in ``unread``.
-    In a pattern, ``*`` also matches slashes.
+    In a pattern, ``*`` also matches slashes. A stage that ``builds_commit`` clones the checkout, so its pass
+    would say nothing about uncommitted changes.
     """
 
     target: str
     variables: tuple[str, ...] = ()
     needs: tuple[str, ...] = ()
     unread: tuple[str, ...] = ()
+    builds_commit: bool = False
 
 
 class Turn(NamedTuple):
@@ -49,10 +51,12 @@ RELEASE = (
     Stage("soak", ("ARGS=--minutes 3",), _PEERS, _PROSE),
     Stage("power-cuts", ("ARGS=--minutes 2",), _DISKS, _PROSE),
     Stage("test-compiled", ("ONLY=not long",), (*_PEERS, "cc")),
-    Stage("test-guides", needs=(*_CONDA, "cc", "root")),
+    Stage("test-guides", needs=(*_CONDA, "cc", "root"), builds_commit=True),
     Stage("test-browser", needs=(*_PEERS, "chromium"), unread=_PROSE),
     Stage("test-sanitized", needs=("micromamba", "gcc"), unread=_PROSE_BUT_README),
-    Stage("test-artifacts", needs=(*_CONDA, "root", "debootstrap", "dh", "ip", peers.HELM)),
+    Stage(
+        "test-artifacts", needs=(*_CONDA, "root", "debootstrap", "dh", "ip", peers.HELM), builds_commit=True
+    ),
 )
 """The release check. The cheap stages come first, so that most faults show within minutes."""
 

@@ -53,6 +53,16 @@ def test_a_stage_that_cannot_run_qualifies_no_release(root):
     assert run([Stage("good", needs=("no-such-program",))], root) == 1
 
 
+def test_a_stage_that_builds_the_commit_does_not_vouch_for_uncommitted_changes(root, capsys):
+    stages = [Stage("whole", builds_commit=True)]
+    assert run(stages, root) == 1
+    assert "commit all changes first" in capsys.readouterr().out
+    git = program("git"), "-c", "user.name=Ada", "-c", "user.email=ada@example.com"
+    subprocess.run([*git, "add", "."], cwd=root, check=True)
+    subprocess.run([*git, "commit", "-qm", "all"], cwd=root, check=True)
+    assert run(stages, root) == 0
+
+
 def test_a_second_run_repeats_only_what_has_not_passed(root, capsys):
     stages = Stage("good"), Stage("bad")
     assert run(stages, root) == 1
