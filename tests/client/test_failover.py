@@ -30,6 +30,7 @@ from kvorum.client import (
     UnavailableError,
     prefix,
 )
+from kvorum.client.address import parse_address
 from kvorum.client.security import latest_context
 from kvorum.errors import ERR_NOT_SUPPORTED_FOR_LEARNER
 from kvorum.proto import rpc_pb2 as pb
@@ -264,7 +265,7 @@ def test_the_authority_stays_the_same_in_another_directory(
     monkeypatch.setattr("kvorum.runtime.system.changing_files.TLS_FILES_CHECK_SECONDS", 0.0)
     own, foreign = Authority(tmp_path / "own"), Authority(tmp_path / "foreign")
     monkeypatch.chdir(own.path.parent)
-    latest = latest_context(Tls(ca=own.path.name), ())
+    latest = latest_context(Tls(ca=own.path.name), [parse_address("https://localhost:2379")])
 
     async def run() -> None:
         first = await latest()

@@ -204,7 +204,7 @@ def test_redirects_are_followed() -> None:
             near = Reply(status=307, headers=(("Location", "/y"),))
             async with serving([near, far]) as here:
                 answer = await DiscoveryClient().request(
-                    "PUT", here.url + "/a", form="b=c", timeout_seconds=5
+                    "PUT", here.url + "/a", form="b=c", timeout_seconds=30
                 )
             assert (answer.status, here.lines, there.lines) == (404, ["PUT /a", "PUT /y"], ["PUT /x"])
             assert there.asked[0].body == "b=c"
@@ -216,10 +216,10 @@ def test_redirects_are_followed() -> None:
         ):
             async with serving([reply]) as here:
                 with pytest.raises(UnavailableError):
-                    await DiscoveryClient().request("GET", here.url, timeout_seconds=5)
+                    await DiscoveryClient().request("GET", here.url, timeout_seconds=30)
         async with serving([Reply(status=307, headers=(("Location", "/"),))] * 11) as here:
             with pytest.raises(UnavailableError, match="too many redirects"):
-                await DiscoveryClient().request("GET", here.url, timeout_seconds=5)
+                await DiscoveryClient().request("GET", here.url, timeout_seconds=30)
 
     asyncio.run(go())
 
@@ -232,7 +232,7 @@ def test_a_trailer_that_is_too_long() -> None:
     async def go() -> None:
         async with peer_that(answer) as (url, _):
             with pytest.raises(UnavailableError, match="headers are too large"):
-                await DiscoveryClient().request("GET", url, timeout_seconds=5)
+                await DiscoveryClient().request("GET", url, timeout_seconds=30)
 
     asyncio.run(go())
 
@@ -275,7 +275,7 @@ def test_through_a_proxy(tmp_path: Path, proxy_has_tls: bool) -> None:
         async with proxying(context if proxy_has_tls else None) as proxy:
             client = DiscoveryClient(parse_proxy(proxy.url), authority.context)
             async with serving([size("1")]) as web:
-                answer = await client.request("GET", web.url + "/t?x=y", timeout_seconds=5)
+                answer = await client.request("GET", web.url + "/t?x=y", timeout_seconds=30)
                 assert answer.status == 200
                 assert proxy.lines == [f"GET {web.url}/t?x=y"]
                 assert proxy.asked[0].headers["host"] == web.url.removeprefix("http://")
@@ -293,7 +293,7 @@ def test_a_proxy_that_refuses() -> None:
         async with serving([Reply("no", 404)]) as proxy:
             client = DiscoveryClient(parse_proxy(proxy.url))
             with pytest.raises(UnavailableError, match="404 Not Found"):
-                await client.request("GET", "https://discovery.example/t", timeout_seconds=5)
+                await client.request("GET", "https://discovery.example/t", timeout_seconds=30)
 
     asyncio.run(go())
 

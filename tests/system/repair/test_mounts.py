@@ -242,7 +242,7 @@ def test_doctor_mentions_a_missing_volume_which_the_member_uses_only_after_a_res
     volume = member.data_dir.rename(member.data_dir.with_name("volume"))
     between = wait_replaced(cluster, member.start(), before)
     finding = findings(doctor, *cluster.members)["repaired"]
-    assert f"former ID {before[member.name]:x}" in finding["evidence"]
+    assert f"in place of {before[member.name]:x}" in finding["evidence"]
     assert "A missing mount looks like a lost disk" in finding["advice"]
     assert "kvorum_recent_repairs 0" in probe(member, "/metrics")[1]
 
