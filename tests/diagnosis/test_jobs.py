@@ -19,8 +19,8 @@ from tests.support.cluster import forming
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 from tests.system.cluster.test_corruption import AFTER_COMPACTIONS
-from tests.system.single.test_descriptors import watch_as_json
-from tests.system.single.test_disk import limited
+from tests.system.single.faults.test_descriptors import watch_as_json
+from tests.system.single.faults.test_disk import limited
 
 pytestmark = pytest.mark.long
 

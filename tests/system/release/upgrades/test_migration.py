@@ -22,8 +22,8 @@ from tests.system.release.upgrades.old_releases import (
     unpack,
     write,
 )
-from tests.system.single.test_volumes import fill
-from tests.system.single.test_volumes import mount as mount
+from tests.system.single.faults.test_volumes import fill
+from tests.system.single.faults.test_volumes import mount as mount
 
 pytestmark = pytest.mark.long
 

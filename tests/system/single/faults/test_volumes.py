@@ -15,7 +15,7 @@ from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
 from tests.support.waiting import wait_until
-from tests.system.single.test_disk import MEBIBYTE, Acknowledged, fatal_line, refusal
+from tests.system.single.faults.test_disk import MEBIBYTE, Acknowledged, fatal_line, refusal
 
 pytestmark = pytest.mark.slow
 

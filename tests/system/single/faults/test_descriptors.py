@@ -20,7 +20,7 @@ from tests.support.certificates import Authority
 from tests.support.client import Client
 from tests.support.ports import free_port
 from tests.support.process import Member
-from tests.system.single.test_disk import limited
+from tests.system.single.faults.test_disk import limited
 
 pytestmark = pytest.mark.long
 

@@ -1,0 +1,1 @@
+"""One real member whose disk, memory, descriptors or clients fail it."""
