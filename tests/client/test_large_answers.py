@@ -14,6 +14,7 @@ from tests.client.scripted import Served, serving
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.process import Member
+from tests.support.waiting import wait_until
 
 KEYS: Final = 150_000
 
@@ -47,8 +48,18 @@ def test_an_answer_above_the_clients_limit_comes_in_parts(member: Member) -> Non
     with Client(member.endpoint, max_message_bytes=2_500_000) as client:
         first = _large_revisions(client, "parts")
         deleted = client.delete(prefix("parts/")).revision
-        with client.watch(prefix("parts/"), start_revision=first, previous=True) as watch:
-            revisions = [next(watch).revision for _ in range(10)]
+
+        def read() -> list[int] | None:
+            with client.watch(prefix("parts/"), start_revision=first, previous=True) as watch:
+                try:
+                    return [next(watch).revision for _ in range(10)]
+                except EtcdError:
+                    # etcd makes no fragments of a response that was ready before it confirmed the watch.
+                    if member.program.name.startswith("etcd"):
+                        return None
+                    raise
+
+        revisions = wait_until(read, "a watch with fragments")
     assert revisions == [*range(first, first + 5), *[deleted] * 5]
 
 
