@@ -25,7 +25,6 @@ from tests.support.certificates import DAY, Authority
 from tests.support.cluster import forming
 from tests.support.ports import free_port
 from tests.support.process import Member
-from tests.support.waiting import wait_until
 
 long = pytest.mark.long
 slow = pytest.mark.slow
@@ -98,10 +97,7 @@ def test_what_keeps_doctor_from_connecting(tmp_path, doctor):
     valid, expired = (authority.issue(f"c{days}", begins=-300 * DAY, ends=days * DAY) for days in (89, -1))
 
     def first(*flags):
-        def unless_too_slow():
-            return None if "time out" in str(report := doctor(*flags)) else report
-
-        judged = wait_until(unless_too_slow, "a response within doctor's timeout")
+        judged = doctor(*flags)
         (found,) = urgent(judged)
         assert_left_running(judged)
         return f"{found['summary']} {found['advice']}"

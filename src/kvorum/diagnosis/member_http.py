@@ -87,9 +87,10 @@ async def request(
         return transport
 
     try:
+        # Loading the machine's CA certificates can take seconds, which says nothing about the member.
+        security = await _security(address, tls)
         async with asyncio.timeout(timeout_seconds) as deadline:
             progress = renewal(deadline, timeout_seconds)
-            security = await _security(address, tls)
             scheme = ("unix" if address.path else "http") + ("s" if security else "")
             url = Url(scheme, address.path or address.authority)
             with closing(HttpClient(tls=security, connect_seconds=None, connect=connect)) as client:
