@@ -1,6 +1,8 @@
 """Periodic jobs share their wake-ups and their threads."""
 
 import asyncio
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -41,3 +43,25 @@ def test_a_call_that_hangs_delays_no_other():
         assert await hanging
 
     asyncio.run(calls())
+
+
+FORK_WITHOUT_HANDLERS = """
+import asyncio, os, signal, sys
+
+os.register_at_fork = lambda **handlers: None
+from kvorum.runtime.system.own_thread import in_own_thread
+
+async def process_of_a_thread():
+    return await in_own_thread(os.getpid, "reused", daemon=True)
+
+asyncio.run(process_of_a_thread())
+if child := os.fork():
+    sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+signal.alarm(30)
+os._exit(asyncio.run(process_of_a_thread()) != os.getpid())
+"""
+
+
+def test_a_child_gives_no_work_to_an_idle_thread_of_its_parent():
+    """uWSGI forks without Python's handlers."""
+    assert subprocess.run([sys.executable, "-c", FORK_WITHOUT_HANDLERS], check=False).returncode == 0

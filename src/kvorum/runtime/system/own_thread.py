@@ -18,8 +18,11 @@ _Inbox: TypeAlias = SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Any]]]
 _IDLE_SECONDS: Final = 7.0
 """How long a daemon thread waits for more work. A member's checks recur sooner, and so start no thread."""
 
-_idle: Final[dict[_Inbox, threading.Thread]] = {}
-"""The threads that wait for work. Only the caller that removes an entry, which is atomic, may use it."""
+_idle: Final[dict[int, dict[_Inbox, threading.Thread]]] = {}
+"""The threads that wait for work. Only the caller that removes an entry, which is atomic, may use it.
+
+They are listed by process ID, because a child has no threads of its parent, and uWSGI runs no fork handlers.
+"""
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_idle.clear)
 
@@ -34,7 +37,7 @@ def in_own_thread(function: Callable[[], T], name: str, *, daemon: bool = False)
     """
     outcome: asyncio.Future[T] = asyncio.get_running_loop().create_future()
     try:
-        inbox, thread = (_idle if daemon else {}).popitem()
+        inbox, thread = (_idle[os.getpid()] if daemon else {}).popitem()
     except KeyError:
         inbox = SimpleQueue()
         thread = threading.Thread(target=_serve, args=(inbox, daemon), name=name, daemon=daemon)
@@ -50,12 +53,13 @@ def _serve(inbox: _Inbox, is_reused: bool) -> None:
     if not is_reused:
         _run(*inbox.get(), then=bool)
         return
-    become_idle = partial(_idle.__setitem__, inbox, threading.current_thread())
+    idle = _idle.setdefault(os.getpid(), {})
+    become_idle = partial(idle.__setitem__, inbox, threading.current_thread())
     while True:
         try:
             _run(*inbox.get(timeout=_IDLE_SECONDS), then=become_idle)
         except Empty:
-            if _idle.pop(inbox, None) is not None:  # otherwise a caller is about to give it work
+            if idle.pop(inbox, None) is not None:  # otherwise a caller is about to give it work
                 return
 
 
