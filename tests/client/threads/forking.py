@@ -286,7 +286,7 @@ def other_ways_to_fork(etcd):
     process.join()
     assert process.exitcode == 0
     assert etcd.get("ways")
-    if KIND != "gevent":
+    if KIND != "gevent" and sys.version_info < (3, 13):  # later versions need their handlers
         fork_as_uwsgi(etcd, read)
     assert connections() == parents
 

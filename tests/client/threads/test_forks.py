@@ -130,3 +130,22 @@ def test_a_child_that_starts_in_an_outage_warns_of_its_old_mapping(kvorum: Membe
         errors = program.communicate(timeout=60)[1]
     assert (first, program.returncode) == ("old\n", 0)
     assert "is out of date" in errors
+
+
+IN_A_MASTER_OF_UWSGI = """
+import sys, types
+from kvorum.client import Client, Tls
+
+options = dict.fromkeys(sys.argv[3:], True)
+sys.modules["uwsgi"] = types.SimpleNamespace(has_threads=1, opt=options, worker_id=int, mule_id=int)
+with Client(sys.argv[1], tls=Tls(ca=sys.argv[2]), timeout=60) as etcd:
+    etcd.get("a")
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("options", [(), ("py-call-uwsgi-fork-hooks",)])
+def test_newer_pythons_ask_uwsgi_for_their_fork_handlers(secured, options):
+    command = [sys.executable, "-P", "-c", IN_A_MASTER_OF_UWSGI, *secured, *options]
+    logged = subprocess.run(command, capture_output=True, text=True, check=True).stderr
+    assert ("--py-call-uwsgi-fork-hooks" in logged) == (sys.version_info >= (3, 13) and not options)

@@ -2,7 +2,8 @@
 
 By default, uWSGI runs none of Python's fork handlers. If another thread holds the GIL or waits for it during
 the fork, the worker deadlocks. So a process that has yet to fork pauses its event loops from the fork
-handlers of the C library.
+handlers of the C library. From Python 3.13 on, that is not enough: the interpreter keeps a table of waiting
+threads, which only its own handler clears, and a worker that uses an inherited entry can crash.
 
 Before version 2.0.27, uWSGI also keeps the GIL between requests unless it has ``--enable-threads``. Calls
 and the locks within a request still work then, so the client warns instead of refusing.
@@ -24,6 +25,8 @@ from kvorum.client.threads import forks
 _LOGGER: Final = logging.getLogger("kvorum.client.uwsgi")
 _LOOP_OPTIONS: Final = ("gevent", "asyncio", "tornado")
 """With these, a worker waits for requests in Python, which releases the GIL."""
+_HOOK_OPTIONS: Final = ("py-call-uwsgi-fork-hooks", "py-call-osafterfork")
+"""With these, a worker runs Python's fork handlers."""
 _APPLICATION_OPTIONS: Final = ("module", "wsgi", "wsgi-file", "file", "eval", "paste", "ini-paste", "pecan")
 _SETTLE_SECONDS: Final = 0.001
 
@@ -46,8 +49,15 @@ def prepare(pause: Callable[[], None], resume: Callable[[], None], *, green: boo
             "uWSGI stops the client's thread between requests, so leases and locks expire there, and watches "
             f"receive nothing; start uWSGI with {'--gevent' if green else '--enable-threads'}"
         )
-    if not green and _will_fork(server) and not _guard_forks(pause, resume):
+    if green or not _will_fork(server):
+        return
+    if not _guard_forks(pause, resume):
         _warn("uWSGI's workers can deadlock if the client is used before the fork; start it with --lazy-apps")
+    elif sys.version_info >= (3, 13) and not any(name in server.opt for name in _HOOK_OPTIONS):
+        _warn(
+            "on Python 3.13 and later, uWSGI's workers can crash if the client is used before the fork; "
+            "start it with --py-call-uwsgi-fork-hooks or --lazy-apps"
+        )
 
 
 def check_renewals(*, green: bool) -> None:
