@@ -66,7 +66,7 @@ PLATFORMS = (
     Stage("test-newest", needs=_CONDA),
     Stage("test-pythons", needs=_CONDA),
     Stage("test-windows", needs=("wine", "micromamba")),
-    Stage("test-long", ("ONLY=not interpreted",), _PEERS),
+    Stage("test-long", ("ONLY=not interpreted",), _PEERS, builds_commit=True),
     Stage("test-arm64", needs=("qemu-aarch64", "apt-get"), unread=_PROSE),
     Stage("test-deb", needs=("root", "debootstrap", "ip")),
     Stage("test-machines", needs=("root", "debootstrap", "ip", "micromamba")),
