@@ -80,7 +80,7 @@ PROGRAMS = {
     "a running member keeps its own": """
         with Member(data_dir="kept") as member:
             member.pause()
-            shutil.copytree("kept", "copy")
+            shutil.copytree("kept", "copy", ignore=shutil.ignore_patterns("*.tmp"))  # a rename may yet end
             member.resume()
             Member(data_dir="copy").start().kill()
             other = Member(data_dir="kept").start(wait=False)

@@ -176,7 +176,14 @@ class Server:
     def wait_until_it_has(self, values: str) -> None:
         """Wait until the table has these values, and no others."""
         query = "SELECT string_agg(value, ',' ORDER BY value DESC) FROM written"
-        _wait(lambda: self.query(query) == values, f"{self._directory.name} has {values}")
+
+        def has_them() -> bool:
+            try:
+                return self.query(query) == values
+            except subprocess.CalledProcessError:  # Patroni may stop a new replica once more, for pg_rewind
+                return False
+
+        _wait(has_them, f"{self._directory.name} has {values}")
 
     def query(self, query: str) -> str:
         """Return the output of a query."""
