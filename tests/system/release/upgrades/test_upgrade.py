@@ -25,6 +25,7 @@ from tests.system.release.upgrades.old_releases import (
     LAST_RELEASE,
     LAST_THAT_FOLLOWS,
     LAYOUTS,
+    RELEASE_0_2,
     read,
     release,
     unpack,
@@ -68,6 +69,7 @@ def contents(*folders):
         slow(FIRST_WITH_HASHES),
         slow(LAST_THAT_FOLLOWS),
         slow(LAST_OF_0_1),
+        slow(RELEASE_0_2),
         LAST_RELEASE,
     ],
 )
