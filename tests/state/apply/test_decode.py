@@ -73,6 +73,7 @@ def damaged(draw, kind):
 
 @settings(max_examples=examples(600))
 @given(st.one_of(*map(damaged, DECODERS)))
+@example((pb.DeleteRangeRequest, b"\x0a\x01a\x12\x00"))  # etcd 3.6 deletes all keys from "a" on
 @example((pb.PutRequest, b"\x0a\x01a\x1a\x00"))  # the lease has the wrong type
 @example((pb.PutRequest, b"\x0a\x01a\x18" + b"\xff" * 9 + b"\x7f"))  # Go refuses more than 64 bits
 @example(
@@ -83,9 +84,8 @@ def test_what_the_quick_decoder_accepts_is_what_protobuf_reads(case):
     quick, convert = DECODERS[kind]
     if (typed := quick(body)) is not None:
         message = kind.FromString(body)
-        size = message.ByteSize()
         message.DiscardUnknownFields()
-        assert message.ByteSize() == size, "a member of etcd might panic at an unknown field"
+        assert message.SerializeToString() == body, "a member of etcd might read these bytes differently"
         assert contents(typed) == contents(convert(message))
 
 

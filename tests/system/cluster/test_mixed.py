@@ -3,21 +3,26 @@
 ``KVORUM_TEST_CLUSTER=etcd-3.4`` runs etcd 3.4.23 in place of Kvorum, to check the scenarios themselves.
 """
 
-from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+import itertools
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, nullcontext, suppress
+from pathlib import Path
 from typing import Final
 
 import grpc
 import pytest
+from google.protobuf.message import Message
 
-from kvorum.errors import ERR_KEY_NOT_FOUND
+from kvorum.errors import ERR_COMPACTED, ERR_KEY_NOT_FOUND, ERR_ROOT_ROLE_NOT_EXIST
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.proto.wire import delimited, varint
+from kvorum.proto.wire import delimited, fields, varint
+from tests.proxy.support import ask, grpc_proxy
 from tests.state.auth.users import Users
 from tests.support import process
-from tests.support.client import op_delete, op_put, refused_with
+from tests.support.client import Client, op_delete, op_put, op_range, refused_with
 from tests.support.clients.workload import everything, many, same_everywhere
 from tests.support.cluster import Cluster, once_in_sync
+from tests.support.encodings import unusual_encodings
 from tests.support.process import Member, Program
 from tests.system.cluster.conftest import Form, programs
 from tests.system.cluster.test_releases import wait_version
@@ -185,6 +190,114 @@ def test_kvorum_proposes_nothing_that_ends_etcd(form: Form, release: Callable[[]
     with refused_with(ERR_KEY_NOT_FOUND()):
         ours.txn(success=[op_delete(b"a", b"\0"), op_put(b"k", b"", ignore_value=True)])
     assert etcd.get(b"k") == b"v"
+
+
+def unusual_writes() -> Iterator[tuple[str, Message]]:
+    """Yield a request of each kind that a client can put into the log, except those for users and roles."""
+    put, delete = pb.PutRequest(key=b"b"), pb.DeleteRangeRequest(key=b"b")
+    branch = [op_delete(b"b"), op_put(b"a", b"1"), op_range(b"c")]
+    yield "KV/Put", put
+    yield "KV/Put", pb.PutRequest(key=b"c", value=b"v" * 200, lease=7, prev_kv=True)
+    yield "KV/Put", pb.PutRequest(key=b"c", ignore_value=True, ignore_lease=True)
+    yield "KV/DeleteRange", delete
+    yield "KV/DeleteRange", pb.DeleteRangeRequest(key=b"a", range_end=b"c", prev_kv=True)
+    yield "KV/Txn", pb.TxnRequest(success=branch)
+    yield "KV/Txn", pb.TxnRequest(success=[{"request_txn": {"success": branch[:1]}}])
+    for compare in ({"version": 0}, {"target": "VALUE", "result": "NOT_EQUAL", "value": b""}):
+        yield "KV/Txn", pb.TxnRequest(compare=[{"key": b"bb", **compare}], failure=[{"request_put": put}])
+    yield "Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600)
+    yield "Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=7)
+    yield "Maintenance/Alarm", pb.AlarmRequest()
+    yield "Maintenance/Alarm", pb.AlarmRequest(action="DEACTIVATE", memberID=5, alarm="NOSPACE")
+
+
+def send_bytes(client: Client, method: str, body: bytes) -> bytes:
+    return client.channel.unary_unary(f"/etcdserverpb.{method}")(body, timeout=20)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", [process.etcd34, process.etcd36, process.etcd37])
+def test_a_write_in_any_valid_encoding_has_the_same_effect_on_etcd(
+    form: Form, release: Callable[[], Program]
+) -> None:
+    cluster = form([release(), process.kvorum()])
+    etcd, ours = map(cluster.client, cluster.members)
+
+    def state(client: Client) -> object:
+        found = client.range(b"\0", b"\0")  # it is linearizable, so the leases are current too
+        return found.header.revision, list(found.kvs), sorted(client.leases())
+
+    for method, request in unusual_writes():
+        for body in unusual_encodings(request):
+            if 7 not in ours.leases():
+                ours.grant(600, 7)
+            ours.txn(success=[op_put(key, b"0", lease=7) for key in (b"a", b"b", b"c")])
+            send_bytes(ours, method, body)
+            assert state(etcd) == state(ours), (method, body)
+    for number in itertools.count():
+        revision = ours.put(b"a", b"").header.revision
+        bodies = list(unusual_encodings(pb.CompactionRequest(revision=revision, physical=True)))
+        if number == len(bodies):
+            break
+        send_bytes(ours, "KV/Compact", bodies[number])
+        assert state(etcd) == state(ours)
+        with refused_with(ERR_COMPACTED()):
+            etcd.range(b"a", revision=revision - 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", [process.etcd36, process.etcd37])
+def test_a_change_of_users_in_any_valid_encoding_has_the_same_effect_on_etcd(
+    form: Form, release: Callable[[], Program]
+) -> None:
+    cluster = form([release(), process.kvorum()], ["--bcrypt-cost=4"])
+    etcd, ours = map(cluster.client, cluster.members)
+    story = [
+        ("UserAdd", pb.AuthUserAddRequest(name="root", options={"no_password": True})),
+        ("UserAdd", pb.AuthUserAddRequest(name="u", password="p")),
+        ("UserChangePassword", pb.AuthUserChangePasswordRequest(name="u", password="q")),
+        ("RoleAdd", pb.AuthRoleAddRequest(name="r")),
+        ("RoleGrantPermission", pb.AuthRoleGrantPermissionRequest(name="r", perm={"key": b"k"})),
+        ("UserGrantRole", pb.AuthUserGrantRoleRequest(user="u", role="r")),
+        ("UserGet", pb.AuthUserGetRequest(name="u")),
+        ("RoleGet", pb.AuthRoleGetRequest(role="r")),
+        ("UserList", pb.AuthUserListRequest()),
+        ("RoleList", pb.AuthRoleListRequest()),
+        ("AuthEnable", pb.AuthEnableRequest()),  # it fails when it is applied, because root lacks its role
+        ("AuthDisable", pb.AuthDisableRequest()),
+        ("RoleRevokePermission", pb.AuthRoleRevokePermissionRequest(role="r", key=b"k")),
+        ("UserRevokeRole", pb.AuthUserRevokeRoleRequest(name="u", role="r")),
+        ("RoleDelete", pb.AuthRoleDeleteRequest(role="r")),
+        ("UserDelete", pb.AuthUserDeleteRequest(name="u")),
+        ("UserDelete", pb.AuthUserDeleteRequest(name="root")),
+    ]
+    encodings = [list(unusual_encodings(request)) for _, request in story]
+
+    def state(client: Client) -> list[object]:
+        found: list[object] = []
+        for method, body in (("AuthStatus", b""), ("UserGet", b"\n\1u"), ("RoleGet", b"\n\1r")):
+            with suppress(grpc.RpcError):
+                found.append((method, list(fields(send_bytes(client, f"Auth/{method}", body)))[1:]))
+        return found
+
+    for number in range(max(map(len, encodings))):
+        for (method, _), bodies in zip(story, encodings, strict=True):
+            body = bodies[number % len(bodies)]
+            with refused_with(ERR_ROOT_ROLE_NOT_EXIST()) if method == "AuthEnable" else nullcontext():
+                send_bytes(ours, f"Auth/{method}", body)
+            assert state(etcd) == state(ours), (method, body)
+
+
+def test_a_delete_with_an_empty_range_end_deletes_one_key_on_etcd_too(form: Form, tmp_path: Path) -> None:
+    cluster = form([process.etcd36(), process.kvorum()])
+    etcd, ours = map(cluster.client, cluster.members)
+    ours.txn(success=[op_put(key, b"") for key in (b"a", b"b", b"c", b"d")])
+    send_bytes(ours, "KV/DeleteRange", b"\n\1a\x12\0")
+    endpoint = cluster.members[1].endpoint
+    with grpc_proxy(process.kvorum(), tmp_path, endpoint) as address, Client(address) as proxied:
+        send_bytes(proxied, "KV/DeleteRange", b"\n\1b\x12\0")
+    assert ask(f"http://{endpoint}/v3/kv/deleterange", "POST", b'{"key": "Yw==", "range_end": ""}')[0] == 200
+    assert [kv.key for kv in etcd.range(b"\0", b"\0").kvs] == [b"d"]
 
 
 @pytest.mark.slow

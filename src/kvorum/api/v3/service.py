@@ -184,7 +184,7 @@ async def apply_request(
 
 
 def known_fields(request: Message) -> bytes:
-    """Return a client's request as it enters the log: without unknown fields.
+    """Return a client's request as it enters the log: encoded anew, and without unknown fields.
 
     A field with the wrong wire type counts as unknown. If the client's own bytes entered the log, members of
     other implementations and versions could read them differently, and their data would diverge.

@@ -1,8 +1,12 @@
 """Decodes the most frequent KV requests in one pass over their bytes, without protobuf.
 
-A request that these functions accept has only known fields, each once and in the order of their numbers, so
-its bytes can enter the log as they are. For all other bytes they return None, and ``decode.py`` lets protobuf
-parse them. Both give the same types, and ``tests/state/apply/test_decode.py`` compares their results.
+These functions accept only the bytes that protobuf itself would write: known fields, each once and in the
+order of their numbers, with the shortest varints, and no empty or zero field outside a oneof. Only such bytes
+may enter the log as they are, because etcd reads some others differently. For etcd 3.6, a ``range_end`` that
+is present but empty means all keys from the first one on.
+
+For all other bytes they return None, and ``decode.py`` lets protobuf parse them. Both give the same types,
+and ``tests/state/apply/test_decode.py`` compares their results.
 """
 
 from typing import Final
@@ -44,22 +48,30 @@ _NOWHERE: Final = 1 << 40
 
 
 def _content(data: bytes, at: int, end: int) -> tuple[int, int]:
-    """Return where the content of the delimited field at ``at`` starts and stops. It may exceed ``end``."""
+    """Return where the content of the delimited field at ``at`` starts and stops. It may exceed ``end``.
+
+    An empty field is nowhere, and so is one whose length has more bytes than it needs.
+    """
     if at + 1 < end:
         size = data[at + 1]
         if size < 0x80:
-            return at + 2, at + 2 + size
-        if at + 3 < end:
+            if size:
+                return at + 2, at + 2 + size
+        elif at + 3 < end:
             size += (data[at + 2] << 7) - 0x80
             if size < 0x4000:
-                return at + 3, at + 3 + size
-            if data[at + 3] < 0x80:
+                if size >= 0x80:
+                    return at + 3, at + 3 + size
+            elif 0 < data[at + 3] < 0x80:
                 return at + 4, at + 4 + size + (data[at + 3] << 14) - 0x4000
     return _NOWHERE, _NOWHERE
 
 
 def _number(data: bytes, at: int, end: int) -> tuple[int, int]:
-    """Return the number in the field at ``at``, and where the field stops. It must not be negative."""
+    """Return the number in the field at ``at``, and where the field stops.
+
+    It stops nowhere unless the number is positive, and has no more bytes than it needs.
+    """
     value = shift = 0
     at += 1
     while at < end and shift < 63:
@@ -67,7 +79,7 @@ def _number(data: bytes, at: int, end: int) -> tuple[int, int]:
         value |= (byte & 0x7F) << shift
         at += 1
         if byte < 0x80:
-            return value, at
+            return value, at if byte else _NOWHERE
         shift += 7
     return 0, _NOWHERE
 
@@ -130,22 +142,25 @@ def read_delete(data: bytes, at: int, end: int) -> DeleteOp | None:
 
 def _read_compare(data: bytes, at: int, end: int) -> Condition | None:
     result = target = number = 0
-    if at + 1 < end and data[at] == _RESULT:
+    if at + 1 < end and data[at] == _RESULT and data[at + 1]:
         result = data[at + 1]
         at += 2
-    if at + 1 < end and data[at] == _TARGET:
+    if at + 1 < end and data[at] == _TARGET and data[at + 1]:
         target = data[at + 1]
         at += 2
     start, stop = _content(data, at, end)
     if not start < stop <= end or data[at] != _COMPARED_KEY or result > _LAST_RESULT or target > _LAST_TARGET:
         return None
     key, value = data[start:stop], b""
-    if target == _VALUE_TARGET:
-        if stop < end and data[stop] == _COMPARED_VALUE:
+    operand = _COMPARED_VALUE if target == _VALUE_TARGET else _FIRST_OPERAND + (target << 3)
+    if stop + 1 < end and data[stop] == operand:
+        if not data[stop + 1]:  # a member of a oneof is written even if it is empty or zero
+            stop += 2
+        elif target == _VALUE_TARGET:
             start, stop = _content(data, stop, end)
             value = data[start:stop]
-    elif stop < end and data[stop] == _FIRST_OPERAND + (target << 3):
-        number, stop = _number(data, stop, end)
+        else:
+            number, stop = _number(data, stop, end)
     return Condition(key, b"", target, result, number, value) if stop == end else None
 
 
