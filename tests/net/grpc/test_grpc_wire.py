@@ -219,6 +219,51 @@ def test_the_window_grows_for_a_large_message(client: RawClient) -> None:
         assert len(client.bodies[stream_id]) == len(message) + 5
 
 
+def send_within_windows(client: RawClient, stream_id: int, body: bytes, padding: int | None) -> None:
+    """Send a body, and then an empty frame that ends the stream. Like Node, wait for a window even for it."""
+    extra = 0 if padding is None else padding + 1
+    left, is_ended = memoryview(body), False
+    while not is_ended:
+        room = min(client.h2.local_flow_control_window(stream_id), 16_384)
+        if room < max(extra + bool(left), 1):
+            client.pump()
+            continue
+        part, left, is_ended = left[: room - extra], left[room - extra :], not left
+        client.h2.send_data(stream_id, bytes(part), end_stream=is_ended, pad_length=padding)
+        client.flush()
+
+
+@pytest.mark.parametrize("padding", [None, 0, 255])
+@pytest.mark.parametrize("path", [ECHO, "/test.Svc/Sum"])
+def test_the_window_leaves_room_for_the_end_of_a_request(client: RawClient, path: str, padding: int) -> None:
+    for size in (65_279, 65_280, 65_534, 65_535, 65_536, 200_000):
+        stream_id = client.request(path, ended=False)
+        send_within_windows(client, stream_id, prefixed(bytes(size - 5)), padding)
+        assert client.finish(stream_id)["grpc-status"] == "0"
+
+
+@pytest.mark.parametrize("sizes", [(10, 200_000), (30_000, 40_000), (65_530,), (10, 65_515)])
+def test_a_stream_goes_on_if_its_window_was_used_up_before_the_handler_read(sizes: tuple[int, ...]) -> None:
+    body = b"".join(prefixed(bytes(size)) for size in sizes)
+    at_first = max(65_535, sizes[-1] + 5)
+    with running() as server, RawClient(server) as client:
+        assert client.status(ECHO, prefixed(b""))[0] == 0  # so the connection's window is open
+        stream_id = client.request("/test.Svc/Slow", ended=False)
+        sent = 0
+        while sent < at_first:
+            if room := min(client.h2.local_flow_control_window(stream_id), 16_384):
+                client.h2.send_data(stream_id, body[sent : sent + room])
+                client.flush()
+                sent += room
+            else:
+                client.pump()
+        assert client.status(ECHO, prefixed(b""))[0] == 0  # so the server has handled all frames
+        server.ask(server.service.gate.set)
+        send_within_windows(client, stream_id, body[sent:], None)
+        assert client.finish(stream_id)["grpc-status"] == "0"
+        assert server.service.read == len(sizes)
+
+
 def test_bytes_one_at_a_time(server: Running) -> None:
     with RawClient(server) as client:
         stream_id = client.h2.get_next_available_stream_id()

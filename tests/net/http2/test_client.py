@@ -375,3 +375,18 @@ def test_a_frame_above_the_announced_size_ends_the_connection(size: int) -> None
     engine = ClientEngine()
     engine.receive(frames.FRAME_HEADER.pack(size << 8, 0, 1))
     assert "frame larger" in engine.failure
+
+
+@pytest.mark.parametrize("size", [STREAM_WINDOW // 2, STREAM_WINDOW, STREAM_WINDOW + 1])
+def test_the_window_stays_open_for_the_end_of_a_response(size: int) -> None:
+    pair, call = Pair(), Recorded()
+    pair.engine.start(call, HEADERS, b"", last=True)
+    pair.exchange()
+    pair.server.send_headers(call.id, ANSWER)
+    body = prefixed(bytes(size - 5))
+    for at in range(0, size, 1 << 18):
+        pair.server.send_data(call.id, body[at : at + (1 << 18)])
+        pair.engine.receive(pair.server.data_to_send())
+        pair.exchange()
+    assert call.messages
+    assert pair.server.local_flow_control_window(call.id) > 0

@@ -21,7 +21,7 @@ from kvorum.net.grpc.messages import (
 )
 from kvorum.net.grpc.windows import RequestWindows
 from kvorum.net.http2.control_frames import ConnectionControl
-from kvorum.net.http2.frames import encode_fields
+from kvorum.net.http2.frames import DEFAULT_WINDOW, END_WINDOW, encode_fields
 from kvorum.net.http2.streams import OPEN, Stream
 from kvorum.net.metering import Meter, Tally
 
@@ -271,13 +271,15 @@ class CallConnection(asyncio.Protocol):
         self.release(size)
         work()
 
-    def ask_grant(self, stream: Stream, incomplete: "IncompleteMessage", size: int) -> None:
-        """Request ``size`` more bytes of window for a stream.
+    def ask_grant(self, stream: Stream, incomplete: "IncompleteMessage") -> None:
+        """Request the window that a stream lacks for a message, and for the end that may follow it.
 
         Requests are granted in order, within the bound.
         """
-        self.grants[incomplete] = stream, size
-        self.give_grants()
+        size = incomplete.need + END_WINDOW - DEFAULT_WINDOW
+        if size > 0:
+            self.grants[incomplete] = stream, size
+            self.give_grants()
 
     def give_grants(self) -> None:
         """Open the windows that fit into the bound. One grant is always possible, whatever its size."""

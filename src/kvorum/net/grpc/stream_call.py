@@ -45,7 +45,6 @@ from kvorum.net.grpc.connection import (
     status_block,
 )
 from kvorum.net.grpc.messages import PREFIX_BYTES, StatusError
-from kvorum.net.http2.frames import DEFAULT_WINDOW
 from kvorum.net.http2.requests import Request
 from kvorum.net.metering import LARGE_BYTES
 from kvorum.runtime.callbacks import settle
@@ -527,8 +526,8 @@ class StreamCall(GrpcCall):
                 return
             missing = incomplete.need - len(incomplete.body)
             if missing > 0:
-                if not known and incomplete.need > DEFAULT_WINDOW:
-                    connection.ask_grant(self, incomplete, incomplete.need - DEFAULT_WINDOW)
+                if not known:
+                    connection.ask_grant(self, incomplete)
                 connection.engine.expect(self, missing)
                 return
             size = incomplete.need

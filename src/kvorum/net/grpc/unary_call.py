@@ -41,7 +41,7 @@ from kvorum.net.grpc.connection import (
     status_block,
 )
 from kvorum.net.grpc.messages import StatusError
-from kvorum.net.http2.frames import DEFAULT_MAX_FRAME_SIZE, DEFAULT_WINDOW
+from kvorum.net.http2.frames import DEFAULT_MAX_FRAME_SIZE
 from kvorum.net.http2.requests import Request
 from kvorum.net.http2.streams import OPEN
 from kvorum.net.metering import LARGE_BYTES
@@ -350,8 +350,8 @@ class UnaryCall(GrpcCall):
                     INTERNAL,
                     "cardinality violation: received multiple request messages for non-client-streaming RPC",
                 )
-            if not known and not ended and incomplete.need > DEFAULT_WINDOW:
-                connection.ask_grant(self, incomplete, incomplete.need - DEFAULT_WINDOW)
+            if not known and not ended:
+                connection.ask_grant(self, incomplete)
             if incomplete in connection.grants and connection.windows and connection.windows.is_crowded:
                 raise StatusError(RESOURCE_EXHAUSTED, ERR_REQUEST_TOO_MANY_REQUESTS.message)
         if not ended:

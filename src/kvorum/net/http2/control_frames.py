@@ -133,13 +133,14 @@ class ConnectionControl(Outbound):
     def consumed(self, stream: Stream, size: int) -> None:
         """Return ``size`` bytes to the stream's window, because the call no longer buffers them.
 
-        WINDOW_UPDATEs are sent in batches.
+        WINDOW_UPDATEs are sent in batches, unless the window is used up: the client may then be unable to
+        send the bytes that would complete the batch.
         """
         incoming = stream.incoming
         if stream.state != OPEN or incoming is None:
             return
         incoming.unopened += size
-        if incoming.unopened > DEFAULT_WINDOW // 2:
+        if incoming.unopened > DEFAULT_WINDOW // 2 or incoming.window <= frames.END_WINDOW:
             self.grant(stream, incoming.unopened)
             incoming.unopened = 0
 

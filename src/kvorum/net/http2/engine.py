@@ -8,7 +8,7 @@ Flow control:
 
 * **Receiving.** The connection's window is reopened as bytes arrive. A stream's window is reopened when the
   call reports ``consumed`` or asks for a ``grant``. So the call, which knows the message sizes, decides how
-  much a client can make us buffer.
+  much a client can make us buffer. A window that is used up never keeps consumed bytes back.
 * **Sending.** See ``outbound.py``: data that does not fit into the windows or the transport waits, and a
   congested connection delays further requests.
 
@@ -326,7 +326,7 @@ class Engine(ConnectionControl):
             return
         if ended:
             stream.state = HALF_CLOSED
-        elif length > content:
+        elif length > content or incoming.window <= frames.END_WINDOW:
             self.consumed(stream, length - content)
         stream.data(data, start, stop, ended)
 

@@ -68,6 +68,9 @@ SETTINGS_INITIAL_WINDOW_SIZE: Final = 0x4
 SETTINGS_MAX_FRAME_SIZE: Final = 0x5
 SETTINGS_MAX_HEADER_LIST_SIZE: Final = 0x6
 
+END_WINDOW: Final = 256
+"""The window that any sender needs to end a stream with an empty DATA frame, which may have so much padding.
+RFC 9113 6.9.1 allows such a frame without a window, but Node waits for one."""
 DEFAULT_WINDOW: Final = 65_535
 """Bytes that a stream and a connection may send before the first WINDOW_UPDATE (RFC 9113 6.9.2)."""
 MAX_WINDOW: Final = 2**31 - 1
