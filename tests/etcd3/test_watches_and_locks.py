@@ -1,5 +1,6 @@
 """Watches and locks at a member that stays up."""
 
+import asyncio
 import queue
 import sys
 import threading
@@ -9,6 +10,8 @@ import pytest
 
 from kvorum import etcd3
 from kvorum.etcd3 import etcdrpc, events, exceptions
+from kvorum.proto import rpc_pb2 as pb
+from tests.client.scripted import serving
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 
@@ -124,3 +127,25 @@ def test_threads_exclude_each_other(client):
     with ThreadPoolExecutor(3) as pool:
         [*pool.map(count, range(6))]
     assert client.get("n")[0] == b"6"
+
+
+def test_the_header_of_a_partial_response_names_only_the_revisions_that_were_delivered():
+    def answer(served, stream, path):
+        if not path.endswith("Watch"):
+            served.reply(stream, pb.RangeResponse())
+            return
+        events = [{"kv": {"key": b"a", "mod_revision": revision}} for revision in (5, 6)]
+        part = pb.WatchResponse(header={"revision": 7}, fragment=True, events=events)
+        served.reply(stream, pb.WatchResponse(created=True), part, status=None)
+
+    def first_response(endpoint):
+        host, port = endpoint.removeprefix("http://").rsplit(":", 1)
+        with etcd3.client(host, int(port)) as client:
+            return client.watch_once_response("a", timeout=30, start_revision=5)
+
+    async def run():
+        async with serving(answer) as (endpoint, _):
+            return await asyncio.to_thread(first_response, endpoint)
+
+    response = asyncio.run(run())
+    assert ([event.mod_revision for event in response.events], response.header.revision) == ([5], 5)

@@ -180,7 +180,7 @@ class BroadcastsMachine(RuleBasedStateMachine):
                 continue
             for message in messages:
                 response = rpc_pb2.WatchResponse.FromString(message)
-                assert response.watch_id == watcher.id
+                assert (response.watch_id, response.header.revision) == (watcher.id, last)
                 self.fed[watcher].seen += [event.kv.mod_revision for event in response.events]
             watcher.next_revision = max(watcher.next_revision, last + 1)
         if (waiting is not None and self.broadcasts.remove(waiting) is not None) or self.broadcasts.advance(
@@ -225,14 +225,14 @@ def test_large_responses_are_split_only_on_request() -> None:
     events = [
         kv_pb2.Event(kv=kv_pb2.KeyValue(key=b"k", mod_revision=7, value=b"x" * 900_000)) for _ in range(5)
     ]
-    delivery = SharedResponse(rpc_pb2.ResponseHeader(revision=7), events)
+    delivery = SharedResponse(rpc_pb2.ResponseHeader(revision=9), events)
     whole, cut = ClientWatcher(None, 0, b"k", b"", 1), ClientWatcher(None, 3, b"k", b"", 1)
     cut.fragment = True
     assert len(delivery.messages(whole)) == 1
     pieces = [rpc_pb2.WatchResponse.FromString(message) for message in delivery.messages(cut)]
     assert [piece.fragment for piece in pieces] == [True, True, False]
     assert sum(len(piece.events) for piece in pieces) == 5
-    assert {piece.watch_id for piece in pieces} == {3}
+    assert {(piece.watch_id, piece.header.revision) for piece in pieces} == {(3, 7)}
 
 
 @given(st.binary(max_size=3), st.binary(max_size=3), st.sampled_from([b"", b"\0", b"\1", b"b", b"\xff\xff"]))

@@ -2,13 +2,15 @@
 
 import asyncio
 import hashlib
+import json
 import random
 import re
 import socket
 import subprocess
 import threading
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
+from http.client import HTTPConnection
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final
@@ -16,6 +18,7 @@ from typing import Any, Final
 import grpc
 import grpc.aio
 import pytest
+from google.protobuf.json_format import MessageToJson, ParseDict
 
 from kvorum import errors
 from kvorum.proto import rpc_pb2 as pb
@@ -584,3 +587,30 @@ def test_long_requests_do_not_fill_the_proxy(start_member: StartMember, tmp_path
         for call in waiting:
             call.cancel()
         member.resume()
+
+
+def test_no_header_runs_ahead_of_the_events_through_the_proxy_or_the_json_gateway(
+    kvorums: Cluster, tmp_path: Path
+) -> None:
+    member = kvorums.members[0]
+    revisions = [kvorums.client(member).put(b"behind", bytes(100_000)).header.revision for _ in range(8)]
+
+    def check(responses: Iterator[pb.WatchResponse]) -> None:
+        received: list[int] = []
+        while received != revisions:
+            if (response := next(responses)).events:
+                received += [event.kv.mod_revision for event in response.events]
+                assert received == [one for one in revisions if one <= response.header.revision]
+
+    with (
+        grpc_proxy(kvorum(), tmp_path, member.endpoint) as address,
+        Client(address) as client,
+        WatchCall(client) as watch,
+    ):
+        watch.create(b"behind", start_revision=revisions[0])
+        check(iter(watch.take, None))
+    request = pb.WatchRequest(create_request={"key": b"behind", "start_revision": revisions[0]})
+    with closing(HTTPConnection(member.endpoint, timeout=60)) as http:
+        http.request("POST", "/v3/watch", MessageToJson(request))
+        with http.getresponse() as lines:
+            check(ParseDict(json.loads(line)["result"], pb.WatchResponse()) for line in lines)

@@ -22,14 +22,23 @@ pytestmark = pytest.mark.long
 
 
 class SilentStream:
-    """A watch stream to a member, whose responses the test passes to the proxy itself."""
+    """A watch stream to a member, whose events the test passes to the proxy itself."""
 
-    def write(self, _message: bytes) -> None:
-        """Accept a request."""
+    def __init__(self, has_confirmed: asyncio.Event) -> None:
+        self._has_confirmed: Final = has_confirmed
+        self._responses: Final[asyncio.Queue[bytes]] = asyncio.Queue()
+
+    def write(self, message: bytes) -> None:
+        """Accept a request, and confirm a new watch."""
+        if watch_id := pb.WatchRequest.FromString(message).create_request.watch_id:
+            created = pb.WatchResponse(header={"revision": 5}, watch_id=watch_id, created=True)
+            self._responses.put_nowait(created.SerializeToString())
 
     async def read(self) -> bytes:
-        """Wait forever."""
-        return cast(bytes, await asyncio.get_running_loop().create_future())
+        """Return the next confirmation."""
+        response = await self._responses.get()
+        self._has_confirmed.set()
+        return response
 
 
 class SimulatedMember:
@@ -39,6 +48,7 @@ class SimulatedMember:
 
     def __init__(self) -> None:
         self.history: Final = SeenHistory()
+        self.has_confirmed: Final = asyncio.Event()
         self.before_answer: Callable[[], None] = lambda: None
 
     async def unary(self, *_: object, **__: object) -> bytes:
@@ -49,7 +59,7 @@ class SimulatedMember:
     @asynccontextmanager
     async def stream(self, *_: object) -> AsyncIterator[SilentStream]:
         """Open a watch stream."""
-        yield SilentStream()
+        yield SilentStream(self.has_confirmed)
 
 
 class SimulatedCall:
@@ -164,10 +174,14 @@ def test_a_user_without_permission_ends_no_watch_of_others() -> None:
             # The watch moved to another member, after alice had lost the permission.
             scenario.respond(pb.WatchResponse(created=True, canceled=True, cancel_reason="permission denied"))
             scenario.respond(event_response(6))
-            scenario.respond(pb.WatchResponse(canceled=True, cancel_reason="permission denied"))
+            denied = pb.WatchResponse(
+                header={"revision": 9}, canceled=True, cancel_reason="permission denied"
+            )
+            scenario.respond(denied)
         assert [one.canceled for one in alice.responses] == [False, True]
         for call in (bob, bobs_friend):
             assert [one.canceled for one in call.responses] == [False, False, True]
+            assert call.responses[-1].header.revision == 6
 
     asyncio.run(run())
 
@@ -199,6 +213,24 @@ def test_a_watch_of_the_past_does_not_hold_up_one_from_now(is_first: bool, start
             scenario.respond_to(int(not is_first), event_response(7))
             scenario.respond(event_response(8))  # there is only one broadcast now
         assert [call.responses[-1].header.revision for call in (past, now)] == [8, 8]
+
+    asyncio.run(run())
+
+
+def test_a_watch_from_now_does_not_join_one_that_has_begun_to_catch_up() -> None:
+    async def run() -> None:
+        past, now = SimulatedCall(), SimulatedCall()
+        async with Scenario() as scenario:
+            await scenario.watch(past, start_revision=1)
+            await scenario.member.has_confirmed.wait()
+            scenario.respond(event_response(2))
+            await scenario.watch(now)
+            scenario.respond_to(1, event_response(6))
+            past.answered.clear()
+            past.requests.put_nowait(pb.WatchRequest(cancel_request={}).SerializeToString())
+            await past.answered.wait()
+        assert [one.header.revision for one in now.responses] == [5, 6]
+        assert [(one.canceled, one.header.revision) for one in past.responses[1:]] == [(False, 2), (True, 2)]
 
     asyncio.run(run())
 

@@ -36,6 +36,8 @@ class Source(AsyncWatch):  # type: ignore[misc]  # it is final for users
         else:
             events = self._take(response, received)
         is_notification = not (received or response.created or response.watch_id == _ALL_WATCHES)
+        if events and response.fragment:  # its header also covers the events that are still to come
+            response.header.revision = events[-1].revision
         if events or (self.reports_progress and is_notification):
             self.deliver(response.header, events)
         if self._is_interrupted:

@@ -118,6 +118,8 @@ class Reader:
             assert not watch.ended or watch.compacted, "ended twice"
             assert not got.events
             assert not watch.in_fragment
+            if not watch.ended:
+                watch.check_complete(self.history, got.header.revision)
             watch.ended = True
             if got.compact_revision:
                 assert got.header.revision == 0
@@ -140,6 +142,8 @@ class Reader:
         assert watch.request.fragment or not got.fragment
         for event in got.events:
             watch.take(event, self.history)
+        if not got.fragment:  # a client may resume after the header's revision
+            watch.check_complete(self.history, got.header.revision)
         watch.in_fragment = got.fragment
 
     def live(self) -> list[Watch]:

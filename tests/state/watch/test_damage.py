@@ -33,3 +33,4 @@ def test_only_the_watches_that_need_a_damaged_record_end(tmp_path, request, othe
         _, got = responses_of(stream)
         assert (got.canceled, "is damaged" in got.cancel_reason) == (fails, fails)
         assert keys([got]) == ([] if fails else [b"k"])
+        assert got.header.revision == (start - 1 if fails else 4)

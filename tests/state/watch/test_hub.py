@@ -732,3 +732,50 @@ def test_watchers_read_the_real_store(tmp_path: Path) -> None:
     assert any(event.type == Event.DELETE and event.prev_kv.value for event in from_live)
     assert from_live == from_history
     store.backend.abandon()
+
+
+def spans(responses: Iterable[WatchResponse]) -> list[tuple[int, int]]:
+    """Return the revision of the last event and that of the header, for each response with events."""
+    return [(got.events[-1].kv.mod_revision, got.header.revision) for got in responses if got.events]
+
+
+def test_a_header_names_the_revision_that_a_watch_has_caught_up_to() -> None:
+    setup = HubWithStore(steps=2)
+    for key in (b"k", b"k", b"k", b"other", b"k", b"other"):
+        setup.put(key)
+    stream = setup.hub.open_stream(0.0)
+    watch(stream, b"k", start_revision=2)
+    setup.catch_up()
+    assert spans(responses_of(stream)) == [(3, 3), (4, 5), (6, 7)]
+
+
+def test_the_header_of_a_large_revision_names_no_later_one() -> None:
+    setup = HubWithStore(steps=2)
+    stream = setup.hub.open_stream(0.0)
+    watch(stream, b"k", range_end=b"l")
+    setup.put(*(b"k%d" % number for number in range(100)))
+    setup.put(b"k")
+    setup.catch_up()
+    assert spans(responses_of(stream)) == [(2, 2), (3, 3)]
+
+
+def test_fragments_name_no_revision_after_their_response() -> None:
+    setup = HubWithStore(steps=3)
+    setup.hub.max_response_bytes = 300
+    for _ in range(4):
+        setup.put(b"k", value=b"v" * 100)
+    stream = setup.hub.open_stream(0.0)
+    watch(stream, b"k", start_revision=2, fragment=True)
+    setup.catch_up()
+    responses = responses_of(stream)[1:]
+    assert spans(responses) == [(3, 4), (4, 4), (5, 5)]
+    assert [got.fragment for got in responses] == [True, False, False]
+
+
+def test_the_end_of_a_watch_that_is_behind_names_no_revision_that_it_has_missed() -> None:
+    setup = HubWithStore()
+    for _ in range(5):
+        setup.put(b"k")
+    stream = setup.hub.open_stream(0.0)
+    stream.cancel(watch(stream, b"k", start_revision=4))
+    assert responses_of(stream)[-1].header.revision == 3

@@ -21,13 +21,19 @@ def with_id(body: bytes, watch_id: int) -> bytes:
 
 @final
 class SharedResponse:
-    """The events of one member's response, encoded for each watcher."""
+    """The events of one member's response, encoded for each watcher.
+
+    The header names the revision of the last event. etcd's may name revisions whose events it has not sent
+    yet, so a client that resumed from there would lose them.
+    """
 
     def __init__(self, header: rpc_pb2.ResponseHeader, events: Sequence[kv_pb2.Event]) -> None:
-        self._header: Final = header
         self._events: Final = events
         self._first: Final = events[0].kv.mod_revision
         self.last_revision: Final = events[-1].kv.mod_revision
+        self._header: Final = rpc_pb2.ResponseHeader()
+        self._header.CopyFrom(header)
+        self._header.revision = self.last_revision
         self._made: Final[dict[tuple[tuple[bool, bool, bool], int, bool], list[bytes]]] = {}
 
     def messages(self, watcher: ClientWatcher) -> list[bytes]:

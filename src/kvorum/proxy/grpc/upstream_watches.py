@@ -104,6 +104,8 @@ class UpstreamWatches:
             broadcast = self._broadcasts.get(self._broadcast_id(response))
             if broadcast is None:
                 continue  # the watch was cancelled in the meantime
+            if response.created:
+                broadcast.created_revision = header.revision
             if response.canceled:
                 del self._broadcasts[broadcast.id]
             if response.canceled or not response.created:

@@ -75,6 +75,11 @@ class ClientWatcher:
         """The memory that a member counts for such a watch."""
         return WATCHER_BYTES + len(self.key) + len(self.end)
 
+    @property
+    def sent_revision(self) -> int:
+        """The revision up to which the watcher has received all its events."""
+        return max(self.next_revision, self.broadcast.next_revision if self.broadcast else 0) - 1
+
     def wants(self, event: kv_pb2.Event) -> bool:
         """Return whether the watcher's filters accept an event."""
         return not (self.no_delete if event.type == kv_pb2.Event.DELETE else self.no_put)
@@ -84,7 +89,10 @@ class ClientWatcher:
 class WatchBroadcast:
     """One watch at a member, and its watchers. ``id`` is the watch's ID at the member."""
 
-    __slots__ = ("end", "id", "is_current", "key", "next_revision", "token", "uses_reserve", "watchers")
+    __slots__ = (
+        "created_revision", "end", "id", "is_current", "key", "next_revision", "token", "uses_reserve",
+        "watchers",
+    )  # fmt: skip
 
     def __init__(self, watch_id: int, first: ClientWatcher) -> None:
         self.id: Final = watch_id
@@ -93,6 +101,8 @@ class WatchBroadcast:
         self.token: Final = first.token
         """The token of the first watcher, with which the watch was created."""
         self.next_revision = first.next_revision
+        self.created_revision = 0
+        """The member's revision when it created the watch. Earlier events are from the past."""
         self.is_current = False
         """Whether it is known to deliver new events: it is neither in the past nor in the future."""
         self.uses_reserve = False

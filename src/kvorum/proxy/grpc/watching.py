@@ -201,7 +201,9 @@ class WatchProxy:
         for watcher in waiting:
             self.remove(watcher)
             _stream_of(watcher).wait(watcher)
-        broadcast.is_current |= delivery.last_revision >= response.header.revision
+        broadcast.is_current |= delivery.last_revision >= max(
+            response.header.revision, broadcast.created_revision
+        )
         if broadcast.watchers:
             self._advance(broadcast, delivery.last_revision + 1)
 
@@ -325,6 +327,8 @@ class _ClientStream:
             compact_revision=response.compact_revision,
             cancel_reason=response.cancel_reason,
         )
+        if not response.compact_revision:
+            told.header.revision = min(response.header.revision, watcher.sent_revision)
         self._ended.append(told.SerializeToString())
         self._resume()
 
@@ -423,10 +427,10 @@ class _ClientStream:
         watcher = self._forget(watch_id)
         if watcher is None:
             return
+        response = rpc_pb2.WatchResponse(header=self._header, watch_id=watch_id, canceled=True)
+        response.header.revision = watcher.sent_revision
         self._service.remove(watcher)
         self._waiting.pop(watcher, None)
-        response = rpc_pb2.WatchResponse(header=self._header, watch_id=watch_id, canceled=True)
-        response.header.revision = max(response.header.revision, watcher.next_revision - 1)
         await self._call.write(response.SerializeToString())
 
     async def _send_progress(self) -> None:
@@ -439,7 +443,7 @@ class _ClientStream:
             place = watcher if watcher.broadcast is None else watcher.broadcast
             if place.next_revision <= watcher.begins_later:
                 return
-            delivered.append(max(place.next_revision, watcher.next_revision) - 1)
+            delivered.append(watcher.sent_revision)
         if self._header is None or not delivered:
             return
         response = rpc_pb2.WatchResponse(header=self._header, watch_id=_INVALID_ID)

@@ -77,6 +77,7 @@ class CatchUp:
     def add_new_revision(self, revision: int, changes: list[bytes]) -> None:
         """Deliver a revision with very many or long changes to the synced watchers in steps."""
         cohort = self._hub.take_synced()
+        cohort.sent_revision = revision - 1 if changes else revision
         parts = in_parts(revision, changes, self._work.steps)
         large = LargeRevision(revision, cohort, parts, self._deliverer, self._work.steps)
         large.source = changes
@@ -211,14 +212,14 @@ class CatchUp:
         if fitting < len(changes):
             reached = changes[fitting][0]
             changes = [change for change in changes[:fitting] if change[0] < reached]
-        matched = self._deliverer.match_events(cohort, changes)
+        matched = self._deliverer.match_events(cohort, changes, reached - 1)
         too_long, size = self._deliverer.read_previous(matched)
         if self._hub.is_full:
             too_long = first_long_revision(matched, too_long or reached)
         if 0 < too_long < reached:
             reached = too_long
             earlier = [change for change in changes if change[0] < reached]
-            matched = self._deliverer.match_events(cohort, earlier)
+            matched = self._deliverer.match_events(cohort, earlier, reached - 1)
         if reached == cursor:
             self._read_in_steps(cursor, cohort)
             return steps  # thousands of changes may have been read
@@ -234,7 +235,7 @@ class CatchUp:
             self._read_in_steps(event.revision, cohort)
         else:
             self._hub.events_built += 1
-            batch = EventBatch(self._hub.current_header(), [event], self._deliverer)
+            batch = EventBatch(self._hub.header(event.revision), [event], self._deliverer)
             matched = self._deliverer.match_lazily(cohort, batch)
             self._read_further(LongDelivery(matched, event.revision, event.revision + 1), cohort)
         return self._work.steps
@@ -255,6 +256,7 @@ class CatchUp:
         """
         watchers = cohort.take(steps)
         for watcher in watchers:
+            watcher.next_revision = max(watcher.next_revision, cursor)
             self._hub.end(watcher, reason)
         if cohort.size:
             self.unsynced.add_cohort(cohort, cursor, steps)

@@ -87,10 +87,13 @@ class Deliverer:
     # --- matching changes with watchers ---------------------------------------------------------------------
 
     def match_events(
-        self, group: WatcherGroup, changes: list[tuple[int, bytes, bytes]]
+        self, group: WatcherGroup, changes: list[tuple[int, bytes, bytes]], revision: int
     ) -> list[tuple[list[Watcher], EventBatch]]:
-        """Return the group's subscriber lists that match any of the changes, each with its events."""
-        matched, built = match_events(group, changes, self._hub.current_header(), self)
+        """Return the group's subscriber lists that match any of the changes, each with its events.
+
+        The changes are all that the group lacks up to ``revision``, which the headers name.
+        """
+        matched, built = match_events(group, changes, self._hub.header(revision), self)
         self._hub.events_built += built
         return matched
 
@@ -227,9 +230,9 @@ class Deliverer:
         """Whether the long events in all queues take too much memory."""
         return self._hub.is_full
 
-    def current_header(self) -> bytes:
-        """Return the header of a response that is sent now."""
-        return self._hub.current_header()
+    def header(self, revision: int) -> bytes:
+        """Return the header of a response that completes the events up to ``revision``."""
+        return self._hub.header(revision)
 
     def block_full(self, watchers: list[Watcher], revision: int) -> None:
         """Block those of the watchers whose queue is full."""
@@ -252,4 +255,5 @@ class Deliverer:
             if watcher.next_revision > self._hub.revision:  # it begins in the future
                 self._hub.join_synced(watcher)
             else:
-                self._hub.catch_up.add(watcher, max(watcher.next_revision, revision + 1))
+                watcher.next_revision = max(watcher.next_revision, revision + 1)
+                self._hub.catch_up.add(watcher, watcher.next_revision)

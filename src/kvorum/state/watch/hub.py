@@ -14,7 +14,9 @@ this, a watcher is always in exactly one of these places, and each place records
     cohort     has received every revision before the cohort's cursor
     blocked    has received every revision before its ``next_revision``
 
-A watcher keeps that position when it moves between places.
+A watcher keeps that position when it moves between places. Clients resume after the revision in a header, so
+the headers of a watch name this position and not the hub's. Only the response that creates a watch names the
+hub's, as in etcd.
 
 Events for very many synced watchers are delivered in steps (``LongDelivery``), but the watchers stay where
 they are. The next revision waits for the last step, and so does the answer to a progress request.
@@ -218,7 +220,7 @@ class WatchHub:
         stream.live_watchers -= 1
         self._mark_synced(watcher)
         if reason:
-            stream.push(response.failed(self.current_header(), watcher.id, reason))
+            stream.push(response.failed(self.header(self.sent_revision(watcher)), watcher.id, reason))
             self.on_failed(stream, reason)
         else:
             stream.push(response.compacted(self.header(0), watcher.id, self._history.compact_revision))
@@ -250,7 +252,7 @@ class WatchHub:
         if synced.count_within(events, self._work.matches) < len(events):
             self.catch_up.add_new_revision(revision, list(changes))
             return
-        matched = self.deliverer.match_events(synced, events)
+        matched = self.deliverer.match_events(synced, events, revision)
         if self.deliverer.read_previous(matched)[0]:
             self.catch_up.add_new_revision(revision, list(changes))
             return
@@ -331,9 +333,12 @@ class WatchHub:
         """The last revision that all synced watchers have received."""
         return self.revision if self.delivery is None else self.revision - 1
 
-    def current_header(self) -> bytes:
-        """Return the header of a response that is sent now."""
-        return self.header(self.revision)
+    def sent_revision(self, watcher: Watcher) -> int:
+        """Return the revision after which a client would have to resume a watch."""
+        group, sent = watcher.group, watcher.next_revision - 1
+        if group is not None:
+            sent = max(sent, self.delivered_revision if group is self.synced else group.sent_revision)
+        return min(sent, self.revision)
 
     def restore(self, revision: int) -> None:
         """Let synced watchers catch up after a snapshot at ``revision`` has replaced the store."""

@@ -53,8 +53,8 @@ class Delivery(PreviousValues, Protocol):
     def is_full(self) -> bool:
         """Whether all queues together hold too much."""
 
-    def current_header(self) -> bytes:
-        """Return the header of a response that is sent now."""
+    def header(self, revision: int) -> bytes:
+        """Return the header of a response that completes the events up to ``revision``."""
 
     def block_full(self, watchers: list[Watcher], revision: int) -> None:
         """Block those of the watchers whose queue is full."""
@@ -188,7 +188,7 @@ class LargeRevision:
                     self.events_built += 1
                 received.append(event)
             yield len(places) or self._at_once  # no places while they are sorted
-        batch = EventBatch(self._delivery.current_header(), received, self._delivery)
+        batch = EventBatch(self._delivery.header(self.revision), received, self._delivery)
         for subscribers in subscriber_lists:
             yield from self._serve(subscribers, batch)
 

@@ -206,9 +206,10 @@ class WatchStream:
         watcher = self.watchers.pop(encode_id(watch_id), None)
         if watcher is None:
             return False
-        self._forget(watcher)
         hub = self._hub
-        self.push(response.canceled(hub.header(hub.revision), watch_id))
+        revision = hub.revision if watcher.ended else hub.sent_revision(watcher)
+        self._forget(watcher)
+        self.push(response.canceled(hub.header(revision), watch_id))
         self.answer_progress()
         return True
 

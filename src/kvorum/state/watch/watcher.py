@@ -115,12 +115,14 @@ class WatcherGroup:
     list, and its ``group`` is this group; ``size`` is the number of watchers.
     """
 
-    __slots__ = ("_keys", "_ranges", "size")
+    __slots__ = ("_keys", "_ranges", "sent_revision", "size")
 
     def __init__(self) -> None:
         self._keys: dict[bytes, list[Watcher]] = {}
         self._ranges: RangeIndex[list[Watcher]] = RangeIndex()
         self.size = 0
+        self.sent_revision = 0
+        """If these were the synced watchers: the last revision that they received as such."""
 
     def add(self, watcher: Watcher) -> None:
         """Add a watcher that is in no group."""
