@@ -1,18 +1,22 @@
 """However a client encodes a write, the log gets the one encoding that etcd itself would write."""
 
-from types import SimpleNamespace
+import asyncio
+import logging
 
 import pytest
 
+from kvorum.api.json.direct import DirectConnection
 from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.base.steps import finish
+from kvorum.net.grpc.server import GrpcOptions, GrpcServer, UnaryCall
+from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Request
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.proto.parsed_request import NOT_PARSED
 from kvorum.state.apply import decode
 from kvorum.state.apply.operations import TxnOp
 from tests.state.apply.test_decode_borders import plain
 from tests.support.encodings import unusual_encodings
 
+HEADERS = Request("POST", "http", "/", None, [], NO_CONTENT_LENGTH)
 PUT = pb.PutRequest(key=b"k")
 DELETE = pb.DeleteRangeRequest(key=b"k")
 OPERATIONS = [{"request_put": PUT}, {"request_delete_range": DELETE}, {"request_range": {"key": b"k"}}]
@@ -35,15 +39,18 @@ DECODERS = {
 }
 
 
+async def new_connection():
+    return DirectConnection(GrpcServer(GrpcOptions(), logging.getLogger(__name__)), lambda _: None)
+
+
 @pytest.mark.parametrize("message", WRITES, ids=range(len(WRITES)))
 def test_an_unusual_encoding_enters_the_log_as_the_usual_one(message):
+    connection = asyncio.run(new_connection())
     of_call, convert, _ = DECODERS[type(message)]
-    expected = message.SerializeToString(), plain(convert(message))
+    expected = plain(convert(message)) | {"body": message.SerializeToString()}
     for body in unusual_encodings(message):
-        request = of_call(KvRequests(128), SimpleNamespace(parsed=NOT_PARSED), body)
-        logged = request.take_body()
-        request.body = None
-        assert (logged, plain(request)) == expected, body
+        request = of_call(KvRequests(128), UnaryCall(1, HEADERS, 0, connection), body)
+        assert plain(request) == expected, body
 
 
 @pytest.mark.parametrize("message", WRITES, ids=range(len(WRITES)))
