@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from kvorum.member.self_repair.history import MAX_MARKS, LogHistory, first_conflict
-from kvorum.member.self_repair.status import PeerStatus
+from kvorum.member.integrity.history import MAX_MARKS, LogHistory, first_conflict
+from kvorum.member.integrity.status import PeerStatus
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 
 

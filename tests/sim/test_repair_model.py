@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from kvorum.member.self_repair.states import RepairState
+from kvorum.member.integrity.states import DataState
 from kvorum.sim.repair_model import events, logs, members, observing
 from kvorum.sim.repair_model.__main__ import main
 from kvorum.sim.repair_model.bounds import SearchBound, usual_bound
@@ -62,7 +62,7 @@ def test_one_event_breaks_nothing_and_the_skipped_state_makes_no_difference() ->
     for world in searched(usual_bound(1)).worlds:
         for host in world.hosts:
             if host.is_up and host.state is members.AFTER_READING.get(host.disk.files):
-                checking = host._replace(state=RepairState.CHECKING)
+                checking = host._replace(state=DataState.CHECKING)
                 assert observing.status_of(checking) == observing.status_of(host)
                 assert (
                     observing.decision_of(world, checking).actions

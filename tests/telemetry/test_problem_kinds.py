@@ -5,7 +5,7 @@ import re
 import runpy
 
 from kvorum.archive.planner import Work
-from kvorum.member.self_repair import states
+from kvorum.member.integrity import states
 from kvorum.telemetry.problem_kinds import KINDS
 from tests.system.docs.pages import ROOT, page
 

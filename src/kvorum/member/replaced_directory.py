@@ -17,9 +17,9 @@ from typing import Final, NamedTuple, final
 from kvorum.base.golang import human_bytes
 from kvorum.config.settings import Config
 from kvorum.member.deleted_files import DeletedFiles
+from kvorum.member.integrity.waiting import Waiting
 from kvorum.member.migrate.describe_files import describe_store
 from kvorum.member.ports import Ports
-from kvorum.member.self_repair.waiting import Waiting
 from kvorum.member.start.opening import Opening
 from kvorum.net.sockets import ListenError
 from kvorum.runtime.helpers import process

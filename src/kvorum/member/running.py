@@ -28,11 +28,11 @@ from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
 from kvorum.member.assembly import Host, assemble
 from kvorum.member.deleted_files import DeletedFiles
+from kvorum.member.integrity.shell import IntegrityChecks
 from kvorum.member.job_checks import JobChecks
 from kvorum.member.peer_connections import ClusterServices, MemberTransport
 from kvorum.member.scrub.scrubber import Scrubber
 from kvorum.member.scrub.service import add_scrubber
-from kvorum.member.self_repair.shell import SelfRepair
 from kvorum.member.services import Step
 from kvorum.member.serving.checkup import CheckupService
 from kvorum.member.serving.console import MemberConsole
@@ -214,7 +214,7 @@ class RunningMember:
         add("health", stop=self._health.shutdown)
 
     async def _join_cluster(
-        self, catch_up_check: CatchUpCheck, histories: HistoryCheck, repair: SelfRepair
+        self, catch_up_check: CatchUpCheck, histories: HistoryCheck, repair: IntegrityChecks
     ) -> None:
         """Serve the other members, and wait until this one is part of the cluster."""
         self._cluster_services.begin(self._ports.peer_http)

@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING, Final, cast, final
 from unittest.mock import patch
 
 from kvorum.config.settings import Config
+from kvorum.member.integrity import shell
+from kvorum.member.integrity.shell import ChecksHost, IntegrityChecks
 from kvorum.member.scrub.scrubber import Scrubber
-from kvorum.member.self_repair import admission, set_aside, shell
-from kvorum.member.self_repair.shell import RepairHost, SelfRepair
+from kvorum.member.self_repair import admission, set_aside
 from kvorum.member.start.bootstrap import (
     Bootstrap,
     BootstrapError,
@@ -86,7 +87,7 @@ class SimulatedRepair:
         self._config: Final = member.config
         self.process: Final = process
         self.http: Final = timed_server(silent_log())
-        host = RepairHost(
+        host = ChecksHost(
             client=HttpClient(tls=cast("ClientTls", cluster.tls), connect=connect_to_member),
             files=member.volume.files,
             new_id=lambda: 1 + member.machine.dice.getrandbits(63),
@@ -98,7 +99,7 @@ class SimulatedRepair:
             open_files=partial(self._open_files, machine),
         )
         self._log: Final = Logger((_TraceOutput(cluster, member),))
-        self.shell: Final = SelfRepair(member.config, host, self._log)
+        self.shell: Final = IntegrityChecks(member.config, host, self._log)
         self._unused: MemberParts | None = None
         """The files while they are open, but have no node."""
         self.has_force_flag: Final = member.config.force_new_cluster

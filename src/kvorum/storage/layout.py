@@ -7,7 +7,7 @@
 | ``member/snap/db`` | the database: a bbolt file for etcd, an LMDB file for Kvorum |
 | ``member/revision-times`` | when the revisions were made; the member works without this file |
 | ``member/scrub`` | the scrubber's schedule, and whether it has found the member's data to be wrong |
-| ``set-aside`` and five small files in ``member`` | self-repair (``member/self_repair/records.py``) |
+| ``set-aside`` and five small files in ``member`` | self-repair (``member/integrity/records.py``) |
 | ``member/etcd-original`` | etcd's files at the time of a takeover; the member never reads them |
 | ``unfinished-command`` | the call of ``kvorumutl`` that creates ``member``, until it has done so |
 

@@ -20,7 +20,7 @@ _GROWS: Final = f"{_RETRIES} Until it succeeds, the history grows toward the quo
 _LEADER_RETRIES: Final = "The leader retries by itself. Check the voters."
 _RELOAD: Final = "Correct the files. Their old content stays in use, but the member would not start again."
 _PLANNED: Final = "Follow the steps that kvorumctl doctor shows."
-"""Self-repair replaces this with the remedies for the cluster's state (``member/self_repair/advice.py``)."""
+"""Self-repair replaces this with the remedies for the cluster's state (``member/integrity/advice.py``)."""
 _UNCOMPARED: Final = Kind(
     "The corruption check cannot compare all members",
     "Check that all members run and keep up. Until then, damaged data stays unnoticed.",

@@ -16,14 +16,14 @@ from kvorum import errors
 from kvorum.cluster.conf_changes import Change
 from kvorum.cluster.reconfigure import parse_peer_urls
 from kvorum.errors import EtcdError
+from kvorum.member.integrity.exchange import StatusExchange
+from kvorum.member.integrity.status import Admitted, JoinRequest, PeerStatus
 from kvorum.member.self_repair.admission_planner import (
     JoinRefusedError,
     LeaderView,
     UnverifiedError,
     next_change,
 )
-from kvorum.member.self_repair.exchange import StatusExchange
-from kvorum.member.self_repair.status import Admitted, JoinRequest, PeerStatus
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime import failpoint

@@ -13,8 +13,8 @@ from kvorum.base import limits
 from kvorum.base.procedures import rejoin_member
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import Change, MemberInfo
-from kvorum.member.self_repair.comparison import differ, missing_proof
-from kvorum.member.self_repair.status import JoinRequest, PeerStatus, is_permanent_learner
+from kvorum.member.integrity.comparison import differ, missing_proof
+from kvorum.member.integrity.status import JoinRequest, PeerStatus, is_permanent_learner
 from kvorum.raft.quorum import majority
 from kvorum.telemetry.logging import hex_id
 

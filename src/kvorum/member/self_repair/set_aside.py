@@ -14,7 +14,7 @@ from typing import Final, final
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
 from kvorum.config.settings import Config
-from kvorum.member.self_repair.records import EmptyJoin, FileSystem, RepairRecords
+from kvorum.member.integrity.records import EmptyJoin, FileSystem, MemberRecords
 from kvorum.runtime import failpoint
 from kvorum.runtime.system.disk_space import stored_bytes
 from kvorum.storage import layout, small_files
@@ -26,7 +26,7 @@ from kvorum.storage.wal.segments import DirectoryLock
 class SetAside:
     """The copies in one data directory. All methods may raise OSError."""
 
-    def __init__(self, config: Config, files: FileSystem, records: RepairRecords) -> None:
+    def __init__(self, config: Config, files: FileSystem, records: MemberRecords) -> None:
         self._config: Final = config
         self._files: Final = files
         self._disk: Final = files.disk

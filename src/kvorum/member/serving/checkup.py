@@ -15,7 +15,7 @@ from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.base.urls import Url, is_loopback
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.settings import Config
-from kvorum.member.self_repair.report import RepairReporter, encodable, problem_messages
+from kvorum.member.integrity.report import RepairReporter, encodable, problem_messages
 from kvorum.net.calls import Caller
 from kvorum.net.grpc.server import StreamCall
 from kvorum.net.tls.expiry.monitor import ExpiryMonitor

@@ -3,7 +3,7 @@
 Raft trusts that entries with the same term and index have the same past. But every founding and every restore
 of N members begins at entry N of term 1, and with the same flags they also have the same IDs. A leader would
 therefore append its entries to whatever data such a member has. So in three cases, a member first asks the
-sender of a message for its status (``self_repair/exchange.py``), and holds the message back meanwhile:
+sender of a message for its status (``integrity/exchange.py``), and holds the message back meanwhile:
 
 | the member | the sender has another history if |
 |---|---|
@@ -22,10 +22,10 @@ from typing import Final, final
 
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.settings import Config
-from kvorum.member.self_repair.comparison import first_conflict
-from kvorum.member.self_repair.exchange import StatusExchange
-from kvorum.member.self_repair.history import FIRST_TERM, share_a_leader
-from kvorum.member.self_repair.status import PeerStatus
+from kvorum.member.integrity.comparison import first_conflict
+from kvorum.member.integrity.exchange import StatusExchange
+from kvorum.member.integrity.history import FIRST_TERM, share_a_leader
+from kvorum.member.integrity.status import PeerStatus
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.member.start.restored_peers import RestoredPeers
 from kvorum.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_SNAP, Message

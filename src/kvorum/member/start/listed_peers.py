@@ -11,8 +11,8 @@ from typing import Final, final
 from kvorum.base.procedures import choose_history
 from kvorum.config.settings import Config, ConfigError
 from kvorum.errors import EtcdError
-from kvorum.member.self_repair.exchange import StatusExchange
-from kvorum.member.self_repair.status import BLANK, RUNNING
+from kvorum.member.integrity.exchange import StatusExchange
+from kvorum.member.integrity.status import BLANK, RUNNING
 from kvorum.raft.quorum import majority
 from kvorum.runtime.tasks import Tasks
 from kvorum.server.node import Node

@@ -7,12 +7,12 @@ from typing import Final, final
 
 from kvorum.cluster.discovery import resolve_cluster
 from kvorum.config.settings import Config
+from kvorum.member.integrity.exchange import IDLE_CONNECTION_TIMEOUTS
+from kvorum.member.integrity.records import FileSystem
+from kvorum.member.integrity.report import RepairReporter
+from kvorum.member.integrity.shell import ChecksHost, IntegrityChecks
+from kvorum.member.integrity.waiting import Waiting
 from kvorum.member.migrate import import_etcd_member
-from kvorum.member.self_repair.exchange import IDLE_CONNECTION_TIMEOUTS
-from kvorum.member.self_repair.records import FileSystem
-from kvorum.member.self_repair.report import RepairReporter
-from kvorum.member.self_repair.shell import RepairHost, SelfRepair
-from kvorum.member.self_repair.waiting import Waiting
 from kvorum.member.start.bootstrap import Bootstrap, JoinedCluster, MemberParts
 from kvorum.member.start.files import make_private
 from kvorum.member.start.joining import find_cluster
@@ -28,7 +28,7 @@ from kvorum.telemetry.logging import Logger
 
 @final
 class Opening:
-    """The way of one member to its files. ``RepairHost`` describes ``fail`` and ``stay_out``."""
+    """The way of one member to its files. ``ChecksHost`` describes ``fail`` and ``stay_out``."""
 
     def __init__(
         self, starting: StartingMember, fail: Callable[[BaseException], None], stay_out: Callable[[], None]
@@ -44,7 +44,7 @@ class Opening:
         self._client: Final = HttpClient(
             tls=tls, local_host=starting.local_host, idle_seconds=idle_seconds, keeps_dialing=True
         )
-        host = RepairHost(
+        host = ChecksHost(
             client=self._client,
             files=FileSystem(OsDisk(synced=not config.unsafe_no_fsync)),
             new_id=lambda: 1 + secrets.randbits(63),
@@ -55,7 +55,7 @@ class Opening:
             stay_out=stay_out,
             open_files=self._convert_and_begin,
         )
-        self.repair: Final = SelfRepair(config, host, log)
+        self.repair: Final = IntegrityChecks(config, host, log)
         self.report: Final = RepairReporter(config, self.repair)
         security = starting.security
         self.expiry: Final = ExpiryMonitor(

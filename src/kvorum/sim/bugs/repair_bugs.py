@@ -2,13 +2,14 @@
 
 from typing import Any, Final
 
-from kvorum.member.self_repair import admission_planner, plan_empty, planner
-from kvorum.member.self_repair.evidence import Evidence
-from kvorum.member.self_repair.monitor import Monitor
-from kvorum.member.self_repair.records import RepairRecords
+from kvorum.member.integrity import plan_empty, planner
+from kvorum.member.integrity.evidence import Evidence
+from kvorum.member.integrity.monitor import Monitor
+from kvorum.member.integrity.records import MemberRecords
+from kvorum.member.integrity.shell import IntegrityChecks
+from kvorum.member.integrity.status import Promise
+from kvorum.member.self_repair import admission_planner
 from kvorum.member.self_repair.set_aside import SetAside
-from kvorum.member.self_repair.shell import SelfRepair
-from kvorum.member.self_repair.status import Promise
 from kvorum.raft.rawnode import RawNode
 from kvorum.server.auto_maintenance.removal import RemoveUnreachable
 from kvorum.sim.bugs import repair_patches as patches
@@ -30,7 +31,7 @@ def _storm(*repair_faults: str, **changes: Any) -> dict[str, Any]:
 REPAIR_BUGS: Final = {
     "trust-a-copy": Bug(
         "a member continues under its ID with a copy of its files, if no peer objects",
-        ((RepairRecords, "identity", patches.trust_copies),),
+        ((MemberRecords, "identity", patches.trust_copies),),
         ("lost-promise",), 20, _storm("old_copy", harms_majority=True, faults=("blackout", "isolate")),
     ),
     "recover-without-floor": Bug(
@@ -40,7 +41,7 @@ REPAIR_BUGS: Final = {
     ),
     "ignore-witnesses": Bug(
         "a member continues under its ID although another one knows that it had a longer log",
-        ((Promise, "broken_by", always_false), (SelfRepair, "_has_lost_entries", always_false)),
+        ((Promise, "broken_by", always_false), (IntegrityChecks, "_has_lost_entries", always_false)),
         ("lost-promise", "full-strength"), 20, _storm("volume_snapshot", seconds=20.0),
     ),
     "former-leader-returns-at-once": Bug(
@@ -60,12 +61,12 @@ REPAIR_BUGS: Final = {
     ),
     "force-by-itself": Bug(
         "a member that reaches no other one at its start continues alone",
-        ((SelfRepair, "_read_files", patches.force_when_alone),),
+        ((IntegrityChecks, "_read_files", patches.force_when_alone),),
         ("forced-quorum",), 10, _storm(faults=("blackout",), fault_seconds=3.0),
     ),
     "force-again": Bug(
         "a forgotten --force-new-cluster takes effect at the next start without a quorum",
-        ((RepairRecords, "identity", patches.forget_forced_start),),
+        ((MemberRecords, "identity", patches.forget_forced_start),),
         ("forced-quorum",), 10, _storm("wipe", harms_majority=True, seconds=5.0, repair_fault_seconds=0.3),
     ),
     "admit-a-twin": Bug(
@@ -113,7 +114,7 @@ REPAIR_BUGS: Final = {
     ),
     "stay-a-learner": Bug(
         "a member that has joined never asks for its promotion",
-        ((SelfRepair, "_change_role", patches.skip_coroutine),),
+        ((IntegrityChecks, "_change_role", patches.skip_coroutine),),
         ("full-strength",), 10, _storm("wipe", seconds=5.0, think_seconds=2.0),
     ),
 }  # fmt: skip

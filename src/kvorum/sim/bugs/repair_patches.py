@@ -3,11 +3,11 @@
 from dataclasses import replace
 from typing import Any
 
-from kvorum.member.self_repair.monitor import Monitor
-from kvorum.member.self_repair.records import FileCondition, LastStart, RepairRecords
-from kvorum.member.self_repair.shell import SelfRepair
-from kvorum.member.self_repair.states import ReadFiles
-from kvorum.member.self_repair.status import FileState, PeerStatus
+from kvorum.member.integrity.monitor import Monitor
+from kvorum.member.integrity.records import FileCondition, LastStart, MemberRecords
+from kvorum.member.integrity.shell import IntegrityChecks
+from kvorum.member.integrity.states import ReadFiles
+from kvorum.member.integrity.status import FileState, PeerStatus
 from kvorum.sim.bugs.bug_patches import Function
 
 
@@ -33,7 +33,7 @@ def false_property(_original: Function) -> Any:
 def trust_copies(original: Function) -> Function:
     """Take a copy for the files of the last start."""
 
-    def identity(records: RepairRecords) -> LastStart:
+    def identity(records: MemberRecords) -> LastStart:
         start: LastStart = original(records)
         return start._replace(condition=FileCondition()) if start.condition.files is FileState.COPY else start
 
@@ -58,7 +58,7 @@ def ignore_archive(original: Function) -> Function:
 def force_when_alone(original: Function) -> Function:
     """Continue as a cluster of one member if no other one answers."""
 
-    async def read_files(repair: SelfRepair, action: ReadFiles) -> None:
+    async def read_files(repair: IntegrityChecks, action: ReadFiles) -> None:
         addresses, _ = repair.records.peers()
         is_alone = addresses and not (await repair.exchange.ask_all(addresses)).statuses
         await original(repair, ReadFiles(is_forced=True) if is_alone else action)

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.base import limits
 from kvorum.cluster.conf_changes import Change, MemberInfo, decode_steps
-from kvorum.member.self_repair.states import RepairState
+from kvorum.member.integrity.states import DataState
 from kvorum.member.start.bootstrap import JoinedCluster
 from kvorum.raft.codec import conf_change_of
 from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_NORMAL, Entry
@@ -36,11 +36,11 @@ if TYPE_CHECKING:
 TURN_SECONDS: Final = 8.0
 """For how long a member keeps its turn between the removal of its old ID and the addition of its new one."""
 _DOUBTING: Final = (
-    RepairState.UNCONFIRMED,
-    RepairState.REPLACING,
-    RepairState.OTHER_HISTORY,
-    RepairState.REMOVED,
-    RepairState.CLONE,
+    DataState.UNCONFIRMED,
+    DataState.REPLACING,
+    DataState.OTHER_HISTORY,
+    DataState.REMOVED,
+    DataState.CLONE,
 )
 
 
@@ -114,7 +114,7 @@ class RepairChecker:
         for member in self._cluster.members:
             if member.self_repair is None or member.id in excused:
                 continue
-            if member.self_repair.shell.state in _DOUBTING and member.id in self._cluster.raft_checker.held:
+            if member.integrity.shell.state in _DOUBTING and member.id in self._cluster.raft_checker.held:
                 raise ViolationError(
                     "keeps-id", f"{member.name} gives up its ID, although its disk is intact"
                 )

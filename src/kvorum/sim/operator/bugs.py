@@ -14,22 +14,14 @@ from contextlib import suppress
 from typing import Any, Final
 
 from kvorum.cluster.peer.gate import PeerGate
+from kvorum.member.integrity import advice, comparison, evidence, exchange, monitor, plan_start, planner
+from kvorum.member.integrity.records import MemberRecords
+from kvorum.member.integrity.shell import IntegrityChecks
+from kvorum.member.integrity.states import DataState, ReadFiles, become
 from kvorum.member.migrate import force_new_cluster
 from kvorum.member.peer_callbacks import PeerCallbacks
 from kvorum.member.scrub import record
-from kvorum.member.self_repair import (
-    admission_planner,
-    advice,
-    comparison,
-    evidence,
-    exchange,
-    monitor,
-    plan_start,
-    planner,
-)
-from kvorum.member.self_repair.records import RepairRecords
-from kvorum.member.self_repair.shell import SelfRepair
-from kvorum.member.self_repair.states import ReadFiles, RepairState, become
+from kvorum.member.self_repair import admission_planner
 from kvorum.sim.bugs.bug import Bug
 from kvorum.sim.bugs.bug_patches import Function, always_false, do_nothing
 from kvorum.sim.bugs.repair_patches import always_true
@@ -61,13 +53,13 @@ def _ignore_nobody(original: Function) -> Function:
 def _start_as_usual(original: Function) -> Function:
     def force(*arguments: object) -> object:
         decision = original(*arguments)
-        return become(RepairState.CHECKING, ReadFiles()) if decision.state is RepairState.ENDED else decision
+        return become(DataState.CHECKING, ReadFiles()) if decision.state is DataState.ENDED else decision
 
     return force
 
 
 def _call_former_members(original: Function) -> Function:
-    async def observe(repair: SelfRepair) -> object:
+    async def observe(repair: IntegrityChecks) -> object:
         if repair.status().leader:
             await repair.exchange.ask_all(
                 [tuple(map(str, urls)) for urls in repair._config.initial_members().values()]
@@ -104,7 +96,7 @@ OPERATOR_BUGS: Final = {
     ),
     "never-look-again": Bug(
         "a member that waits does not notice that its volume has been mounted",
-        ((RepairRecords, "listing", do_nothing),),
+        ((MemberRecords, "listing", do_nothing),),
         ("full-strength",), 20, _doing("mount_late"),
     ),
     "open-gate": Bug(
@@ -152,7 +144,7 @@ OPERATOR_BUGS: Final = {
     "claim-a-former-address": Bug(
         "a cluster takes in the empty host at an address of its old --initial-cluster",
         (
-            (SelfRepair, "_observe", _call_former_members),
+            (IntegrityChecks, "_observe", _call_former_members),
             (exchange, "_may_list", always_true),
             (evidence, "caller_counts", always_true),
         ),

@@ -5,7 +5,7 @@ from itertools import combinations
 from typing import Final, final
 
 from kvorum.base.procedures import rejoin_member
-from kvorum.member.self_repair.advice import Explanation, Remedy, RemedyKind
+from kvorum.member.integrity.advice import Explanation, Remedy, RemedyKind
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.operator.commands import member_update
 from kvorum.sim.operator.hosts import Hosts

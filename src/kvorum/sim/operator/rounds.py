@@ -5,7 +5,7 @@ import random
 from dataclasses import replace
 from typing import Final, final
 
-from kvorum.member.self_repair.states import RepairState
+from kvorum.member.integrity.states import DataState
 from kvorum.member.start.bootstrap import Bootstrap, Machine
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
@@ -27,7 +27,7 @@ ABSENCE_SECONDS: Final = (1.0, 4.0, 8.0, 18.0)
 
 
 def _has_recovered(host: SimulatedMember) -> bool:
-    is_running = host.self_repair is not None and host.self_repair.shell.state is RepairState.RUNNING
+    is_running = host.self_repair is not None and host.self_repair.shell.state is DataState.RUNNING
     return is_running and host.volume.hidden is None
 
 

@@ -2,7 +2,7 @@
 
 from typing import Final, final
 
-from kvorum.member.self_repair.states import RepairState
+from kvorum.member.integrity.states import DataState
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.operator.comparison import Sample, Service
 from kvorum.sim.operator.hosts import Hosts
@@ -67,7 +67,7 @@ class HostSituation:
 
     def _waits_beside_other_history(self) -> bool:
         may_have_two_histories = self._done.is_forked or self._done.has_new_ids
-        return may_have_two_histories and self._state in (RepairState.OTHER_HISTORY, RepairState.REMOVED)
+        return may_have_two_histories and self._state in (DataState.OTHER_HISTORY, DataState.REMOVED)
 
     def _has_joined_empty(self) -> bool:
         has_lost_files = self._host.name in self._done.lost or self._host.name in self._done.unmounted

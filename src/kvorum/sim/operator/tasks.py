@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, final
 
-from kvorum.member.self_repair.advice import UNCERTAIN_FORCE
+from kvorum.member.integrity.advice import UNCERTAIN_FORCE
 from kvorum.proto.rpc_pb2 import RangeRequest
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.operator import backups

@@ -5,7 +5,7 @@ import random
 from itertools import combinations, count
 from typing import Final, final
 
-from kvorum.member.self_repair.states import HISTORY
+from kvorum.member.integrity.states import HISTORY
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest, RangeResponse
 from kvorum.sim.clients.kv import METHODS, Connection
 from kvorum.sim.member import SimulatedMember

@@ -14,7 +14,7 @@ from typing import Any, Final, cast, final
 from unittest.mock import patch
 
 from kvorum.config.settings import Config
-from kvorum.member.self_repair.records import FileSystem
+from kvorum.member.integrity.records import FileSystem
 from kvorum.sim.platform.machine import SimulatedMachine
 from kvorum.storage.layout import RETIRED_FILE
 from kvorum.storage.own_directory import OwnDirectory, check_not_replaced

@@ -7,8 +7,7 @@ from typing import Any, Final, NamedTuple
 from unittest.mock import patch
 
 from kvorum.base.survivors import ranked
-from kvorum.member.self_repair import (
-    admission_planner,
+from kvorum.member.integrity import (
     advice,
     comparison,
     evidence,
@@ -18,19 +17,20 @@ from kvorum.member.self_repair import (
     plan_start,
     planner,
 )
-from kvorum.member.self_repair.planner import decide
-from kvorum.member.self_repair.states import (
+from kvorum.member.integrity.planner import decide
+from kvorum.member.integrity.states import (
+    DataState,
     Decision,
     Directory,
     Exit,
     Force,
     Observation,
-    RepairState,
     Restart,
     Start,
     become,
 )
-from kvorum.member.self_repair.status import FileState, PeerStatus
+from kvorum.member.integrity.status import FileState, PeerStatus
+from kvorum.member.self_repair import admission_planner
 from kvorum.sim.repair_model import events, observing
 from kvorum.sim.repair_model.bounds import SearchBound
 
@@ -59,7 +59,7 @@ def _concludes(name: str, conclusion: Callable[[evidence.Evidence], object]) -> 
     return evidence.Evidence, name, property(conclusion)
 
 
-def _ignoring_refused_force(state: RepairState, seen: Observation) -> Decision:
+def _ignoring_refused_force(state: DataState, seen: Observation) -> Decision:
     decision = decide(state, seen)
     is_refused = any(isinstance(action, Exit) for action in decision.actions)
     return decide(state, replace(seen, force=Force.OFF)) if is_refused else decision
@@ -110,7 +110,7 @@ BUGS: Final = {
         "rule 5",
         1,
         "mount",
-        (planner, "_with_other_directory", _always(become(RepairState.ENDED, Restart("")))),
+        (planner, "_with_other_directory", _always(become(DataState.ENDED, Restart("")))),
     ),
     "never-looks-again": _bug(
         "rule 5",
@@ -122,7 +122,7 @@ BUGS: Final = {
     "each-names-itself": _bug("advice", 2, "move, wipe", (advice, "ranked", list)),
     "worst-survivor": _bug("advice", 2, "down, move", (advice, "ranked", lambda found: ranked(found)[::-1])),
     "old-copy-is-trusted": _bug(
-        "writes", 2, "down, old copy", (plan_start, "_recover", _always(become(RepairState.RUNNING, Start())))
+        "writes", 2, "down, old copy", (plan_start, "_recover", _always(become(DataState.RUNNING, Start())))
     ),
     "restore-is-a-rollback": _bug(
         "restore",

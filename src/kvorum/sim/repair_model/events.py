@@ -6,8 +6,8 @@ from itertools import combinations
 from typing import Final, Literal, TypeAlias
 
 from kvorum.cluster import conf_changes
-from kvorum.member.self_repair.states import RepairState
-from kvorum.member.self_repair.status import FileState
+from kvorum.member.integrity.states import DataState
+from kvorum.member.integrity.status import FileState
 from kvorum.sim.repair_model import consensus, logs, members
 from kvorum.sim.repair_model.bounds import SearchBound
 from kvorum.sim.repair_model.consensus import settled
@@ -26,7 +26,7 @@ def past(size: int = 3) -> tuple[ModelWorld, ModelWorld, ModelWorld]:
     places = tuple(range(size))
     log = logs.first_log("founding", places, 1)
     hosts = [
-        ModelHost(at, NAMES[at], members.first_disk(log, at), founders=places, state=RepairState.RUNNING)
+        ModelHost(at, NAMES[at], members.first_disk(log, at), founders=places, state=DataState.RUNNING)
         for at in places
     ]
     world = settled(ModelWorld((*hosts, ModelHost(size))))

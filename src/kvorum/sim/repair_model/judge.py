@@ -60,19 +60,19 @@ from itertools import permutations
 from typing import Final
 
 from kvorum.cluster.request_ids import is_self_chosen
-from kvorum.member.self_repair.advice import RemedyKind
-from kvorum.member.self_repair.history import FIRST_TERM
-from kvorum.member.self_repair.states import (
+from kvorum.member.integrity.advice import RemedyKind
+from kvorum.member.integrity.history import FIRST_TERM
+from kvorum.member.integrity.states import (
     HISTORY,
     WITH_RAFT,
+    DataState,
     Decision,
     Exit,
     Join,
     ReadFiles,
-    RepairState,
     Wait,
 )
-from kvorum.member.self_repair.status import FileState, JoinRequest
+from kvorum.member.integrity.status import FileState, JoinRequest
 from kvorum.sim.repair_model.logs import NO_LOG, URLS, ModelLog
 from kvorum.sim.repair_model.world import BrokenRuleError, ModelDisk, ModelHost, ModelWorld, Writes
 
@@ -228,7 +228,7 @@ def staying_out(world: ModelWorld, host: ModelHost) -> None:
 
 def mounting(decision: Decision) -> None:
     """Judge the decision of a waiting member whose volume has appeared."""
-    reads = decision.state is RepairState.UNREAD
+    reads = decision.state is DataState.UNREAD
     _forbid(not reads, "rule 5: a member does not read a volume that is mounted late")
 
 
@@ -265,7 +265,7 @@ def rest(world: ModelWorld, waits: Sequence[tuple[ModelHost, Wait]]) -> None:
 
 
 def _runs_alone_beside_survivor(world: ModelWorld, host: ModelHost) -> bool:
-    if host.state is not RepairState.RUNNING or host.leader or host.cover:
+    if host.state is not DataState.RUNNING or host.leader or host.cover:
         return False
     peers = world.reached_by(host)
     survivors = [peer for peer in peers if peer.leads and peer.disk.log.returning.get(host.disk.member_id)]
@@ -337,12 +337,12 @@ def _may_need_advice(world: ModelWorld, hosts: Sequence[ModelHost]) -> bool:
     """Return whether a healthy majority is allowed to wait for the operator, although it has one history."""
     is_restoring = any(host.disk.log.is_restored and host.disk.log.end[0] == FIRST_TERM for host in hosts)
     is_host_lost = not all(host.name for host in world.hosts[:-1])
-    waits_for_lost_host = is_host_lost and any(host.state is RepairState.OTHER_HISTORY for host in hosts)
+    waits_for_lost_host = is_host_lost and any(host.state is DataState.OTHER_HISTORY for host in hosts)
     first_mark = max((host.disk.log.history.marks[0].first for host in hosts if host.disk.commit), default=0)
     is_proof_forgotten = any(0 < host.disk.commit < first_mark for host in hosts)
     spare = world.spare
     has_old_address = bool(spare.disk.commit) and URLS[spare.place] not in spare.disk.log.addresses
-    if any(host.state is RepairState.REMOVED for host in hosts):
+    if any(host.state is DataState.REMOVED for host in hosts):
         return True
     return has_old_address or is_restoring or waits_for_lost_host or is_proof_forgotten
 

@@ -6,7 +6,7 @@ from typing import Final, Literal, NamedTuple, final
 
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import Change, MemberInfo
-from kvorum.member.self_repair.history import FIRST_TERM, LogHistory
+from kvorum.member.integrity.history import FIRST_TERM, LogHistory
 from kvorum.raft.codec import encode_conf_change
 from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_CONF_CHANGE, Entry
 

@@ -9,21 +9,22 @@ from kvorum.base import limits
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import Change
 from kvorum.cluster.request_ids import self_chosen_id
-from kvorum.member.self_repair import admission_planner, planner, states
+from kvorum.member.integrity import planner, states
+from kvorum.member.integrity.history import FIRST_TERM
+from kvorum.member.integrity.states import Action, DataState, Decision
+from kvorum.member.integrity.status import FileState, JoinRequest, PeerStatus
+from kvorum.member.self_repair import admission_planner
 from kvorum.member.self_repair.admission_planner import JoinRefusedError, LeaderView, UnverifiedError
-from kvorum.member.self_repair.history import FIRST_TERM
-from kvorum.member.self_repair.states import Action, Decision, RepairState
-from kvorum.member.self_repair.status import FileState, JoinRequest, PeerStatus
 from kvorum.sim.repair_model import consensus, judge, logs, observing
 from kvorum.sim.repair_model.bounds import SearchBound
 from kvorum.sim.repair_model.logs import URLS, ModelLog
 from kvorum.sim.repair_model.world import DelayedCheck, ModelDisk, ModelHost, ModelWorld, Move
 
 AFTER_READING: Final = {
-    FileState.BLANK: RepairState.EMPTY,
-    FileState.COPY: RepairState.UNCONFIRMED,
-    FileState.OUTDATED: RepairState.UNCONFIRMED,
-    FileState.DAMAGED: RepairState.REPLACING,
+    FileState.BLANK: DataState.EMPTY,
+    FileState.COPY: DataState.UNCONFIRMED,
+    FileState.OUTDATED: DataState.UNCONFIRMED,
+    FileState.DAMAGED: DataState.REPLACING,
 }
 """With such files, the planner and the peers treat ``CHECKING`` as this state. A test holds them to it."""
 
@@ -36,7 +37,7 @@ def boot(world: ModelWorld, host: ModelHost) -> ModelWorld:
         host = host._replace(disk=cover, cover=None)
     if host.disk.damage == "found":
         host = host.storing(files=FileState.DAMAGED)
-    return world.stopped(host, AFTER_READING.get(host.disk.files, RepairState.CHECKING))
+    return world.stopped(host, AFTER_READING.get(host.disk.files, DataState.CHECKING))
 
 
 def can_force(host: ModelHost) -> bool:
@@ -48,9 +49,9 @@ def force(world: ModelWorld, host: ModelHost) -> ModelWorld:
     """Start a new process with ``--force-new-cluster``."""
     world = consensus.settled(boot(world, host))
     host = world.hosts[host.place]
-    decision = planner.decide(RepairState.UNREAD, observing.before_reading(world, host))
+    decision = planner.decide(DataState.UNREAD, observing.before_reading(world, host))
     judge.forced_start(world, host, decision)
-    if decision.state is not RepairState.RUNNING:
+    if decision.state is not DataState.RUNNING:
         return world.stopped(host)
     log = logs.forced(host.disk.log, host.disk.member_id, host.disk.term)
     if log is not host.disk.log:  # a drill that was forced at the same entry has the same lineage
@@ -58,7 +59,7 @@ def force(world: ModelWorld, host: ModelHost) -> ModelWorld:
             acknowledged=frozenset(tag for tag in world.acknowledged if tag[0] != log.lineage)
         )
     host = host.storing(log=log, commit=len(log), files=FileState.INTACT, forgot=None)
-    return adding_to_flags(world, host).stopped(host, RepairState.RUNNING)
+    return adding_to_flags(world, host).stopped(host, DataState.RUNNING)
 
 
 def adding_to_flags(world: ModelWorld, member: ModelHost) -> ModelWorld:
@@ -147,7 +148,7 @@ def _perform(world: ModelWorld, host: ModelHost, action: Action, bound: SearchBo
             world = boot(world, host)
         case states.Exit() | states.StayOut():
             judge.staying_out(world, host)
-            world = world.stopped(host, RepairState.ENDED)
+            world = world.stopped(host, DataState.ENDED)
         case _:
             assert isinstance(action, states.Wait), f"the model lacks {action}"
     return world
@@ -172,7 +173,7 @@ def _host_of(world: ModelWorld, status: PeerStatus) -> ModelHost:
 def _create(world: ModelWorld, host: ModelHost, source: ModelHost, member_id: int) -> ModelWorld:
     judge.setting_aside(world, host, source)
     disk = ModelDisk(FileState.INTACT, source.disk.cluster_id, member_id, admitted_by=source.disk.listing)
-    return world.stopped(host._replace(disk=disk), RepairState.RUNNING)
+    return world.stopped(host._replace(disk=disk), DataState.RUNNING)
 
 
 def _join(world: ModelWorld, host: ModelHost, join: states.Join, *, is_split: bool) -> ModelWorld:

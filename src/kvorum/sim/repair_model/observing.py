@@ -8,10 +8,10 @@ from typing import Final
 
 from kvorum.base import limits
 from kvorum.cluster.request_ids import is_self_chosen
-from kvorum.member.self_repair import comparison, plan_empty, planner, states
-from kvorum.member.self_repair.history import FIRST_TERM
-from kvorum.member.self_repair.states import Decision, Observation, RepairState
-from kvorum.member.self_repair.status import FileState, PeerStatus, Promise, is_permanent_learner
+from kvorum.member.integrity import comparison, plan_empty, planner, states
+from kvorum.member.integrity.history import FIRST_TERM
+from kvorum.member.integrity.states import DataState, Decision, Observation
+from kvorum.member.integrity.status import FileState, PeerStatus, Promise, is_permanent_learner
 from kvorum.sim.repair_model.judge import removers
 from kvorum.sim.repair_model.logs import NAMES, URLS
 from kvorum.sim.repair_model.world import DelayedCheck, ModelHost, ModelWorld
@@ -39,7 +39,7 @@ def status_of(
         admits=True,
         stays_learner=has_raft and not _wants_vote(disk.member_id),
         founds=0 if host.only_joins else sum(1 << place for place in host.founders + host.contacts),
-        may_found=host.state is RepairState.FOUNDING,
+        may_found=host.state is DataState.FOUNDING,
         is_pristine=has_raft and disk.term == FIRST_TERM and not log.is_restored,
         files=disk.files,
         is_damaged=disk.damage == "found",
@@ -117,7 +117,7 @@ def observe(host: ModelHost, reached: tuple[ModelHost, ...], *, is_late: bool = 
 
 def before_reading(world: ModelWorld, host: ModelHost) -> Observation:
     """Return the observation of a process that has just been started with ``--force-new-cluster``."""
-    state = states.announced(RepairState.UNREAD, FileState.UNREAD, has_raft=False)
+    state = states.announced(DataState.UNREAD, FileState.UNREAD, has_raft=False)
     own = PeerStatus(
         name=host.name,
         peer_urls=(URLS[host.place],),

@@ -19,9 +19,9 @@ from functools import partial
 
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.member.self_repair.advice import Remedy, RemedyKind
-from kvorum.member.self_repair.states import RepairState, StayOut, Wait
-from kvorum.member.self_repair.status import FileState
+from kvorum.member.integrity.advice import Remedy, RemedyKind
+from kvorum.member.integrity.states import DataState, StayOut, Wait
+from kvorum.member.integrity.status import FileState
 from kvorum.sim.repair_model import consensus, events, judge, members, observing
 from kvorum.sim.repair_model.logs import URLS
 from kvorum.sim.repair_model.world import ManualStep, ModelHost, ModelWorld, Move
@@ -60,7 +60,7 @@ def manual_steps(world: ModelWorld, *, is_in_order: bool) -> Iterator[Move]:
 
 def _is_ousted(world: ModelWorld, host: ModelHost) -> bool:
     """Return whether a member has exited because another history has removed it."""
-    return host.state is RepairState.ENDED and not judge.is_removed_by_hand(world, host.disk)
+    return host.state is DataState.ENDED and not judge.is_removed_by_hand(world, host.disk)
 
 
 def _last_words(world: ModelWorld, host: ModelHost) -> list[StayOut]:

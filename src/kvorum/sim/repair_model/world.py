@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from typing import Any, Literal, NamedTuple, TypeAlias
 
-from kvorum.member.self_repair.states import WITH_RAFT, RepairState
-from kvorum.member.self_repair.status import FileState, Promise
+from kvorum.member.integrity.states import WITH_RAFT, DataState
+from kvorum.member.integrity.status import FileState, Promise
 from kvorum.sim.repair_model.logs import NO_LOG, ModelLog
 
 Writes: TypeAlias = frozenset[tuple[int, ...]]
@@ -71,7 +71,7 @@ class ModelHost(NamedTuple):
     is_cut_off: bool = False
     broken_links: int = 0
     """A bit for each later place to which its link is broken."""
-    state: RepairState | None = None
+    state: DataState | None = None
     """None while the host is down."""
     leader: int = 0
     floor: tuple[int, int] | None = None
@@ -87,7 +87,7 @@ class ModelHost(NamedTuple):
     @property
     def is_up(self) -> bool:
         """Whether it has a process."""
-        return self.state is not None and self.state is not RepairState.ENDED
+        return self.state is not None and self.state is not DataState.ENDED
 
     @property
     def has_raft(self) -> bool:
@@ -187,7 +187,7 @@ class ModelWorld(NamedTuple):
         covers = [host.cover for host in self.hosts if host.cover]
         return [host.disk for host in self.hosts] + [step.disk for step in self.to_do] + covers
 
-    def stopped(self, host: ModelHost, state: RepairState | None = None) -> "ModelWorld":
+    def stopped(self, host: ModelHost, state: DataState | None = None) -> "ModelWorld":
         """Return the state with a host whose process has ended, and is unknown to all gates."""
         bit = 1 << host.place
         hosts = [

@@ -8,52 +8,52 @@ A member that finds damage keeps voting until the cluster can spare it, and the 
 files. While it follows a leader, it ignores a single peer's claim that it has lost data.
 """
 
-from kvorum.member.self_repair.advice import (
+from kvorum.member.integrity.advice import (
     NO_FLAGS,
     Explanation,
     explain,
     histories_beside_leader,
 )
-from kvorum.member.self_repair.comparison import missing_proof
-from kvorum.member.self_repair.evidence import Evidence
-from kvorum.member.self_repair.plan_empty import admitting, join
-from kvorum.member.self_repair.plan_start import at_limit
-from kvorum.member.self_repair.states import (
+from kvorum.member.integrity.comparison import missing_proof
+from kvorum.member.integrity.evidence import Evidence
+from kvorum.member.integrity.plan_empty import admitting, join
+from kvorum.member.integrity.plan_start import at_limit
+from kvorum.member.integrity.states import (
     HISTORY,
     REPAIR,
     Action,
+    DataState,
     Decision,
     HandOver,
     Observation,
     Promote,
     RecordState,
-    RepairState,
     Restart,
     Wait,
     become,
 )
-from kvorum.member.self_repair.status import FileState
+from kvorum.member.integrity.status import FileState
 from kvorum.telemetry.logging import hex_id
 
 
-def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decision:
+def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     """Return the next state and the actions of a running member."""
     own = seen.own
     if seen.told_removed is not None and not evidence.must_rejoin:  # after a restart, it could serve again
         return become(state, Wait(Explanation("it was removed, and asks its peers whether it may return")))
     if ending := _ending(seen, evidence):
-        return become(RepairState.ENDED, *ending)
-    if state is RepairState.RECOVERING:
+        return become(DataState.ENDED, *ending)
+    if state is DataState.RECOVERING:
         if own.is_current and own.log_end >= seen.floor:
-            return become(RepairState.RUNNING, RecordState(FileState.INTACT))
+            return become(DataState.RUNNING, RecordState(FileState.INTACT))
         members = own, *evidence.same_history
         if not any(member.has_usable_files and member.log_end >= seen.floor for member in members):
             # It would refuse its vote to every candidate that is left.
             return become(
-                RepairState.ENDED, Restart("the member with the most complete log no longer responds")
+                DataState.ENDED, Restart("the member with the most complete log no longer responds")
             )
     elif evidence.is_left_behind or evidence.is_forced_out:
-        return become(RepairState.ENDED, Restart(explain(evidence, seen.silent).cause))
+        return become(DataState.ENDED, Restart(explain(evidence, seen.silent).cause))
     if not own.leader:
         return become(state, Wait(explain(evidence, seen.silent)))
     if histories := histories_beside_leader(evidence):

@@ -13,25 +13,22 @@ from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.forward import PeerHttpClient
 from kvorum.config.settings import Config, ConfigError
 from kvorum.errors import EtcdError
-from kvorum.member.peer_connections import ClusterServices
-from kvorum.member.self_repair import inspection, planner, states
-from kvorum.member.self_repair.admission import Admission, VerifyFiles
-from kvorum.member.self_repair.advice import REPEATED_FORCE, Explanation, RemedyKind
-from kvorum.member.self_repair.exchange import NotAdmittedError, Responses, StatusExchange, Urls
-from kvorum.member.self_repair.monitor import BesideLoop, Monitor
-from kvorum.member.self_repair.plan_empty import LISTENING_AGE
-from kvorum.member.self_repair.records import FileCondition, FileSystem, LastStart, RepairRecords
-from kvorum.member.self_repair.set_aside import SetAside
-from kvorum.member.self_repair.states import (
+from kvorum.member.integrity import inspection, planner, states
+from kvorum.member.integrity.advice import REPEATED_FORCE, Explanation, RemedyKind
+from kvorum.member.integrity.exchange import NotAdmittedError, Responses, StatusExchange, Urls
+from kvorum.member.integrity.monitor import BesideLoop, Monitor
+from kvorum.member.integrity.plan_empty import LISTENING_AGE
+from kvorum.member.integrity.records import FileCondition, FileSystem, LastStart, MemberRecords
+from kvorum.member.integrity.states import (
     WITH_RAFT,
     Action,
+    DataState,
     Directory,
     Force,
     Observation,
-    RepairState,
     Wait,
 )
-from kvorum.member.self_repair.status import (
+from kvorum.member.integrity.status import (
     JOIN_PATH,
     STARTING,
     STATUS_PATH,
@@ -42,6 +39,9 @@ from kvorum.member.self_repair.status import (
     Promise,
     fingerprint,
 )
+from kvorum.member.peer_connections import ClusterServices
+from kvorum.member.self_repair.admission import Admission, VerifyFiles
+from kvorum.member.self_repair.set_aside import SetAside
 from kvorum.member.start import advertised_urls, lost_end
 from kvorum.member.start.bootstrap import JoinedCluster, MemberParts
 from kvorum.member.start.joining import JoinError, initial_members
@@ -71,7 +71,7 @@ class RetiredError(DamageError):
 
 @final
 @dataclass(frozen=True, kw_only=True)
-class RepairHost:
+class ChecksHost:
     """What self-repair runs on."""
 
     client: PeerHttpClient
@@ -113,19 +113,19 @@ class _Reading:
 
 
 @final
-class SelfRepair:
+class IntegrityChecks:
     """Call ``enter`` if ``decides_start`` and ``adopt`` otherwise, then ``begin``, ``stop`` and ``close``.
 
     A member without the flags only answers the others' questions about it.
     """
 
-    def __init__(self, config: Config, host: RepairHost, log: Logger) -> None:
+    def __init__(self, config: Config, host: ChecksHost, log: Logger) -> None:
         self._config = config
         self._host: Final = host
         self._log: Final = log
         self._time: Final = asyncio.get_running_loop().time
         self._election_seconds: Final = config.election_timeout_ms / 1000
-        self.records: Final = RepairRecords(config, host.files)
+        self.records: Final = MemberRecords(config, host.files)
         self.set_aside: Final = SetAside(config, host.files, self.records)
         self.problems: Final = Problems(log, self._time)
         """The problems of the member while it has no node."""
@@ -136,7 +136,7 @@ class SelfRepair:
             is_removed=self._is_removed,
             heard=self._heard,
         )
-        self.state = RepairState.UNREAD
+        self.state = DataState.UNREAD
         self.waits: list[Wait] = []
         """What the last check has found in the way."""
         self.rejoins = False
@@ -171,7 +171,7 @@ class SelfRepair:
 
         Raises:
             DamageError: the member was removed, or its files can be neither used nor repaired.
-            Exception: as ``RepairHost.open_files``.
+            Exception: as ``ChecksHost.open_files``.
         """
         http.route(("GET", "POST"), STATUS_PATH, self.exchange.answer)
         http.router.fallback = self.exchange.refuse_raft
@@ -191,7 +191,7 @@ class SelfRepair:
     def adopt(self, http: HttpServer, parts: MemberParts) -> None:
         """Continue with files that were opened as in etcd. Raises OSError."""
         http.route(("GET", "POST"), STATUS_PATH, self.exchange.answer)
-        self.state, self._read.condition, self._read.parts = RepairState.RUNNING, FileCondition(), parts
+        self.state, self._read.condition, self._read.parts = DataState.RUNNING, FileCondition(), parts
         try:
             if self._config.manages_membership:
                 self._claim(parts)
@@ -234,10 +234,10 @@ class SelfRepair:
             except Exception as error:  # otherwise the loop would end for good, unnoticed
                 self._settled = None
                 self._log.error("self-repair: unexpected error", error=error)
-                if self.state is RepairState.ENDED:
+                if self.state is DataState.ENDED:
                     self._host.fail(error)
                 self._report([Wait(Explanation(repr(error)), states.REPAIR)])
-            if self.state is RepairState.ENDED:
+            if self.state is DataState.ENDED:
                 return
             if self._running.node.position.leader:
                 await self.exchange.rest()
@@ -285,11 +285,11 @@ class SelfRepair:
             return
         if is_caused_by_replacement(error) or self.records.is_replaced():
             # Its owner waits for the directory. After an exit, a supervisor would start it on other files.
-            self.state, self.rejoins = RepairState.ENDED, True
+            self.state, self.rejoins = DataState.ENDED, True
         elif isinstance(error, DamageError) and config.auto_repair and parts.cluster.others():
             with suppress(OSError):  # the member then ends with the first error
                 self.records.retire(str(error))
-                self.state, self.rejoins = RepairState.ENDED, True
+                self.state, self.rejoins = DataState.ENDED, True
 
     def removed(self) -> None:
         """Stop serving at once (rule 3). With the flags, the next check decides whether to join anew."""
@@ -313,7 +313,7 @@ class SelfRepair:
             joins_as=self._joins_as,
             peer_urls=(*status.peer_urls, *(self.exchange.aliases if status.member_id else ())),
             waits_for=" ".join(f"{one.cause}. {one.advice}" if one.remedies else one.cause for one in told),
-            may_found=self.state is RepairState.FOUNDING,
+            may_found=self.state is DataState.FOUNDING,
             files=read.condition.files,
             is_damaged=status.is_damaged or read.condition.files is FileState.DAMAGED,
             has_recovered=bool(self._start.term),
@@ -323,7 +323,7 @@ class SelfRepair:
 
     def _is_told_to_peers(self, wait: Wait) -> bool:
         if self._monitor is None:
-            return self.state is not RepairState.FOUNDING
+            return self.state is not DataState.FOUNDING
         return wait.kind == states.JOIN and any(one.kind is RemedyKind.CHOOSE for one in wait.why.remedies)
 
     def _is_removed(self, member_id: int) -> bool:
@@ -344,7 +344,7 @@ class SelfRepair:
 
     async def _observe(self) -> Observation:
         config, responses = self._config, Responses([], {})
-        if self.state is RepairState.UNREAD and self._read.force is Force.OFF:
+        if self.state is DataState.UNREAD and self._read.force is Force.OFF:
             self._begin_reading()
         before, force = self.status(), self._read.force
         listed = self._listed
@@ -358,7 +358,7 @@ class SelfRepair:
             if config.auto_remove_after.seconds:
                 self._read.addresses += [urls for urls in others if urls not in former]
                 responses = await self.exchange.with_removed(responses, former)
-        elif self.state is not RepairState.UNREAD or force is Force.ASKED:
+        elif self.state is not DataState.UNREAD or force is Force.ASKED:
             responses = await self.exchange.survey(members + former)
         directory = await self._directory()
         own = self.status().changed(
@@ -430,7 +430,7 @@ class SelfRepair:
         read = self._read
         if self._monitor is not None:
             return await self._monitor.check_directory(self._host.beside_loop)
-        if self.state is not RepairState.UNREAD and (listing := self.records.listing()) != read.listing:
+        if self.state is not DataState.UNREAD and (listing := self.records.listing()) != read.listing:
             read.listing, read.changed_at = listing, self._time()
         if read.changed_at is None:
             return Directory.SAME
@@ -446,14 +446,14 @@ class SelfRepair:
     async def _check(self) -> None:
         """Make one transition."""
         seen = await self._observe()
-        if self.state is RepairState.ENDED:  # it has failed meanwhile
+        if self.state is DataState.ENDED:  # it has failed meanwhile
             return
         before, (self.state, actions) = self.state, planner.decide(self.state, seen)
-        is_settled = before is self.state is RepairState.RUNNING and seen.directory is Directory.SAME
+        is_settled = before is self.state is DataState.RUNNING and seen.directory is Directory.SAME
         self._settled = seen if is_settled and not actions else None
-        if self.state is RepairState.REPLACING and before is not RepairState.REPLACING:
+        if self.state is DataState.REPLACING and before is not DataState.REPLACING:
             self._log.warn("the member will join its cluster anew, under a new ID", reason=self._fault)
-        elif self.state is RepairState.UNREAD and before is not RepairState.UNREAD:
+        elif self.state is DataState.UNREAD and before is not DataState.UNREAD:
             self._log.info("the data directory has changed, so the member reads it again")
         waits = [action for action in actions if isinstance(action, Wait)]
         try:
@@ -598,7 +598,7 @@ class SelfRepair:
         await self._open(None)
 
     async def _create(self, cluster_id: int, member_id: int, members: tuple[MemberInfo, ...]) -> None:
-        self.state, self._read = RepairState.RUNNING, replace(self._unread(), condition=FileCondition())
+        self.state, self._read = DataState.RUNNING, replace(self._unread(), condition=FileCondition())
         local = next(one for one in members if one.id == member_id)
         await self._open(JoinedCluster(cluster_id, local, tuple(one for one in members if one is not local)))
 
@@ -619,10 +619,10 @@ class SelfRepair:
             if is_namesake and member.client_urls:  # without them, it has never served
                 self._namesake_id = member.id
         admitted = await self._send(request, join.asked)
-        if await self._directory() is not Directory.SAME or self.state is RepairState.ENDED:
+        if await self._directory() is not Directory.SAME or self.state is DataState.ENDED:
             return
         if is_running:
-            self.state = RepairState.ENDED
+            self.state = DataState.ENDED
             self._record(FileCondition(FileState.DAMAGED, self._fault))
             await self._perform(states.Restart(self._fault))
             return

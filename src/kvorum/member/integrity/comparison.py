@@ -5,9 +5,9 @@ be rolled back and write on, and ``--force-new-cluster`` leaves members behind w
 """
 
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.member.self_repair import history
-from kvorum.member.self_repair.history import FIRST_TERM
-from kvorum.member.self_repair.status import FOREIGN, PeerStatus
+from kvorum.member.integrity import history
+from kvorum.member.integrity.history import FIRST_TERM
+from kvorum.member.integrity.status import FOREIGN, PeerStatus
 from kvorum.telemetry.logging import hex_id
 
 # --- member lists -------------------------------------------------------------------------------------------

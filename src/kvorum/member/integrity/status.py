@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple, TypeVar, final
 from kvorum.base.golang import MAX_UINT64, json_text
 from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.cluster.request_ids import is_self_chosen
-from kvorum.member.self_repair.history import FIRST_TERM, LogMark, Marks
+from kvorum.member.integrity.history import FIRST_TERM, LogMark, Marks
 
 STATUS_PATH: Final = "/members/standing"
 JOIN_PATH: Final = "/members/join"

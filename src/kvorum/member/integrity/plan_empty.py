@@ -6,50 +6,50 @@ still counts as empty. A founder that arrives after the first election joins as 
 
 from typing import Final
 
-from kvorum.member.self_repair import advice
-from kvorum.member.self_repair.advice import NO_FLAGS, Explanation, explain, several_histories, silence
-from kvorum.member.self_repair.evidence import Evidence, Quorum, best_informed, only
-from kvorum.member.self_repair.states import (
+from kvorum.member.integrity import advice
+from kvorum.member.integrity.advice import NO_FLAGS, Explanation, explain, several_histories, silence
+from kvorum.member.integrity.evidence import Evidence, Quorum, best_informed, only
+from kvorum.member.integrity.states import (
     JOIN,
+    DataState,
     Decision,
     Found,
     Join,
     Observation,
     ReadArchive,
-    RepairState,
     TakeId,
     Wait,
     become,
 )
-from kvorum.member.self_repair.status import BLANK, FileState, PeerStatus, is_permanent_learner
+from kvorum.member.integrity.status import BLANK, FileState, PeerStatus, is_permanent_learner
 
 LISTENING_AGE: Final = 1.0
 """Election timeouts for which a member waits for calls. Members that its flags do not list dial it ten times
 a second, if it was one of them."""
 
 
-def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decision:
+def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     """Return the next state and the actions of a member without data."""
     if seen.own.files is FileState.BLANK:
         if all(peer.state == BLANK or peer.is_pristine for peer in evidence.peers):
             return _found(state, seen, evidence)
         if announced := _added_by_operator(seen, evidence):
-            return become(RepairState.RUNNING, announced)
+            return become(DataState.RUNNING, announced)
     # The cluster that lists this member comes first, because its flags may name a reused address (rule 4).
     quorums = evidence.quorums
     if listed_in := {peer.cluster_id for peer in evidence.peers if seen.own.name in peer.names}:
         quorums = [quorum for quorum in quorums if quorum.head.cluster_id in listed_in]
     elif seen.age < LISTENING_AGE:
-        return become(RepairState.EMPTY)
+        return become(DataState.EMPTY)
     quorum = only(quorums)
     if quorum is None:
-        return become(RepairState.EMPTY, Wait(explain(evidence, seen.silent)))
+        return become(DataState.EMPTY, Wait(explain(evidence, seen.silent)))
     head = quorum.head
     if not listed_in and _may_be_reused_address(seen, head):
-        return become(RepairState.EMPTY, Wait(advice.possibly_other_cluster(head, seen.silent)))
+        return become(DataState.EMPTY, Wait(advice.possibly_other_cluster(head, seen.silent)))
     if head.is_only_voter and not head.is_at_listed_address:  # as a learner, it would dial the wrong address
-        return become(RepairState.EMPTY, Wait(advice.survivor_at_other_address(head)))
-    return become(RepairState.EMPTY, join(seen, quorum))
+        return become(DataState.EMPTY, Wait(advice.survivor_at_other_address(head)))
+    return become(DataState.EMPTY, join(seen, quorum))
 
 
 def _may_be_reused_address(seen: Observation, head: PeerStatus) -> bool:
@@ -66,30 +66,30 @@ def _may_be_reused_address(seen: Observation, head: PeerStatus) -> bool:
     return sum(map(listed.isdisjoint, seen.silent)) >= len(head.members)
 
 
-def _found(state: RepairState, seen: Observation, evidence: Evidence) -> Decision:
+def _found(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     """Found a cluster once all founders agree. Each checks for itself, as it may know more than the rest."""
     peers = evidence.peers
     if seen.age < LISTENING_AGE:
-        return become(RepairState.EMPTY)
+        return become(DataState.EMPTY)
     if obstacle := _obstacle_to_founding(seen, evidence):
-        return become(RepairState.EMPTY, Wait(Explanation(obstacle)))
-    if state is not RepairState.FOUNDING:
+        return become(DataState.EMPTY, Wait(Explanation(obstacle)))
+    if state is not DataState.FOUNDING:
         # If all disks are lost, only the archive shows that this is no first installation.
         if seen.archive_obstacle is None:
-            return become(RepairState.EMPTY, ReadArchive())
+            return become(DataState.EMPTY, ReadArchive())
         if seen.archive_obstacle:
-            return become(RepairState.EMPTY, Wait(Explanation(seen.archive_obstacle)), ReadArchive())
+            return become(DataState.EMPTY, Wait(Explanation(seen.archive_obstacle)), ReadArchive())
     if undecided := [peer for peer in peers if not peer.agrees_to_found]:
         peer = max(undecided, key=lambda peer: bool(peer.waits_for))
         if peer.waits_for:
-            return become(RepairState.FOUNDING, Wait(Explanation(f"{peer.name} waits: {peer.waits_for}")))
-        return become(RepairState.FOUNDING)
+            return become(DataState.FOUNDING, Wait(Explanation(f"{peer.name} waits: {peer.waits_for}")))
+        return become(DataState.FOUNDING)
     # The founder with the first name chooses a random ID. With etcd's, which follows from the flags, a
     # volume from before an earlier founding could win an election.
     chosen = [peer.cluster_id for peer in peers if peer.is_pristine]
     if chosen or all(seen.own.name < peer.name for peer in peers):
-        return become(RepairState.RUNNING, Found(min(chosen, default=0)))
-    return become(RepairState.FOUNDING)
+        return become(DataState.RUNNING, Found(min(chosen, default=0)))
+    return become(DataState.FOUNDING)
 
 
 def _obstacle_to_founding(seen: Observation, evidence: Evidence) -> str:

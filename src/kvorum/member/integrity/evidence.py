@@ -6,8 +6,8 @@ It distinguishes histories, but never ranks them, because only an operator knows
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple, final
 
-from kvorum.member.self_repair.comparison import broken_promise, caller_counts, differ, have_forked
-from kvorum.member.self_repair.status import FOREIGN, PeerStatus
+from kvorum.member.integrity.comparison import broken_promise, caller_counts, differ, have_forked
+from kvorum.member.integrity.status import FOREIGN, PeerStatus
 from kvorum.raft.quorum import majority
 
 

@@ -2,8 +2,8 @@
 
 from typing import Final, final
 
-from kvorum.member.self_repair.history import EMPTY, LogHistory, mark_at
-from kvorum.member.self_repair.status import PeerStatus
+from kvorum.member.integrity.history import EMPTY, LogHistory, mark_at
+from kvorum.member.integrity.status import PeerStatus
 from kvorum.raft.rawnode import RawNode
 from kvorum.storage.mvcc.store import Store
 

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Final, NamedTuple, final
 
 from kvorum.config.settings import Config
-from kvorum.member.self_repair.records import EmptyJoin
-from kvorum.member.self_repair.shell import SelfRepair
-from kvorum.member.self_repair.states import PROBLEMS
+from kvorum.member.integrity.records import EmptyJoin
+from kvorum.member.integrity.shell import IntegrityChecks
+from kvorum.member.integrity.states import PROBLEMS
 from kvorum.net.http1.types import HttpRequest, HttpResponse, json_response
 from kvorum.proto import checkup_pb2 as pb
 from kvorum.runtime.system.own_thread import in_own_thread
@@ -66,7 +66,7 @@ def problem_messages(problems: Problems, now: float, *, is_root: bool) -> list[p
 class RepairReporter:
     """Reads the state of one run of a member, before and after it has a node."""
 
-    def __init__(self, config: Config, repair: SelfRepair) -> None:
+    def __init__(self, config: Config, repair: IntegrityChecks) -> None:
         self._config: Final = config
         self._repair: Final = repair
         self._past = _PastRepairs()

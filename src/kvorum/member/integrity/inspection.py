@@ -12,9 +12,9 @@ from kvorum.cluster.conf_changes import BadContextError, Change
 from kvorum.cluster.membership import Cluster
 from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
-from kvorum.member.self_repair.history import FIRST_TERM, LogHistory, mark_at
-from kvorum.member.self_repair.records import FileCondition, RepairRecords, SavedHistory
-from kvorum.member.self_repair.status import FileState, PeerStatus, Promise
+from kvorum.member.integrity.history import FIRST_TERM, LogHistory, mark_at
+from kvorum.member.integrity.records import FileCondition, MemberRecords, SavedHistory
+from kvorum.member.integrity.status import FileState, PeerStatus, Promise
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import CodecError, conf_change_of
@@ -31,7 +31,7 @@ from kvorum.storage.wal.record import WalSnapshot
 _UNREADABLE: Final = (WalError, BackendError, DamageError, DecodeError, ValueError, FileNotFoundError)
 
 
-def known_condition(config: Config, records: RepairRecords) -> FileCondition | None:
+def known_condition(config: Config, records: MemberRecords) -> FileCondition | None:
     """Return the condition of files that need not be opened to know it, or None.
 
     Raises:
@@ -120,7 +120,7 @@ def _changes(entries: Iterable[Entry]) -> list[Change]:
     return changes
 
 
-def describe_remains(process: PeerStatus, config: Config, records: RepairRecords) -> PeerStatus:
+def describe_remains(process: PeerStatus, config: Config, records: MemberRecords) -> PeerStatus:
     """Return the status of a member that cannot open its files, from all that can still be read of them."""
     saved, whole = records.history(), _read_log(config, records, None)
     ids = Metadata(NodeID=saved.member_id or records.identity().member_id, ClusterID=saved.cluster_id)
@@ -154,7 +154,7 @@ def describe_remains(process: PeerStatus, config: Config, records: RepairRecords
     return with_log(status, log, Promise(whole.state.term, whole.state.vote, 0, committed))
 
 
-def _read_log(config: Config, records: RepairRecords, start: WalSnapshot | None) -> LogReader:
+def _read_log(config: Config, records: MemberRecords, start: WalSnapshot | None) -> LogReader:
     """Read a log up to its first damage."""
     reader, disk = LogReader(start, disk=records.disk), records.disk
     with suppress(*_UNREADABLE):

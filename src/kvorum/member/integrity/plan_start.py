@@ -25,23 +25,23 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.member.self_repair import advice
-from kvorum.member.self_repair.advice import Explanation, RemedyKind, explain, remedy
-from kvorum.member.self_repair.comparison import missing_proof
-from kvorum.member.self_repair.evidence import Evidence, best_informed, majority_among
-from kvorum.member.self_repair.plan_empty import LISTENING_AGE, join
-from kvorum.member.self_repair.states import (
+from kvorum.member.integrity import advice
+from kvorum.member.integrity.advice import Explanation, RemedyKind, explain, remedy
+from kvorum.member.integrity.comparison import missing_proof
+from kvorum.member.integrity.evidence import Evidence, best_informed, majority_among
+from kvorum.member.integrity.plan_empty import LISTENING_AGE, join
+from kvorum.member.integrity.states import (
     REPAIR_LIMIT,
+    DataState,
     Decision,
     Exit,
     Observation,
     RecordState,
-    RepairState,
     Start,
     Wait,
     become,
 )
-from kvorum.member.self_repair.status import FOREIGN, FileState, PeerStatus
+from kvorum.member.integrity.status import FOREIGN, FileState, PeerStatus
 from kvorum.storage.damage import REMEDY
 
 SUCCESSOR_AGE: Final = 5.0
@@ -50,15 +50,15 @@ SUCCESSOR_AGE: Final = 5.0
 _NEED_REPAIR: Final = (FileState.DAMAGED, FileState.OUTDATED)
 
 
-def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decision:
+def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     """Return the next state and the actions of a member that has read its files."""
     own = seen.own
-    if state is RepairState.REMOVED:
+    if state is DataState.REMOVED:
         return _stay_removed(seen, evidence)
     if evidence.original is not None:
-        return become(RepairState.CLONE, Wait(advice.original_runs(own)))
+        return become(DataState.CLONE, Wait(advice.original_runs(own)))
     if entry := _entry_at_other_address(state, evidence):
-        return become(RepairState.CLONE, Wait(advice.copy_at_other_address(entry, evidence, seen.silent)))
+        return become(DataState.CLONE, Wait(advice.copy_at_other_address(entry, evidence, seen.silent)))
     if not own.has_usable_files or evidence.must_rejoin:
         return _replace(state, seen, evidence)
     if evidence.is_forced_out:
@@ -66,34 +66,34 @@ def decide(state: RepairState, seen: Observation, evidence: Evidence) -> Decisio
     if own.files is FileState.OUTDATED:
         return _replace(state, seen, evidence) if evidence.quorum else _recover(seen, evidence)
     if _waits_for_own_history(state, evidence):
-        return become(RepairState.OTHER_HISTORY, Wait(explain(evidence, seen.silent)))
+        return become(DataState.OTHER_HISTORY, Wait(explain(evidence, seen.silent)))
     if _waits_for_new_id(state, seen, evidence):
         return become(state, Wait(advice.left_behind(own, seen.silent, is_forced=False)))
     if loss := evidence.loss:
-        return become(RepairState.UNCONFIRMED, RecordState(FileState.OUTDATED, loss))
+        return become(DataState.UNCONFIRMED, RecordState(FileState.OUTDATED, loss))
     # Beside a quorum, a copy is as good as the original: the leader knows what its followers have
     # acknowledged, and has reported no loss.
     if own.files is FileState.COPY and evidence.quorum is None:
         return _recover(seen, evidence)
     if seen.age < SUCCESSOR_AGE and evidence.awaits_successor:
         return become(state)
-    return become(RepairState.RUNNING, Start())
+    return become(DataState.RUNNING, Start())
 
 
 def _stay_removed(seen: Observation, evidence: Evidence) -> Decision:
     """Keep a removed member from voting, also while the survivor is down or unreachable (rule 3)."""
     own, forced = seen.own, evidence.forced_peer
     why = advice.removed_by(forced, own) if forced else advice.left_behind(own, seen.silent, is_forced=True)
-    return become(RepairState.REMOVED, Wait(why))
+    return become(DataState.REMOVED, Wait(why))
 
 
-def _entry_at_other_address(state: RepairState, evidence: Evidence) -> MemberInfo | None:
+def _entry_at_other_address(state: DataState, evidence: Evidence) -> MemberInfo | None:
     """Return the member whose place these files would take, if it is listed at another address (rule 4).
 
     Otherwise a copy that was made for a test would serve, and change, the data of the real cluster.
     """
     own, quorum = evidence.own, evidence.quorum
-    if own.files is FileState.INTACT and state is not RepairState.CLONE:
+    if own.files is FileState.INTACT and state is not DataState.CLONE:
         return None  # nothing shows a copy, so the host has a new address, with which etcd starts too
     newest = quorum.head if quorum else best_informed([own, *evidence.same_history])
     if newest.voters == [own.member_id]:
@@ -112,21 +112,21 @@ def _is_announced_to_etcd(evidence: Evidence) -> bool:
     return all(entry and own.is_at(entry) for entry in entries) and majority_among(peers)
 
 
-def _waits_for_own_history(state: RepairState, evidence: Evidence) -> bool:
+def _waits_for_own_history(state: DataState, evidence: Evidence) -> bool:
     """Return whether the member stays away from another history, also while that one restarts (rule 3)."""
     if evidence.own.files is FileState.COPY:
         return False  # it starts only with a quorum or all voters of its own history anyway
-    if state is RepairState.OTHER_HISTORY:
+    if state is DataState.OTHER_HISTORY:
         return not evidence.can_continue
     return evidence.is_left_behind
 
 
-def _waits_for_new_id(state: RepairState, seen: Observation, evidence: Evidence) -> bool:
+def _waits_for_new_id(state: DataState, seen: Observation, evidence: Evidence) -> bool:
     """Return whether the members that have reported this one's removal may only be restarting.
 
     Removed members that started meanwhile could elect a leader by their old member list.
     """
-    if state is not RepairState.REPLACING or any(peer.is_running for peer in evidence.same_history):
+    if state is not DataState.REPLACING or any(peer.is_running for peer in evidence.same_history):
         return False
     return bool(seen.silent) or any(peer.files is FileState.UNREAD for peer in evidence.peers)
 
@@ -143,8 +143,8 @@ def _recover(seen: Observation, evidence: Evidence) -> Decision:
     members = [seen.own, *(peer for peer in evidence.same_history if not peer.is_removed)]
     best = _most_complete_voter(seen.own, members)
     if best is None:
-        return become(RepairState.UNCONFIRMED, Wait(explain(evidence, seen.silent)))
-    return become(RepairState.RECOVERING, Start(max(member.term for member in members) + 1, best.log_end))
+        return become(DataState.UNCONFIRMED, Wait(explain(evidence, seen.silent)))
+    return become(DataState.RECOVERING, Start(max(member.term for member in members) + 1, best.log_end))
 
 
 def _most_complete_voter(own: PeerStatus, members: Sequence[PeerStatus]) -> PeerStatus | None:
@@ -183,7 +183,7 @@ def _most_complete_voter(own: PeerStatus, members: Sequence[PeerStatus]) -> Peer
 # --- files that must be replaced ----------------------------------------------------------------------------
 
 
-def _replace(state: RepairState, seen: Observation, evidence: Evidence) -> Decision:
+def _replace(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     """Give up the ID and the files, if a live quorum has everything that they hold (rule 1)."""
     own = seen.own
     if own.files in _NEED_REPAIR:
@@ -193,18 +193,18 @@ def _replace(state: RepairState, seen: Observation, evidence: Evidence) -> Decis
         if is_alone:
             return become(state) if seen.age < LISTENING_AGE else _give_up(seen)
     if evidence.quorum is None:
-        return become(RepairState.REPLACING, Wait(explain(evidence, seen.silent)))
+        return become(DataState.REPLACING, Wait(explain(evidence, seen.silent)))
     if doubt := missing_proof(own, evidence.quorum.head):
-        return become(RepairState.REPLACING, Wait(Explanation(doubt, (remedy(RemedyKind.EMPTY, own.name),))))
+        return become(DataState.REPLACING, Wait(Explanation(doubt, (remedy(RemedyKind.EMPTY, own.name),))))
     if seen.move_obstacle:
-        return become(RepairState.ENDED, Exit("; ".join(filter(None, (seen.fault, seen.move_obstacle)))))
+        return become(DataState.ENDED, Exit("; ".join(filter(None, (seen.fault, seen.move_obstacle)))))
     if own.files in _NEED_REPAIR and seen.repair_limit:
-        return become(RepairState.REPLACING, at_limit(seen))
-    return become(RepairState.REPLACING, join(seen, evidence.quorum))
+        return become(DataState.REPLACING, at_limit(seen))
+    return become(DataState.REPLACING, join(seen, evidence.quorum))
 
 
 def _give_up(seen: Observation) -> Decision:
-    return become(RepairState.ENDED, Exit(seen.fault if REMEDY in seen.fault else f"{seen.fault}; {REMEDY}"))
+    return become(DataState.ENDED, Exit(seen.fault if REMEDY in seen.fault else f"{seen.fault}; {REMEDY}"))
 
 
 def at_limit(seen: Observation) -> Wait:

@@ -23,8 +23,8 @@ from threading import Lock
 from typing import Final, NamedTuple, final
 
 from kvorum.config.settings import Config
-from kvorum.member.self_repair.history import LogHistory
-from kvorum.member.self_repair.status import (
+from kvorum.member.integrity.history import LogHistory
+from kvorum.member.integrity.status import (
     FileState,
     Promise,
     decode_marks,
@@ -105,7 +105,7 @@ class EmptyJoin(NamedTuple):
 
 
 @final
-class RepairRecords:
+class MemberRecords:
     """The records of one data directory. All methods may raise OSError."""
 
     def __init__(self, config: Config, files: FileSystem) -> None:

@@ -9,10 +9,10 @@ from dataclasses import replace
 import pytest
 
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.member.self_repair import planner, states
-from kvorum.member.self_repair.history import EMPTY, LogMark
-from kvorum.member.self_repair.states import Directory, Force, Observation, RepairState, StayOut, Wait
-from kvorum.member.self_repair.status import FOREIGN, FileState, PeerStatus, Promise
+from kvorum.member.integrity import planner, states
+from kvorum.member.integrity.history import EMPTY, LogMark
+from kvorum.member.integrity.states import DataState, Directory, Force, Observation, StayOut, Wait
+from kvorum.member.integrity.status import FOREIGN, FileState, PeerStatus, Promise
 
 IDS = {"a": 1, "b": 2, "c": 3, "d": 4, "": 0}
 MARKS = LogMark(1, 1, EMPTY), LogMark(4, 2, EMPTY), LogMark(5, 2, 777)
@@ -38,7 +38,7 @@ def runs(name, leader="", *, end=10, term=2, at=None, **fields):
 
 
 def starts(name, files="intact", **fields):
-    state = states.announced(RepairState.CHECKING, FileState(files), has_raft=False)
+    state = states.announced(DataState.CHECKING, FileState(files), has_raft=False)
     return runs(name, state=state, files=FileState(files), is_damaged=files == "damaged", **fields)
 
 
@@ -66,8 +66,8 @@ def decision(own, *peers, callers=(), silent="", state=None, age=100, **observed
         age=age,
         **{"listed_names": "abc", **observed},
     )
-    usual = RepairState.RUNNING if own.is_running else RepairState.CHECKING
-    after, actions = planner.decide(RepairState.UNREAD if "force" in observed else state or usual, seen)
+    usual = DataState.RUNNING if own.is_running else DataState.CHECKING
+    after, actions = planner.decide(DataState.UNREAD if "force" in observed else state or usual, seen)
     told = [
         f"{action.why.cause} {action.why.advice}" if isinstance(action, Wait | StayOut) else repr(action)
         for action in actions
@@ -157,7 +157,7 @@ EXAMPLES = [
       for files in ("intact", "copy", "outdated")),
     example("nor do they complete a majority", "REMOVED Wait", starts("a"), runs("b"), MOVED_SURVIVOR),
     example("not even once the survivor is silent", "REMOVED Wait",
-            starts("a"), runs("b"), silent="cd", state=RepairState.REMOVED, says="bring back the forced"),
+            starts("a"), runs("b"), silent="cd", state=DataState.REMOVED, says="bring back the forced"),
     example("a running minority stops for it", "ENDED Restart", runs("a"), starts("b"), MOVED_SURVIVOR),
     example("a drill at an old address stops no election", "RUNNING Wait", runs("a"), runs("b"), FORCED_COPY),
     example("nor a rolling restart", "RUNNING Start", starts("a"), runs("b"), runs("c"), FORCED_COPY),
@@ -202,12 +202,12 @@ EXAMPLES = [
       for files in ("copy", "outdated", "damaged")),
     example("member update lets the copy start", "RUNNING Start",
             starts("c", "copy", at="d"), *(replace(member, members=listing(c="d")) for member in QUORUM),
-            state=RepairState.CLONE),
+            state=DataState.CLONE),
     example("the original files start at a new address", "RUNNING Start", starts("c", at="d"), *QUORUM),
     example("unless another process has their ID", "CLONE Wait",
             starts("c", at="d"), *QUORUM, runs("c", "a")),
     example("that clone does not take over later", "CLONE Wait",
-            starts("c", at="d"), *QUORUM, silent="c", state=RepairState.CLONE),
+            starts("c", at="d"), *QUORUM, silent="c", state=DataState.CLONE),
     example("a forced copy at another address is not followed", "REMOVED Wait",
             starts("a"), FORCED_COPY, silent="bc", says="c was started with"),
     example("nor joined", "EMPTY Wait", empty("a"), FORCED_COPY, says="member update"),

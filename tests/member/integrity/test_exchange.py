@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvorum.member.self_repair.exchange import StatusExchange
-from tests.member.self_repair.test_planner import runs, url
+from kvorum.member.integrity.exchange import StatusExchange
+from tests.member.integrity.test_planner import runs, url
 from tests.member.test_idle_cost import Counting
 
 

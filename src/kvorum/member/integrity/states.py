@@ -6,9 +6,9 @@ from enum import Enum
 from typing import Final, NamedTuple, TypeAlias, final
 
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.member.self_repair import status
-from kvorum.member.self_repair.advice import Explanation
-from kvorum.member.self_repair.status import FileState, PeerStatus
+from kvorum.member.integrity import status
+from kvorum.member.integrity.advice import Explanation
+from kvorum.member.integrity.status import FileState, PeerStatus
 
 JOIN: Final = "join"
 REPAIR: Final = "repair"
@@ -18,7 +18,7 @@ PROBLEMS: Final = (JOIN, REPAIR, REPAIR_LIMIT, HISTORY)
 """The kinds of problem."""
 
 
-class RepairState(Enum):
+class DataState(Enum):
     """Where a member stands; ``planner.py`` has a table."""
 
     UNREAD = "unread"
@@ -35,38 +35,38 @@ class RepairState(Enum):
     ENDED = "ended"
 
 
-WITH_RAFT: Final = (RepairState.RECOVERING, RepairState.RUNNING)
+WITH_RAFT: Final = (DataState.RECOVERING, DataState.RUNNING)
 _WITH_FILES: Final = (
-    RepairState.UNCONFIRMED,
-    RepairState.REPLACING,
-    RepairState.OTHER_HISTORY,
-    RepairState.REMOVED,
-    RepairState.CLONE,
+    DataState.UNCONFIRMED,
+    DataState.REPLACING,
+    DataState.OTHER_HISTORY,
+    DataState.REMOVED,
+    DataState.CLONE,
     *WITH_RAFT,
 )
-TRANSITIONS: Final[Mapping[RepairState, tuple[RepairState, ...]]] = {
-    RepairState.UNREAD: (RepairState.CHECKING, RepairState.RUNNING),
-    RepairState.CHECKING: (RepairState.UNREAD, RepairState.EMPTY, RepairState.FOUNDING, *_WITH_FILES),
-    RepairState.EMPTY: (RepairState.UNREAD, RepairState.FOUNDING, RepairState.RUNNING),
-    RepairState.FOUNDING: (RepairState.UNREAD, RepairState.EMPTY, RepairState.RUNNING),
-    RepairState.UNCONFIRMED: (RepairState.UNREAD, *_WITH_FILES),
-    RepairState.REPLACING: (RepairState.UNREAD, *_WITH_FILES),
-    RepairState.OTHER_HISTORY: (RepairState.UNREAD, *_WITH_FILES),
-    RepairState.REMOVED: (RepairState.UNREAD,),
-    RepairState.CLONE: (RepairState.UNREAD, *_WITH_FILES),
-    RepairState.RECOVERING: (RepairState.RUNNING,),
-    RepairState.RUNNING: (),
+TRANSITIONS: Final[Mapping[DataState, tuple[DataState, ...]]] = {
+    DataState.UNREAD: (DataState.CHECKING, DataState.RUNNING),
+    DataState.CHECKING: (DataState.UNREAD, DataState.EMPTY, DataState.FOUNDING, *_WITH_FILES),
+    DataState.EMPTY: (DataState.UNREAD, DataState.FOUNDING, DataState.RUNNING),
+    DataState.FOUNDING: (DataState.UNREAD, DataState.EMPTY, DataState.RUNNING),
+    DataState.UNCONFIRMED: (DataState.UNREAD, *_WITH_FILES),
+    DataState.REPLACING: (DataState.UNREAD, *_WITH_FILES),
+    DataState.OTHER_HISTORY: (DataState.UNREAD, *_WITH_FILES),
+    DataState.REMOVED: (DataState.UNREAD,),
+    DataState.CLONE: (DataState.UNREAD, *_WITH_FILES),
+    DataState.RECOVERING: (DataState.RUNNING,),
+    DataState.RUNNING: (),
 }
 """The states that can follow each state, besides itself and ``ENDED``."""
 
 
-def announced(state: RepairState, files: FileState, *, has_raft: bool) -> str:
+def announced(state: DataState, files: FileState, *, has_raft: bool) -> str:
     """Return ``PeerStatus.state``, which older releases and ``doctor`` read, too."""
     if state in WITH_RAFT:
         return status.RUNNING if has_raft else status.STARTING
     if files is FileState.BLANK:
         return status.BLANK
-    is_starting = state in (RepairState.UNREAD, RepairState.CHECKING) and files in (
+    is_starting = state in (DataState.UNREAD, DataState.CHECKING) and files in (
         FileState.UNREAD,
         FileState.INTACT,
     )
@@ -245,10 +245,10 @@ Action: TypeAlias = (
 class Decision(NamedTuple):
     """The next state, and what to do in this order."""
 
-    state: RepairState
+    state: DataState
     actions: tuple[Action, ...] = ()
 
 
-def become(state: RepairState, *actions: Action) -> Decision:
+def become(state: DataState, *actions: Action) -> Decision:
     """Return the decision to enter a state, or to stay in it, and to carry out some actions."""
     return Decision(state, actions)

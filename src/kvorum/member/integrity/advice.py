@@ -17,10 +17,10 @@ from kvorum.base.procedures import (
 )
 from kvorum.base.survivors import FIRST_START, RETURN_TO_NEWER_FILES, Survivor, last_resort, ranked
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.member.self_repair.comparison import differ
-from kvorum.member.self_repair.evidence import Evidence, best_informed, majority_among
-from kvorum.member.self_repair.history import FIRST_TERM
-from kvorum.member.self_repair.status import FOREIGN, FileState, PeerStatus
+from kvorum.member.integrity.comparison import differ
+from kvorum.member.integrity.evidence import Evidence, best_informed, majority_among
+from kvorum.member.integrity.history import FIRST_TERM
+from kvorum.member.integrity.status import FOREIGN, FileState, PeerStatus
 from kvorum.telemetry.logging import hex_id
 
 RETRIES: Final = "It retries by itself. Check the members that the cause names."

@@ -31,13 +31,14 @@ from dataclasses import replace
 from typing import Final
 
 from kvorum.base import limits
-from kvorum.member.self_repair import plan_empty, plan_running, plan_start
-from kvorum.member.self_repair.advice import UNCERTAIN_FORCE, refusal_of_force, removed_by
-from kvorum.member.self_repair.comparison import missing_proof
-from kvorum.member.self_repair.evidence import Evidence, live_quorums, majority_among
-from kvorum.member.self_repair.states import (
+from kvorum.member.integrity import plan_empty, plan_running, plan_start
+from kvorum.member.integrity.advice import UNCERTAIN_FORCE, refusal_of_force, removed_by
+from kvorum.member.integrity.comparison import missing_proof
+from kvorum.member.integrity.evidence import Evidence, live_quorums, majority_among
+from kvorum.member.integrity.states import (
     TRANSITIONS,
     WITH_RAFT,
+    DataState,
     Decision,
     Directory,
     Exit,
@@ -47,27 +48,26 @@ from kvorum.member.self_repair.states import (
     Observation,
     ReadFiles,
     RecordState,
-    RepairState,
     Start,
     StayOut,
     become,
 )
-from kvorum.member.self_repair.status import FileState, PeerStatus
+from kvorum.member.integrity.status import FileState, PeerStatus
 
 STALE_LEADER_AGE: Final = 3.0
 """Election timeouts after which a leader without a quorum has stepped down, and an election has ended."""
 
 
-def decide(state: RepairState, seen: Observation) -> Decision:
+def decide(state: DataState, seen: Observation) -> Decision:
     """Return a member's next state and its actions."""
     seen = _without_unrelated_clusters(seen)
     evidence = Evidence(seen.own, seen.peers, seen.callers)
-    if state is RepairState.UNREAD:
+    if state is DataState.UNREAD:
         decision = _unread(seen, evidence)
     elif seen.directory is not Directory.SAME:
         decision = _with_other_directory(state, seen)
     elif remover := _final_remover(seen, evidence):
-        decision = become(RepairState.ENDED, StayOut(removed_by(remover, seen.own)))
+        decision = become(DataState.ENDED, StayOut(removed_by(remover, seen.own)))
     elif state in WITH_RAFT:
         decision = plan_running.decide(state, seen, evidence)
     elif seen.own.files in (FileState.BLANK, FileState.MOVED):
@@ -106,9 +106,9 @@ def _unread(seen: Observation, evidence: Evidence) -> Decision:
         case Force.ASKED:
             return _force(seen, evidence)
         case Force.UNCERTAIN:
-            return become(RepairState.ENDED, Exit(UNCERTAIN_FORCE))
+            return become(DataState.ENDED, Exit(UNCERTAIN_FORCE))
     # A flag that was forgotten after a forced start would split the cluster that has grown since.
-    return become(RepairState.CHECKING, ReadFiles())
+    return become(DataState.CHECKING, ReadFiles())
 
 
 def _force(seen: Observation, evidence: Evidence) -> Decision:
@@ -119,10 +119,10 @@ def _force(seen: Observation, evidence: Evidence) -> Decision:
     # A leader may be about to step down, or to be elected. Neither moment must decide.
     may_elect = majority_among([member for member in members if member.can_vote])
     if (with_leader or may_elect) and seen.age < STALE_LEADER_AGE and not live_quorums(members):
-        return become(RepairState.UNREAD)
+        return become(DataState.UNREAD)
     if with_leader:
-        return become(RepairState.ENDED, Exit(refusal_of_force(with_leader)))
-    return become(RepairState.RUNNING, ReadFiles(is_forced=True), Start())
+        return become(DataState.ENDED, Exit(refusal_of_force(with_leader)))
+    return become(DataState.RUNNING, ReadFiles(is_forced=True), Start())
 
 
 def _final_remover(seen: Observation, evidence: Evidence) -> PeerStatus | None:
@@ -138,18 +138,18 @@ def _final_remover(seen: Observation, evidence: Evidence) -> PeerStatus | None:
     return next((peer for peer in evidence.same_history if peer.has_removed_asker), own)
 
 
-def _with_other_directory(state: RepairState, seen: Observation) -> Decision:
+def _with_other_directory(state: DataState, seen: Observation) -> Decision:
     """Decide for a member whose path no longer leads to the files that it has read (rule 5)."""
     if state in WITH_RAFT:
         # Its open files have acknowledged writes. A restart would exchange them for the other files.
         return become(state)
-    return become(RepairState.UNREAD if seen.directory is Directory.CHANGED else state)
+    return become(DataState.UNREAD if seen.directory is Directory.CHANGED else state)
 
 
-def _check(state: RepairState, seen: Observation, evidence: Evidence, decision: Decision) -> None:
+def _check(state: DataState, seen: Observation, evidence: Evidence, decision: Decision) -> None:
     """Assert the rules that no transition may break."""
     own = seen.own
-    assert decision.state in (state, RepairState.ENDED, *TRANSITIONS[state]), (state, decision.state)
+    assert decision.state in (state, DataState.ENDED, *TRANSITIONS[state]), (state, decision.state)
     for action in decision.actions:
         assert seen.directory is Directory.SAME, "a member acts only on the files that it has read"
         match action:
@@ -159,7 +159,7 @@ def _check(state: RepairState, seen: Observation, evidence: Evidence, decision: 
                 assert own.files is FileState.BLANK, "a founder has never had data"
                 assert not seen.silent, "all founders respond"
                 assert all(peer.agrees_to_found for peer in evidence.peers), "all founders agree"
-            case Start() if state is not RepairState.UNREAD:
+            case Start() if state is not DataState.UNREAD:
                 assert evidence.original is None, "an ID belongs to one process"
                 assert evidence.remover is None, "a removed member does not serve"
                 trusted = (FileState.INTACT, FileState.COPY) if evidence.quorum else (FileState.INTACT,)

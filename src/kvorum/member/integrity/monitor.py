@@ -7,14 +7,14 @@ from typing import Final, final
 
 from kvorum.cluster import request_ids
 from kvorum.config.settings import Config
+from kvorum.member.integrity.comparison import may_talk
+from kvorum.member.integrity.history import FIRST_TERM
+from kvorum.member.integrity.history_tracker import HistoryTracker
+from kvorum.member.integrity.inspection import history_of, with_log
+from kvorum.member.integrity.records import MemberRecords, SavedHistory
+from kvorum.member.integrity.states import Directory
+from kvorum.member.integrity.status import RUNNING, PeerStatus, Promise, is_permanent_learner
 from kvorum.member.peer_connections import ClusterServices
-from kvorum.member.self_repair.comparison import may_talk
-from kvorum.member.self_repair.history import FIRST_TERM
-from kvorum.member.self_repair.history_tracker import HistoryTracker
-from kvorum.member.self_repair.inspection import history_of, with_log
-from kvorum.member.self_repair.records import RepairRecords, SavedHistory
-from kvorum.member.self_repair.states import Directory
-from kvorum.member.self_repair.status import RUNNING, PeerStatus, Promise, is_permanent_learner
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.server.driver import Driver
 from kvorum.storage.wal import segments
@@ -36,7 +36,7 @@ class Monitor:
         parts: MemberParts,
         driver: Driver,
         services: ClusterServices,
-        records: RepairRecords,
+        records: MemberRecords,
         seen: dict[int, Promise],
     ) -> None:
         self._config: Final = config

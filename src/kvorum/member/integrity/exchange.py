@@ -15,8 +15,8 @@ from typing import Final, NamedTuple, final
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.forward import PeerHttpClient, PeerResponse
 from kvorum.cluster.peer.headers import sender_urls
-from kvorum.member.self_repair.comparison import caller_counts, entry_for
-from kvorum.member.self_repair.status import (
+from kvorum.member.integrity.comparison import caller_counts, entry_for
+from kvorum.member.integrity.status import (
     BLANK,
     FOREIGN,
     JOIN_PATH,
