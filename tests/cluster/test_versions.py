@@ -2,19 +2,20 @@
 
 import asyncio
 import json
-import socket
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final
 
 import pytest
 
 from kvorum import ETCD_VERSION
-from kvorum.base.urls import join_host_port, parse_urls
+from kvorum.base.urls import parse_urls
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.membership import Cluster
+from kvorum.config.sources import load
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED
 from kvorum.member.start import joining
-from kvorum.member.start.joining import JoinError, RemoteCluster
+from kvorum.member.start.bootstrap import BootstrapError
+from kvorum.member.start.joining import JoinError, RemoteCluster, UndecidedError
 from kvorum.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoSetRequest
 from kvorum.server.propose import Done
 from kvorum.server.versions import cluster_version as versions
@@ -374,89 +375,42 @@ def network(members: Sequence[MemberInfo] = RUNNING, cluster: str = f"{MINOR}.0"
     return made
 
 
-async def join(made: Network) -> tuple[RemoteCluster, MemberInfo]:
-    return await joining.join_cluster(joining.initial_members(INITIAL, "token"), "new", made, SILENT)
+def check_compatible(made: Network, members: Sequence[MemberInfo] = RUNNING) -> None:
+    asyncio.run(joining.check_compatible(load([], {}, SILENT), members, 0x33, made, SILENT))
 
 
-def test_join() -> None:
-    async def scenario() -> None:
-        made = network()
-        remote, local = await join(made)
-        assert remote == RemoteCluster(0xCDF818194E3A8C32, tuple(RUNNING))
-        assert local == MemberInfo(0x33, ("http://10.0.0.3:2380",), "new", is_learner=True)
-        assert "http://10.0.0.3:2380/members" not in made.asked, "it does not ask itself"
-
-    run(scenario)
+def test_a_member_of_etcd_describes_its_cluster() -> None:
+    found = asyncio.run(joining.fetch_cluster("http://10.0.0.2:2380", network(), 1.0))
+    assert found == RemoteCluster(0xCDF818194E3A8C32, tuple(RUNNING))
 
 
-def test_members_are_matched_by_address_and_not_by_host_name() -> None:
-    async def scenario() -> None:
-        # As in etcd, the first address counts. The hosts file decides whether that is ::1 or 127.0.0.1.
-        first = join_host_port(*socket.getaddrinfo("localhost", 7, type=socket.SOCK_STREAM)[0][4][:2])
-        local = [MemberInfo(1, ("http://localhost:7",), "a"), MemberInfo(2, ("http://127.0.0.1:8",), "b")]
-        existing = [MemberInfo(5, ("http://127.0.0.1:8",)), MemberInfo(6, (f"http://{first}",))]
-        matched = await joining.assign_ids(local, existing)
-        assert [(one.id, one.name) for one in matched] == [(5, "b"), (6, "a")]
-
-    run(scenario)
+@pytest.mark.parametrize("members", [[], [MemberInfo(1 << 64, ())]], ids=["no members", "too large an ID"])
+def test_an_impossible_member_list_is_no_response(members: Sequence[MemberInfo]) -> None:
+    with pytest.raises(ValueError, match="missing or out of range"):
+        asyncio.run(joining.fetch_cluster("http://10.0.0.2:2380", network(members), 1.0))
 
 
-DESCRIBED: Final = (
-    "{ClusterID:cdf818194e3a8c32 Members:[&{ID:11 RaftAttributes:{PeerURLs:[http://10.0.0.1:2380]"
-    " IsLearner:false} Attributes:{Name:m1 ClientURLs:[http://10.0.0.1:2379]}}] RemovedMemberIDs:[]}"
-)
+def test_one_response_with_a_supported_version_lets_a_member_join() -> None:
+    check_compatible(made := network())
+    assert "http://10.0.0.3:2380/version" not in made.asked, "it does not ask itself"
 
 
-@pytest.mark.parametrize(
-    ("made", "text"),
-    [
-        (
-            Network(),
-            "cannot fetch cluster info from peer urls:"
-            " could not retrieve cluster information from the given URLs",
-        ),
-        (
-            network([]),
-            "cannot fetch cluster info from peer urls:"
-            " failed to get raft cluster member(s) from the given URLs",
-        ),
-        (network(RUNNING[:1]), f"error validating peerURLs {DESCRIBED}: member count is unequal"),
-        (
-            network([*RUNNING[:2], MemberInfo(0x44, ("http://10.0.0.4:2380",))]),
-            "PeerURLs: no match found for existing member (44, [http://10.0.0.4:2380]),"
-            " last resolver error (<nil>)",
-        ),
-        (network([MemberInfo(1 << 64, ())]), "could not retrieve cluster information from the given URLs"),
-        (network(cluster="not_decided"), "incompatible with current running cluster"),
-        (network(cluster=str(NEXT)), "incompatible with current running cluster"),
-    ],
-    ids=["nobody answers", "no members", "fewer", "others", "too large an ID", "undecided", "newer"],
-)
-def test_members_that_may_not_join(made: Network, text: str) -> None:
-    with pytest.raises(JoinError) as refused:
-        asyncio.run(join(made))
-    assert str(refused.value).endswith(text)
+@pytest.mark.parametrize("made", [Network(), network(cluster="not_decided")], ids=["silent", "undecided"])
+def test_a_new_member_waits_for_the_version_of_its_cluster(made: Network) -> None:
+    with pytest.raises(UndecidedError):
+        check_compatible(made)
+
+
+def test_a_member_does_not_join_a_newer_cluster() -> None:
+    with pytest.raises(BootstrapError, match="incompatible with current running cluster"):
+        check_compatible(network(cluster=str(NEXT)))
+
+
+def test_a_member_does_not_join_a_cluster_with_more_learners_than_it_allows() -> None:
+    with pytest.raises(BootstrapError, match="too many learner members"):
+        check_compatible(network(), [*RUNNING, MemberInfo(0x44, ("http://10.0.0.4:2380",), is_learner=True)])
 
 
 def test_two_members_with_the_same_urls() -> None:
     with pytest.raises(JoinError, match="member exists with identical ID"):
         joining.initial_members({"a": INITIAL["m1"], "b": INITIAL["m1"]}, "token")
-
-
-@pytest.mark.parametrize(
-    ("client_urls", "answers", "is_bootstrapped"),
-    [(("http://10.0.0.3:2379",), True, True), ((), True, False), (("http://10.0.0.3:2379",), False, False)],
-)
-def test_a_former_member_may_not_join(
-    client_urls: tuple[str, ...], answers: bool, is_bootstrapped: bool
-) -> None:
-    async def scenario() -> None:
-        members = joining.initial_members(INITIAL, "token")
-        local = next(one for one in members if one.name == "new")
-        made = Network()
-        if answers:
-            known = MemberInfo(local.id, local.peer_urls, "new", client_urls)
-            made.say_members("http://10.0.0.1:2380", [*RUNNING[:2], known])
-        assert await joining.is_bootstrapped(members, local, made, 1.0) == is_bootstrapped
-
-    run(scenario)

@@ -3,7 +3,8 @@
 import json
 import socket
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
 
 import pytest
 
@@ -20,7 +21,7 @@ def test_a_new_cluster_does_not_wait_for_an_election_timeout(tmp_path):
 
 
 def test_a_founder_that_waits_for_others_does_not_make_them_wait(tmp_path):
-    """Thirty peer URLs that never respond keep it asking for 30 s."""
+    """Thirty peer URLs that never respond keep it asking."""
     with ExitStack() as stack:
         silent = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(30)]
         member = Member(process.kvorum(), tmp_path / "data")
@@ -28,8 +29,9 @@ def test_a_founder_that_waits_for_others_does_not_make_them_wait(tmp_path):
         others = (f"other=http://127.0.0.1:{one.getsockname()[1]}" for one in silent)
         member.initial_cluster = ",".join((f"{member.name}={member.peer_url}", *others))
         member.start(wait=False).wait_log("starting an etcd server")
-        with socket.create_connection(("127.0.0.1", member.peer_port), 25) as asking:
-            assert asking.recv(1) == b""
+        asking = stack.enter_context(closing(HTTPConnection("127.0.0.1", member.peer_port, timeout=25)))
+        asking.request("GET", "/members")
+        assert asking.getresponse().status == 503
         assert member.running
 
 

@@ -15,7 +15,7 @@ from kvorum.net.listener import Listener
 from kvorum.proxy.director import Director
 from kvorum.proxy.forward import Forwarder
 from kvorum.proxy.metrics import HttpProxyMetrics
-from kvorum.server.position import WRONG_DATA
+from kvorum.server.integrity import WRONG_DATA
 from kvorum.server.v2.store import LACKS_WRITES
 from kvorum.telemetry.logging import Logger
 from tests.cluster.peer.test_hostile import chunk, peer_that, saying

@@ -28,6 +28,7 @@ from kvorum.raft.types import (
 from kvorum.runtime import failpoint
 from kvorum.runtime.memory import Pool
 from kvorum.server import requests
+from kvorum.server.integrity import Integrity
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Proposals
 from kvorum.server.reads.linearizable import LinearizableReads
@@ -66,7 +67,7 @@ class Follower:
         self.timers: Final[list[Callable[[], None]]] = []
         self.raft: Final = RawNode(RaftConfig(1, lambda n: 0), conf_state=VOTERS)
         self.wal: Final[Wal] = create(disk)
-        self.position: Final = MemberPosition(1, self.raft, 0, 0.0)
+        self.position: Final = MemberPosition(1, self.raft, 0, 0.0, Integrity())
         self.database: Final = Syncs(self.time, OSError, lambda seconds: None)
         self.database.use(*empty_database())
         self.busy = False

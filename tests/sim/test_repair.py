@@ -181,7 +181,7 @@ def test_a_repair_that_is_interrupted_counts_once(step: str) -> None:
         member = _followers(cluster)[0]
         _lose_log(cluster, member)
         await asyncio.sleep(4.0)
-        counts.append(len(member.integrity.shell.set_aside.recent_repairs()))
+        counts.append(len(member.self_repair.shell.set_aside.recent_repairs()))
 
     _tell(story, step, wal_dir=True)
     assert counts == [1]

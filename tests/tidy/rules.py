@@ -42,10 +42,10 @@ CORES: Final = (
     Core(("archive/planner", "archive/retention"), IO | TIME_AND_CHANCE, "the decisions are a pure function"),
     Core(
         tuple(
-            f"member/self_repair/{name}.py"
+            f"member/{name}.py" if "/" in name else f"member/integrity/{name}.py"
             for name in (
-                *("history", "status", "comparison", "evidence", "advice", "states", "admission_planner"),
-                *("planner", "plan_empty", "plan_start", "plan_running"),
+                *("history", "status", "comparison", "evidence", "advice", "states", "founding"),
+                *("planner", "plan_empty", "plan_start", "plan_running", "self_repair/admission_planner"),
             )
         ),
         IO | TIME_AND_CHANCE,

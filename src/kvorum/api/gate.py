@@ -184,6 +184,7 @@ ROUTE_RULES: Final[dict[str, str]] = {
     "/health": OPEN,
     "/livez": OPEN,
     "/readyz": OPEN,
+    "/self-repair": OPEN,
     "/stopz": OPEN,
     "/livez/": OPEN,
     "/readyz/": OPEN,
@@ -200,14 +201,14 @@ ROUTE_RULES: Final[dict[str, str]] = {
 _WATCH_REASONS: Final = (errors.ERR_INVALID_AUTH_TOKEN, errors.ERR_AUTH_OLD_REVISION, errors.ERR_USER_EMPTY)
 
 
-def needs_right_data(path: str, has_wrong_users: bool) -> bool:
-    """Return whether a member with wrong data refuses a method.
+def needs_right_data(path: str, may_authenticate: bool) -> bool:
+    """Return whether a member that may not serve reads refuses a method.
 
     With wrong users, it cannot tell who may call a method, and a token from it would be valid on all members.
     """
     if path in _REPORTS:
         return False
-    return has_wrong_users or (path.startswith((*DATA_METHODS, _AUTH, _CLUSTER)) and path not in _LOGINS)
+    return not may_authenticate or (path.startswith((*DATA_METHODS, _AUTH, _CLUSTER)) and path not in _LOGINS)
 
 
 class TokenNotAppliedError(Exception):
@@ -314,12 +315,12 @@ class Gate:
         token = shown.removeprefix("Bearer ")
         tokens = self._auth.tokens
         found = tokens.identify(token, self.users.revision)
-        if found is None and self._position.has_deleted_files:
+        if found is None and not self._position.integrity.may_acknowledge:
             found = self._auth.rescue_tokens.identify(token, self.users.revision)
         if found is not None:
             return found
         index = tokens.index_of(token)
-        if not final and index > self._position.applied_index and not self._position.has_deleted_files:
+        if not final and index > self._position.applied_index and self._position.integrity.may_acknowledge:
             raise TokenNotAppliedError(index)
         self._log_invalid_token(token, peer)
         if path not in _REPORTS:  # the doctor tries tokens with these

@@ -14,7 +14,7 @@ from kvorum.api.v2.responses import MessageError
 from kvorum.errors import ERR_PERMISSION_DENIED, EtcdError
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.net.http1.types import HttpRequest
-from kvorum.server.position import WRONG_DATA, MemberPosition
+from kvorum.server.position import MemberPosition
 from kvorum.telemetry.logging import Logger
 
 
@@ -40,8 +40,8 @@ class MembershipAccess:
         Raises:
             MessageError: the member's data is wrong, and its users may be wrong too.
         """
-        if self._position.has_wrong_data:
-            raise MessageError(500, WRONG_DATA)
+        if not self._position.integrity.may_read:
+            raise MessageError(500, self._position.integrity.refusal().message)
         if not self._has_users_of_v3():
             is_root_of_v2 = await self._v2.is_root_of_v2(request)
             if not self._has_users_of_v3():  # they may have been enabled while the password was checked

@@ -49,7 +49,6 @@ from kvorum.runtime.timers import until_next_period
 from kvorum.server import requests
 from kvorum.server.clocks.wall_clock import ClockReading, WallClock
 from kvorum.server.node import Node
-from kvorum.server.position import WRONG_DATA
 from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
 from kvorum.storage.layout import ARCHIVE_BEHIND_FILE
 from kvorum.telemetry.logging import Logger
@@ -450,8 +449,9 @@ class Archiver:
 
     def _check_own_data(self) -> None:
         """Leave the uploads to other members if this one would record wrong revisions or hashes."""
-        if self._node.position.has_wrong_data:
-            raise OSError(WRONG_DATA)
+        integrity = self._node.position.integrity
+        if not integrity.may_upload:
+            raise OSError(integrity.refusal().message)
 
     def _new_timeline(self) -> str:
         tag = self._surroundings.random_hex(2)

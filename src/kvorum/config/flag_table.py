@@ -272,6 +272,9 @@ def _automation(group: str) -> list[Flag]:
         Flag("auto-promote-learners", BOOL, "false",
              "As leader, promote learners that have caught up, except those that set `false` (Kvorum only).",
              group),
+        Flag("bootstrap-with-majority", BOOL, "false",
+             "Found a new cluster once a majority of --initial-cluster responds, instead of all members. Use "
+             "it for the first start only (Kvorum only).", group),
         Flag("auto-join", BOOL, "false",
              "If the member has no data, join the cluster of --initial-cluster, and replace a dead member "
              "of the same name (Kvorum only).", group),

@@ -141,6 +141,7 @@ class Config:
     max_learners: int
     auto_defrag: bool
     auto_promote_learners: bool
+    bootstrap_with_majority: bool
     auto_join: bool
     """The flag's value; see `joins_automatically`."""
     auto_repair: bool
@@ -251,7 +252,7 @@ class Config:
     sources: Mapping[str, str]
     """The flag, variable or key that set each setting. The settings that the user did not set are missing."""
     founding_id: int = 0
-    """No flag: the cluster ID on which founders with ``--auto-join`` have agreed, or 0 for etcd's."""
+    """No flag: the cluster ID that a founder takes, which is random with ``--auto-join``, or 0 for etcd's."""
     follows_peers: bool = False
     """No flag: whether an embedded member keeps comparing its peers with the cluster's members."""
 
@@ -500,10 +501,6 @@ class Config:
         if self.joins_automatically and not self.initial_cluster:
             raise ConfigError(
                 f"{flag} finds its peers in --initial-cluster, and cannot be used with discovery"
-            )
-        if self.joins_automatically and not self.pre_vote:
-            raise ConfigError(
-                f"{flag} needs --pre-vote, or a founder that starts early would seem to have data"
             )
         if self.manages_membership and self.max_learners < 1:
             raise ConfigError("members join as learners, so --max-learners must be at least 1")

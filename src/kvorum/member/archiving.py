@@ -1,5 +1,6 @@
 """Creates a member's archiver from the flags ``--archive-*``."""
 
+import asyncio
 from contextlib import suppress
 from functools import partial
 from typing import Final, final
@@ -23,6 +24,8 @@ from kvorum.storage.layout import ARCHIVE_EMPTY_START_FILE, ARCHIVE_TIMELINE_FIL
 from kvorum.telemetry.logging import Logger
 
 _LEAST_LAG_SECONDS: Final = 0.1
+_LISTING_SECONDS: Final = 5.0
+"""For so long, an archive that does not respond delays a first start."""
 _FILE_TIME_ERROR_MS: Final = 20
 """The kernel takes the times of files from a clock that advances only with its ticks."""
 
@@ -63,13 +66,16 @@ class Archiving:
 
     async def obstacle_to_founding(self) -> str:
         """Return why an empty cluster must not begin beside this archive, or an empty text."""
-        store = self._store
+        store, is_unattended = self._store, self._config.joins_automatically
         try:
-            timelines = await beside_loop(partial(timelines_in, store))
-            if not timelines:
-                await beside_loop(store.create)  # this fails below the mount point of a missing disk
-                timelines = await beside_loop(partial(timelines_in, store))  # it may be mounted by now
+            async with asyncio.timeout(None if is_unattended else _LISTING_SECONDS):
+                timelines = await beside_loop(partial(timelines_in, store))
+                if not timelines:
+                    await beside_loop(store.create)  # this fails below the mount point of a missing disk
+                    timelines = await beside_loop(partial(timelines_in, store))  # it may be mounted by now
         except (ArchiveError, OSError) as error:
+            if not is_unattended:  # the archiver reports the failure, and later any timeline that it finds
+                return ""
             return f"the archive may have the cluster's data, but is not mounted or not accessible: {error}"
         if not timelines:
             return ""

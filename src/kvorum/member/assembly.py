@@ -9,7 +9,7 @@ import os
 import random
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, final
 
 from kvorum.base import limits
@@ -25,6 +25,7 @@ from kvorum.server.auth import Auth
 from kvorum.server.damage import Damage
 from kvorum.server.driver import Driver
 from kvorum.server.header import Header
+from kvorum.server.integrity import Integrity
 from kvorum.server.key_observers import KeyObservers
 from kvorum.server.leases.backlog import LeaseBacklog
 from kvorum.server.leases.keeper import LeaseClock, Leases
@@ -72,6 +73,7 @@ class Host:
     """Called after an error that the member cannot recover from."""
     removed: Callable[[], None]
     """Called after this member was removed and had time to notify the others."""
+    integrity: Integrity = field(default_factory=Integrity)
     wall_clock: Callable[[], int] = time.time_ns
     observe_fsync: Callable[[float], None] = lambda _seconds: None
     observed: Callable[[Driver], StateMachine] = lambda driver: driver
@@ -106,9 +108,9 @@ class _Parts:
         self._raft, self._store, self._cluster = opened.raft, opened.store, opened.cluster
         store, cluster, timers = opened.store, opened.cluster, host.timers
         self.problems: Final = Problems(log, timers.time)
-        self.damage: Final = Damage(self.problems)
+        self.damage: Final = Damage(self.problems, host.integrity)
         self.position: Final = MemberPosition(
-            opened.member_id, opened.raft, store.consistent_index, timers.time()
+            opened.member_id, opened.raft, store.consistent_index, timers.time(), host.integrity
         )
         self.ready: Final = self._ready_loop()
         store.backend.file.on_damage = self._damage_found

@@ -24,6 +24,7 @@ from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.settings import Config
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.runtime.system.own_thread import in_own_thread
+from kvorum.server.integrity import Cause
 from kvorum.server.node import Node
 from kvorum.server.ready import Written
 from kvorum.storage.damage import DamageError
@@ -77,7 +78,7 @@ class DeletedFiles:
 
     async def handle(self, paths: list[str]) -> None:
         """Stop or resume the member's work after ``find``. Raises RuntimeError if no thread can start."""
-        if paths and not self.node.position.has_deleted_files:
+        if paths and not self._are_deleted:
             await asyncio.sleep(_CONFIRM_SECONDS)
             again = await in_own_thread(self.find, "kvorum-directory", daemon=True)
             paths = [path for path in again if path in paths]
@@ -87,6 +88,10 @@ class DeletedFiles:
                 self._fail(DamageError(f"{cause}. {_DISPENSABLE} {replace_member(self._config.name)}"))
         else:
             self._resume()
+
+    @property
+    def _are_deleted(self) -> bool:
+        return Cause.DELETED_FILES in self.node.position.integrity.causes
 
     def _heard(self, leader: int) -> None:
         now = self.node.timers.time()
@@ -112,7 +117,7 @@ class DeletedFiles:
     def _stop_work(self, paths: list[str]) -> str:
         """Stop the work, and return the cause."""
         node = self.node
-        if not node.position.has_deleted_files:
+        if not self._are_deleted:
             self._leader, self._deleted_at = 0, node.timers.time()
             node.position.on_ignored_heartbeat = self._heard
         cause = f"{' and '.join(paths)} {'was' if len(paths) == 1 else 'were'} deleted while the member ran"
@@ -122,14 +127,12 @@ class DeletedFiles:
         )
         kind = KINDS["deleted-files"]
         kind = kind._replace(advice=kind.advice.replace(SAVE_OPEN_FILES, command))
-        node.position.has_deleted_files = True
         node.problems.report("deleted-files", cause, kind, command=command)
         node.damage.set_deletion(cause)
         return cause
 
     def _resume(self) -> None:
         node = self.node
-        node.position.has_deleted_files = False
         node.problems.clear("deleted-files")
         node.damage.set_deletion("")
         while self._held:
@@ -162,7 +165,7 @@ class DeletedFiles:
 
     def submit(self, batch: Batch, done: Written) -> None:
         """Write a batch, or hold it back while files are deleted."""
-        if self.node.position.has_deleted_files:
+        if not self.node.position.integrity.may_acknowledge:
             self._held.append(partial(self.submit, batch, done))
         else:
             self._writer.submit(batch, partial(self._written, done))

@@ -66,7 +66,7 @@ class Member:
 
         The owner must then call ``stop`` and ``wait_for_directory``, and start another member.
         """
-        return self._opening is not None and self._opening.repair.rejoins
+        return self._opening is not None and self._opening.checks.rejoins
 
     async def start(self) -> None:
         """Open everything, wait until this member is part of its cluster, then serve.
@@ -82,7 +82,7 @@ class Member:
         self._services.add("questions to other members", stop=opening.close)
         parts = self._parts = await opening.open()
         self._services.add("files", stop=parts.close)
-        self._services.add("history of the log", stop=opening.repair.close)
+        self._services.add("history of the log", stop=opening.checks.close)
         try:
             try:
                 directory = self._guard_directory(parts)
@@ -118,7 +118,7 @@ class Member:
             self._parts.store.backend.forbid_commits()
         if not self.failed.done():
             if self._opening is not None:
-                self._opening.repair.failed(error)
+                self._opening.checks.failed(error)
             self.failed.set_result(error)
 
     def _stay_out(self) -> None:

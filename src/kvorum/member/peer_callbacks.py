@@ -36,7 +36,6 @@ class PeerCallbacks:
         self.applies_v2: Callable[[int], bool | None] = lambda _member_id: True
         """Returns whether a member has the v2 store, or None if it has not connected yet."""
         self._is_restoring: Final = is_restoring
-        self._gate: Final = gate
         self._ignored: Final = gate.ignored
 
     def receive(self, message: Message, is_only_message: bool = False) -> None:
@@ -45,9 +44,6 @@ class PeerCallbacks:
         A MsgSnap whose database is missing is ignored. Otherwise the log would start after entries that the
         member doesn't have, and the member couldn't restart.
         """
-        holds = self._gate.holds
-        if holds is not None and holds(message):
-            return
         if self._ignored and message.from_ in self._ignored:
             return
         if message.type == MSG_SNAP and not self.sink.has(message.snapshot.metadata.index):

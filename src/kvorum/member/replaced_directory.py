@@ -1,7 +1,7 @@
 """What a member does while its directory is replaced (``storage/own_directory.py``).
 
-It reports the problem ``directory``, and serves from its open files until it needs a new one. With
-self-repair it then waits instead of exiting, because its supervisor would restart it on the other files, and
+It reports the problem ``directory``, and serves from its open files until it needs a new one. It
+then waits instead of exiting, because its supervisor would restart it on the other files, and
 a majority that did so would continue without its newest writes.
 
 The open files need not be the ones that the operator wants: members that start before their volumes are
@@ -25,6 +25,7 @@ from kvorum.net.sockets import ListenError
 from kvorum.runtime.helpers import process
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.runtime.timers import next_period
+from kvorum.server.integrity import Cause
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.own_directory import Location, OwnDirectory, Replacement
 from kvorum.telemetry.problem_kinds import BACK_UP_BOTH, DELETED_FILES, IF_OTHER_FILES_ARE_WANTED, KINDS
@@ -166,6 +167,7 @@ class DirectoryWatch:
         self._task.cancel()
 
     async def _run(self, directory: OwnDirectory, deleted: DeletedFiles, reporter: _Reporter) -> None:
+        integrity = deleted.node.position.integrity
         with closing(reporter):
             while True:
                 await next_period(_CHECK_SECONDS)
@@ -176,6 +178,7 @@ class DirectoryWatch:
                         daemon=True,
                     )
                     deleted.node.problems.update("data-access", "" if replacement else lack)
+                    integrity.update(Cause.REPLACED_DIRECTORY, holds=replacement is not None)
                     await deleted.handle(missing)  # first, because a report may take seconds
                     await reporter.report(replacement, _FIRST_REPORT_SECONDS)
 

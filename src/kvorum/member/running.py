@@ -43,9 +43,6 @@ from kvorum.member.serving.v3_api import V3Api
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.member.start.catch_up_check import CatchUpCheck
 from kvorum.member.start.files import MemberFiles
-from kvorum.member.start.history_check import HistoryCheck
-from kvorum.member.start.lone_member import warn_if_always_alone
-from kvorum.member.start.lost_log import LostLog
 from kvorum.member.start.opening import Opening
 from kvorum.member.start.starting_member import StartingMember
 from kvorum.net.grpc.health import NOT_SERVING, SERVING, WHOLE_SERVER, HealthService
@@ -56,6 +53,7 @@ from kvorum.net.tls.identity import common_name
 from kvorum.runtime.system.background_thread import BackgroundThread
 from kvorum.runtime.system.cpu_wait import waited_for_cpu
 from kvorum.server.clocks.revision_clock import RevisionClock
+from kvorum.server.integrity import Cause
 from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision, Periodic
 from kvorum.server.near_quota.compactor import QuotaCompactor
 from kvorum.server.observe.raft_trace import RaftTracer
@@ -129,8 +127,9 @@ class RunningMember:
             is_sending_snapshot=transport.callbacks.source.in_flight,
             ids=RequestIdGenerator(secrets.randbits(63)),
             failed=opening.fail,
-            removed=opening.repair.removed,
+            removed=opening.checks.removed,
             observe_fsync=self._syncs.observe,
+            integrity=opening.checks.integrity,
         )
         self.driver = assemble(config, parts, _node_options(config, starting), host, log)
         self.node = self.deleted_files.node = self.driver.node
@@ -155,10 +154,9 @@ class RunningMember:
         )
         opening.report.node = self.node
         catch_up_check = CatchUpCheck(config, parts.cluster, parts.raft)
-        position = self.node.position
-        parts.raft.campaign_only_if(
-            lambda: not position.has_deleted_files and catch_up_check.has_all_members()
-        )
+        integrity = self.node.position.integrity
+        integrity.update(Cause.CATCHING_UP, holds=True)
+        parts.raft.campaign_only_if(lambda: integrity.may_campaign and catch_up_check.has_all_members())
         if opening.had_data and config.features.is_enabled("InitialCorruptCheck"):
             await self._cluster_services.corruption.check_before_start()
         await self._defragment_if_asked()  # first, because a lone member expires leases once it has started
@@ -170,7 +168,7 @@ class RunningMember:
 
         A supervisor may restart an unhealthy container, which would destroy files that are only open.
         """
-        if self.node.position.has_deleted_files:
+        if Cause.DELETED_FILES in self.node.position.integrity.causes:
             return ""
         return await self._probes.find_fault(set(), serializable=False)
 
@@ -184,15 +182,9 @@ class RunningMember:
         if self.config.follows_peers:
             from kvorum.member.start.listed_peers import ListedPeers  # late, because few members need it
 
-            listed = ListedPeers(self.config, node, opening.repair.exchange, self.log)
+            listed = ListedPeers(self.config, node, opening.checks.exchange, self.log)
             add("listed peers", start=listed.begin, stop=listed.stop)
-        config, parts, connections = self.config, self._parts, self._transport.connections
-        histories = HistoryCheck(config, parts, self.driver, connections, opening.repair.exchange, self.log)
-        lost_log = LostLog(config, parts.raft, histories, node.problems, opening.begin_waiting, self.log)
-        add("reports of a lost log", stop=lost_log.stop)
-        add("comparison of histories", stop=histories.stop)
-        add("cluster", start=partial(self._join_cluster, catch_up_check, histories, opening.repair))
-        add("end of a lost log", start=lost_log.joined)
+        add("cluster", start=partial(self._join_cluster, catch_up_check, opening.checks))
         if listed is not None:
             add("peer address", start=partial(listed.settle, self._failed))
         add("times of revisions", start=clock.start, stop=clock.abandon)
@@ -209,25 +201,20 @@ class RunningMember:
         add("password hashes", stop=self._passwords.close)
         add("streams", stop=streams.stop)
         add("new calls", stop=ports.grpc.drain)  # or clients would reopen their ended streams here
-        add("self-repair", stop=opening.repair.stop)
+        add("checks of the data", stop=opening.checks.stop)
         add("automatic maintenance", stop=cluster.maintenance.stop)
         add("health", stop=self._health.shutdown)
 
-    async def _join_cluster(
-        self, catch_up_check: CatchUpCheck, histories: HistoryCheck, repair: IntegrityChecks
-    ) -> None:
+    async def _join_cluster(self, catch_up_check: CatchUpCheck, checks: IntegrityChecks) -> None:
         """Serve the other members, and wait until this one is part of the cluster."""
         self._cluster_services.begin(self._ports.peer_http)
-        repair.begin(self._ports.peer_http, self.driver, self._cluster_services, self._scrubber.verify_files)
-        self._ports.serve_peers()
-        self._ports.serve_metrics()
+        checks.begin(self._ports.peer_http, self.driver, self._cluster_services, self._scrubber.verify_files)
         config, node = self.config, self.node
-        await histories.wait_for_first_entry(self._failed)
+        await checks.wait_for_first_entry(self._failed)
         await Publisher(config, node.proposer.propose, node.cluster, self._failed, self.log).publish()
         catch_up_check.finish()
-        if not config.follows_peers:  # ``ListedPeers`` is stricter
-            warn_if_always_alone(config, node, lambda: repair.status().is_restored, self.log)
-        await repair.wait_for_promotion()
+        node.position.integrity.update(Cause.CATCHING_UP, holds=False)
+        await checks.wait_for_promotion()
 
     def _serve_clients(self) -> None:
         self.log.info("ready to serve client requests")

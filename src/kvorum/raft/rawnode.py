@@ -221,7 +221,6 @@ class RawNode:
         "_raft",
         "_role",
         "_self_votes",
-        "on_loss",
         "synced_state",
     )
 
@@ -247,8 +246,6 @@ class RawNode:
         self._role = self._raft.role
         self._is_writing = False
         self._self_votes: list[Message] = []
-        self.on_loss: Callable[[], None] | None = None
-        """Called when a message is ignored while the log lacks entries that this member has acknowledged."""
 
     @classmethod
     def bootstrap(cls, config: RaftConfig, peers: Sequence[tuple[int, bytes]]) -> "RawNode":
@@ -313,8 +310,6 @@ class RawNode:
         if message.type in _RESPONSES and message.from_ not in raft.progress:
             return True
         if not is_plausible(message, raft.term, raft.log, self._error):
-            if self.on_loss is not None and raft.log.lacks_lost_entries():
-                self.on_loss()
             return True
         try:
             raft.step(message)
@@ -383,10 +378,6 @@ class RawNode:
         assert term > self._raft.term, "the member may have voted in each earlier term"
         self._raft._become_follower(term, NONE)
         self._raft.log.lost_end = floor
-
-    def remember_loss(self, lost_end: tuple[int, int]) -> None:
-        """Continue with the ``RaftLog.lost_end`` of an earlier run. Call it before the first message."""
-        self._raft.log.lost_end = lost_end
 
     def step_down(self) -> None:
         """Stop leading, without a new term; used when this member's disk stalls."""

@@ -2,6 +2,7 @@
 
 from typing import Final, final
 
+from kvorum.server.integrity import Cause, Integrity
 from kvorum.telemetry.problems import Problems
 
 
@@ -9,7 +10,8 @@ from kvorum.telemetry.problems import Problems
 class Damage:
     """Reads, backups and the scrubber report damage here, and ``--auto-repair`` acts on it."""
 
-    def __init__(self, problems: Problems) -> None:
+    def __init__(self, problems: Problems, integrity: Integrity) -> None:
+        self._integrity: Final = integrity
         self._problems: Final = problems
         self._by_source: Final[dict[str, str]] = {}
         self._deletion = ""
@@ -50,4 +52,6 @@ class Damage:
 
     def _report(self) -> None:
         self.cause = next(iter(self.causes), "")
+        self._integrity.update(Cause.DAMAGED, holds=bool(self._by_source))
+        self._integrity.update(Cause.DELETED_FILES, holds=bool(self._deletion))
         self._problems.update("damage", "" if self._deletion else self.cause)

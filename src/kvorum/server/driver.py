@@ -71,7 +71,7 @@ class Driver:
         """
         if self._stopped or self._loop.has_failed:
             return
-        if self.position.has_deleted_files and not self._raft.is_leader:
+        if not self.position.integrity.may_vote and not self._raft.is_leader:
             heard = self.position.on_ignored_heartbeat
             if heard is not None and message.type == MSG_HEARTBEAT and message.term >= self._raft.term:
                 heard(message.from_)

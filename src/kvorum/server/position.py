@@ -6,18 +6,19 @@ from typing import Final, final
 
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.reads import confirm_each_other
+from kvorum.server.integrity import Integrity
 
 _FORMER_LEADERS: Final = 32
 """How many changes of the leader a member remembers."""
-WRONG_DATA: Final = "kvorum: this member's data differs from that of the other members; use another member"
-"""The reason for each refusal while ``has_wrong_data`` holds."""
 
 
 @final
 class MemberPosition:
     """The leader, the term and the log indexes. Only the driver and the apply queue change them."""
 
-    def __init__(self, member_id: int, raft: RawNode, applied_index: int, now: float) -> None:
+    def __init__(
+        self, member_id: int, raft: RawNode, applied_index: int, now: float, integrity: Integrity
+    ) -> None:
         self.member_id: Final = member_id
         self._raft: Final = raft
         self.term = raft.term
@@ -28,14 +29,10 @@ class MemberPosition:
         self.leader_changes = 0
         """How often the member has got a leader, also the same one again. Losing one does not count."""
         self.applied_index = applied_index
-        self.has_wrong_data = False
-        """Whether a majority has other data, or the verdict on that is unreadable. The scrubber sets it."""
-        self.has_wrong_users = False
-        """Whether that difference may include the users and roles."""
-        self.has_deleted_files = False
-        """Whether a start would not find the log or the database. ``member/deleted_files.py`` sets it."""
+        self.integrity: Final = integrity
+        """What the member may do with its data."""
         self.on_ignored_heartbeat: Callable[[int], None] | None = None
-        """Called with the sender of each current heartbeat, which such a member does not answer."""
+        """Called with the sender of each current heartbeat, while the member may not vote."""
         self.begun_term = 0
         """The last term whose first entry this member has applied as its leader."""
         self.when_term_begins: Final[list[Callable[[], None]]] = []

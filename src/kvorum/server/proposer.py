@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from typing import final
 
 from kvorum import errors
-from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
 from kvorum.raft.core import ProposalDropped
 from kvorum.raft.rawnode import RawNode
@@ -46,12 +45,12 @@ class Proposer:
         ``parsed`` and ``identity`` are as in ``Applier.apply``. ``parsed`` must not be modified afterwards.
 
         Raises:
-            EtcdError: ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED, FILES_ARE_DELETED.
+            EtcdError: ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED, or a refusal.
         """
         if self.is_stopped:
             raise errors.ERR_STOPPED
-        if self.position.has_deleted_files:
-            raise errors.EtcdError(errors.UNAVAILABLE, FILES_ARE_DELETED)
+        if not self.position.integrity.may_acknowledge:
+            raise self.position.integrity.refusal()
         if self.is_full():
             raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
         gap = self.raft.commit - self.position.applied_index

@@ -42,7 +42,7 @@ class Stalls:
 
         A member whose files are deleted writes nothing more, so another voter should take over at once.
         """
-        if self.position.has_deleted_files and not self.raft.is_sole_voter:
+        if not (self.position.integrity.may_acknowledge or self.raft.is_sole_voter):
             return math.inf
         seconds = self.waited_for_disk()
         return 0.0 if not seconds or self.is_alone() else seconds
@@ -80,7 +80,7 @@ class Stalls:
 
         A leader whose disk stalls for a whole election timeout gives up leadership (etcd issue 13527).
         """
-        if self.position.has_deleted_files:
+        if not self.position.integrity.may_campaign:
             self.raft.forget_silent_leader()
         if self.raft.is_leader and self.stalled_seconds() >= self.options.election_seconds:
             self._give_up_leadership()
@@ -105,7 +105,7 @@ class Stalls:
         voters = [member for member in status.conf_state.voters if member != self.position.member_id]
         if status.lead_transferee:
             return  # Raft ends a transfer after an election timeout
-        reason = "its files were deleted" if self.position.has_deleted_files else "the disk stalls"
+        reason = "the disk stalls" if self.position.integrity.may_acknowledge else "its files were deleted"
         if not voters or self._has_tried_transfer:
             self.raft.step_down()
             self.log.warn(f"stepped down as leader, because {reason}")

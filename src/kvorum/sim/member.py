@@ -22,6 +22,7 @@ from kvorum.raft.config import RaftConfig
 from kvorum.raft.log import LogLostError
 from kvorum.runtime.memory import MemoryBudget
 from kvorum.server.driver import Driver
+from kvorum.server.integrity import Integrity
 from kvorum.server.node import Node
 from kvorum.server.options import NodeOptions
 from kvorum.server.publish import Publisher
@@ -342,6 +343,7 @@ class SimulatedMember:
             removed=self._removed,
             wall_clock=lambda: int(self.machine.wall_seconds() * 1e9),
             observed=self._observed,
+            integrity=Integrity() if self.self_repair is None else self.self_repair.shell.integrity,
         )
         driver = assemble(config, parts, self._node_options(), host, silent_log())
         # No leader asks for versions here. After a snapshot, the member knows none, as in a new cluster.

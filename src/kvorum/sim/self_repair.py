@@ -27,6 +27,7 @@ from kvorum.member.start.bootstrap import (
     has_snapshots,
 )
 from kvorum.member.start.catch_up_check import CatchUpCheck
+from kvorum.member.start.joining import find_members
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import timed_server
 from kvorum.net.tls.dial import ClientTls
@@ -90,6 +91,7 @@ class SimulatedRepair:
         host = ChecksHost(
             client=HttpClient(tls=cast("ClientTls", cluster.tls), connect=connect_to_member),
             files=member.volume.files,
+            find_members=partial(find_members, log=silent_log()),
             new_id=lambda: 1 + member.machine.dice.getrandbits(63),
             beside_loop=partial(process.run_in_executor, None),
             archive_obstacle=self._archive_obstacle,

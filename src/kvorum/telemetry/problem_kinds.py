@@ -20,7 +20,7 @@ _GROWS: Final = f"{_RETRIES} Until it succeeds, the history grows toward the quo
 _LEADER_RETRIES: Final = "The leader retries by itself. Check the voters."
 _RELOAD: Final = "Correct the files. Their old content stays in use, but the member would not start again."
 _PLANNED: Final = "Follow the steps that kvorumctl doctor shows."
-"""Self-repair replaces this with the remedies for the cluster's state (``member/integrity/advice.py``)."""
+"""A member replaces this with the remedies for the cluster's state (``member/integrity/advice.py``)."""
 _UNCOMPARED: Final = Kind(
     "The corruption check cannot compare all members",
     "Check that all members run and keep up. Until then, damaged data stays unnoticed.",
@@ -137,6 +137,7 @@ KINDS: Final = {
         "Find the client that leaks connections, or raise the hard limit of open files (LimitNOFILE, ulimit "
         "-Hn) and restart the member.",
     ),
+    "copy": _urgent("The member's files are a copy that may be old, so it waits for its peers", _PLANNED),
     "corruption-check": _UNCOMPARED,
     "damage": _urgent(
         "The member's files are damaged",
@@ -176,9 +177,11 @@ KINDS: Final = {
         "Free space on it or enlarge it, because the member stops when a write fails. The quota does not "
         "prevent that: the database file can be larger than the quota.",
     ),
+    "duplicate-id": _urgent("The member's files belong to a member at another address", _PLANNED),
+    "emptied": _urgent("The member's data directory is empty, although its ID has served", _PLANNED),
     "history": _urgent(
         "Another member has a different history",
-        f"Self-repair does not choose between histories, so both may be accepting writes. {_CHOOSE}",
+        f"Members do not choose between histories, so both may be accepting writes. {_CHOOSE}",
     ),
     "job-waiting": Kind(
         "A background job has waited for another one for ten minutes",
@@ -194,16 +197,7 @@ KINDS: Final = {
         "Old log files cannot be compressed or deleted",
         "Check the disk and the permissions of their directory. The next rotation retries.",
     ),
-    "lost-log": _urgent(
-        "The member has lost a part of its log, and cannot follow its leader",
-        "If you are restoring the whole cluster, stop and restore the other members too. If its newer files"
-        " still exist, stop it and correct --data-dir or the mount. If its files are only an older copy, run"
-        " kvorumctl move-leader ID against the other members, with the ID of one of them that does not lead"
-        " (kvorumctl endpoint status shows both), because the next leader sends the missing entries."
-        f" Otherwise back up the others with kvorumctl snapshot save, and replace it. {_REPLACE} Only if the"
-        " others cannot regain a quorum, choose the member whose data you want."
-        f" {procedures.force_new_cluster('that member')}",
-    ),
+    "lost-log": _urgent("The member has lost a part of its log, or runs on old files", _PLANNED),
     "members-differ": _urgent(
         "The members have different data",
         "Run kvorumctl scrub --cluster, in which a member that differs from a majority finds itself"
@@ -288,12 +282,6 @@ KINDS: Final = {
         "It retries by itself. Check its disk, and its network to the other members.",
     ),
     "tls-files": _urgent("The changed TLS files cannot be loaded", _RELOAD),
-    "unrestored-peer": _urgent(
-        "The cluster was restored, but another member still has the history from before, and is ignored",
-        "That member may have writes that the snapshot lacks. Restore it from the same snapshot, with the"
-        " same token, as the procedure restore-backup does for each member, but leave the others running."
-        f" If the snapshot is gone, replace it. {procedures.replace_member('that member')}",
-    ),
     "v2-differs": _urgent(
         "The members have different v2 keys or indexes",
         "Settle this before you add or replace a member, which may copy the wrong keys and vote for them."

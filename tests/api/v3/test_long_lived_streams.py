@@ -10,7 +10,7 @@ import pytest
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.errors import DATA_LOSS, ERR_NO_LEADER, ERR_STOPPED, EtcdError
 from kvorum.net.grpc.server import StreamCall
-from kvorum.server.position import WRONG_DATA
+from kvorum.server.integrity import WRONG_DATA, Cause, Integrity
 from tests.net.grpc.grpc_kit import SECONDS, RawClient, Running, channel, running
 from tests.support.waiting import wait_until
 
@@ -21,9 +21,9 @@ class Member:
 
     election_seconds = 1.0
     stalled_seconds = 0.0
-    has_wrong_data = False
 
     def __init__(self) -> None:
+        self.integrity = Integrity()
         self.leader = 1
         self.timers = self
         self.due: list[Callable[[], None]] = []
@@ -89,7 +89,7 @@ def ended_with(call: Any, error: EtcdError) -> None:
 
 def test_a_stream_is_refused_if_the_data_turns_out_wrong_before_its_handler_runs(server: Running) -> None:
     world = World(server)
-    world.member.has_wrong_data = True
+    world.member.integrity.update(Cause.WRONG_DATA, holds=True)
     with channel(server) as client:
         ended_with(world.open(client), EtcdError(DATA_LOSS, WRONG_DATA))
 

@@ -22,7 +22,7 @@ from kvorum.client.transport.health import REQUIRE_LEADER, health_check
 from kvorum.client.transport.member_errors import state_of
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proxy.grpc.upstream import Upstream
-from kvorum.server.position import WRONG_DATA
+from kvorum.server.integrity import WRONG_DATA
 from kvorum.state.auth.jwt_tokens import ERR_VERIFY_ONLY
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
 from tests.client.scripted import Served, serving

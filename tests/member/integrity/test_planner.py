@@ -1,83 +1,25 @@
-"""The planner by example: a situation for each condition, in the order of the five rules.
-
-The members a, b and c form a cluster whose log ends with entry 10 of term 2, and d is a fourth host. In each
-example, the first status is that of the member that decides.
-"""
+"""The planner by example, for members with self-repair, in the order of the five rules."""
 
 from dataclasses import replace
 
 import pytest
 
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.member.integrity import planner, states
-from kvorum.member.integrity.history import EMPTY, LogMark
-from kvorum.member.integrity.states import DataState, Directory, Force, Observation, StayOut, Wait
+from kvorum.member.integrity.history import LogMark
+from kvorum.member.integrity.states import DataState, Directory, Force
 from kvorum.member.integrity.status import FOREIGN, FileState, PeerStatus, Promise
-
-IDS = {"a": 1, "b": 2, "c": 3, "d": 4, "": 0}
-MARKS = LogMark(1, 1, EMPTY), LogMark(4, 2, EMPTY), LogMark(5, 2, 777)
-
-
-def url(host):
-    return f"http://{host}:2380"
-
-
-def listing(names="abc", **moved):
-    return tuple(
-        MemberInfo(IDS[name], (url(moved.get(name, name)),), name, ("http://any",)) for name in names
-    )
-
-
-def runs(name, leader="", *, end=10, term=2, at=None, **fields):
-    status = PeerStatus(
-        name=name, peer_urls=(url(at or name),), state="running", run=1, admits=True,
-        member_id=IDS[name], cluster_id=7, members=listing(), leader=IDS[leader], marks=MARKS,
-        term=term, promise=Promise(term, 0, 0, end), committed_term=term, last_term=term, last_index=end,
-    )  # fmt: skip
-    return replace(status, **fields)
-
-
-def starts(name, files="intact", **fields):
-    state = states.announced(DataState.CHECKING, FileState(files), has_raft=False)
-    return runs(name, state=state, files=FileState(files), is_damaged=files == "damaged", **fields)
-
-
-def empty(name, at=None):
-    return PeerStatus(name=name, peer_urls=(url(at or name),), state="blank", files=FileState.BLANK, run=1)
-
-
-def forced(name, **fields):
-    """Return a member that was forced at entry 10, and has been written to since."""
-    removed = {IDS[other]: (2, 10) for other in "abc" if other != name}
-    marks = *MARKS, LogMark(11, 2, 888), LogMark(13, 3, EMPTY), LogMark(14, 3, 999)
-    return replace(
-        runs(name, name, end=20, term=3, marks=marks, members=listing(name), returning=removed),
-        **{"has_removed_asker": True, **fields},
-    )
-
-
-def decision(own, *peers, callers=(), silent="", state=None, age=100, **observed):
-    """Return the next state with the actions, and what they say."""
-    seen = Observation(
-        own=own,
-        peers=[replace(peer, address=peer.peer_urls[0]) for peer in peers],
-        callers=[replace(peer, address=peer.peer_urls[0]) for peer in callers],
-        silent={(url(host),): "timeout" for host in silent},
-        age=age,
-        **{"listed_names": "abc", **observed},
-    )
-    usual = DataState.RUNNING if own.is_running else DataState.CHECKING
-    after, actions = planner.decide(DataState.UNREAD if "force" in observed else state or usual, seen)
-    told = [
-        f"{action.why.cause} {action.why.advice}" if isinstance(action, Wait | StayOut) else repr(action)
-        for action in actions
-    ]
-    return " ".join([after.name, *(type(action).__name__ for action in actions)]), " ".join(told)
-
-
-def example(story, expected, *statuses, says="", **observed):
-    return pytest.param(statuses, observed, expected, says, id=story)
-
+from tests.member.integrity.situations import (
+    IDS,
+    decision,
+    empty,
+    example,
+    forced,
+    founder,
+    listing,
+    runs,
+    starts,
+    url,
+)
 
 QUORUM = runs("a", "a"), runs("b", "a")
 WITHOUT_C = [replace(member, members=listing("ab"), has_removed_asker=True) for member in QUORUM]
@@ -233,11 +175,6 @@ def test_the_planner_follows_the_rules(statuses, observed, expected, says):
     assert says in told
 
 
-def founder(name, **fields):
-    unpublished = tuple(MemberInfo(member.id, member.peer_urls, member.name) for member in listing())
-    return runs(name, **{"end": 3, "term": 1, "marks": MARKS[:1], "members": unpublished, **fields})
-
-
 AFTER_ROLLOUT = (*(replace(member, id=10 + member.id) for member in listing("ab")), *listing("c"))
 LAST_TO_MOVE = runs("c", end=20, members=AFTER_ROLLOUT, returning={1: (), 2: ()}, has_removed_asker=True)
 NO_LOG = {"state": FOREIGN, "end": 0, "term": 0, "marks": ()}
@@ -251,7 +188,7 @@ NO_LOG = {"state": FOREIGN, "end": 0, "term": 0, "marks": ()}
         ((empty("c"), runs("a", "a")), "b", "a still has a leader"),
         ((starts("c", "damaged"), runs("b", "a")), "a", "b still has a leader"),
         ((founder("a"),), "bc", "never had a leader"),
-        ((empty("a"), empty("b"), founder("c", **NO_LOG)), "", "without --auto-join"),
+        ((empty("a"), empty("b"), founder("c", **NO_LOG)), "", "never had a leader"),
         ((empty("a"), empty("b"), runs("c", **NO_LOG)), "", "c may have the newest data"),
         ((starts("a", "copy"), empty("b"), runs("c", **NO_LOG)), "", "c may have the newest data"),
     ],

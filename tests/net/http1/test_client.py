@@ -140,13 +140,14 @@ def test_a_transfer_may_take_any_time_but_must_not_stall(run: Run) -> None:
     run(talk())
 
 
-def test_a_slow_connection_attempt_serves_the_next_request(run: Run) -> None:
+@pytest.mark.parametrize("working", [1, 3], ids=["the first is slow", "the first hangs"])
+def test_a_request_takes_an_earlier_connection_attempt_or_its_own(run: Run, working: int) -> None:
     async def talk() -> None:
         may_connect, attempts = asyncio.Event(), []
 
         async def connect(*arguments: Any) -> Any:
             attempts.append(arguments)
-            await may_connect.wait()
+            await (may_connect if len(attempts) == working else asyncio.Event()).wait()
             return await host_names.connect(*arguments)
 
         async with (
@@ -158,7 +159,6 @@ def test_a_slow_connection_attempt_serves_the_next_request(run: Run) -> None:
                     await client.get(url, "/echo", timeout_seconds=0.01)
             may_connect.set()
             assert (await client.get(url, "/echo", timeout_seconds=60)).status == 200
-            assert len(attempts) == 1
 
     run(talk())
 

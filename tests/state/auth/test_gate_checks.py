@@ -145,8 +145,8 @@ def test_the_field_token_counts_before_the_first_authorization():
     ],
 )
 def test_which_methods_a_member_with_wrong_data_refuses(path, with_wrong_keys, with_wrong_users):
-    assert needs_right_data(path, False) is with_wrong_keys
-    assert needs_right_data(path, True) is with_wrong_users
+    assert needs_right_data(path, may_authenticate=True) is with_wrong_keys
+    assert needs_right_data(path, may_authenticate=False) is with_wrong_users
 
 
 def test_a_certificate_names_the_user_only_with_its_flag_and_without_a_gateway(member, gate):

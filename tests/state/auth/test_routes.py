@@ -65,6 +65,7 @@ HTTP: Final = {
         "GET /readyz/linearizable_read": OPEN,
         "GET /readyz/non_learner": OPEN,
         "GET /readyz/serializable_read": OPEN,
+        "GET /self-repair": OPEN,
         "GET /stopz": OPEN,
         "GET /v2/keys": V2_KEYS,
         "GET /v2/keys/": V2_KEYS,

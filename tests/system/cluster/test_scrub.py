@@ -16,7 +16,7 @@ import pytest
 from kvorum.errors import DATA_LOSS, EtcdError
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.scrub_pb2 import ScrubRequest, ScrubResponse
-from kvorum.server.position import WRONG_DATA
+from kvorum.server.integrity import WRONG_DATA
 from kvorum.storage.mvcc.store import Store
 from tests.api.http.test_endpoints import ask
 from tests.diagnosis.advice import at, wait_finding

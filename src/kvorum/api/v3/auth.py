@@ -203,7 +203,7 @@ class AuthService:
         self._start(call, self._authenticate(call, request.name, password), len(request.name))
 
     async def _authenticate(self, call: UnaryCall, name: str, password: bytes) -> bytes:
-        if self.writes.proposer.position.has_deleted_files:
+        if not self.writes.proposer.position.integrity.may_acknowledge:
             return await self._authenticate_for_rescue(call, name, password)
         # An election must not fail a login, because etcd's client then gives up the watch that it reopens.
         await self.reader.catch_up()

@@ -12,11 +12,11 @@ from functools import partial
 from typing import Final, Protocol, final
 
 from kvorum.api.gate import DATA_METHODS
-from kvorum.errors import DATA_LOSS, ERR_NO_LEADER, ERR_STOPPED, EtcdError
+from kvorum.errors import ERR_NO_LEADER, ERR_STOPPED, EtcdError
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.runtime.tasks import lanes
 from kvorum.runtime.timers import Timers
-from kvorum.server.position import WRONG_DATA
+from kvorum.server.integrity import Integrity
 
 MAX_NO_LEADER_ELECTIONS: Final = 3
 """Election timeouts without a leader after which streams that require a leader end (etcd:
@@ -30,7 +30,10 @@ class _Position(Protocol):
     """The fields of ``MemberPosition`` on which streams depend."""
 
     leader: int
-    has_wrong_data: bool
+
+    @property
+    def integrity(self) -> Integrity:
+        """What the member may do with its data."""
 
 
 @final
@@ -78,8 +81,8 @@ class LongLivedStreams:
         """
         if self._stopped:
             raise ERR_STOPPED
-        if self._position.has_wrong_data and call.method.startswith(DATA_METHODS):
-            raise EtcdError(DATA_LOSS, WRONG_DATA)
+        if not self._position.integrity.may_read and call.method.startswith(DATA_METHODS):
+            raise self._position.integrity.refusal()
         needs_leader = requires_leader(call)
         if needs_leader:
             if not self._position.leader or self._disk_hangs():

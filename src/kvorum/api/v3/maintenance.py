@@ -125,7 +125,7 @@ class StatusService:
                 enabled=cluster.downgrade_target is not None, targetVersion=cluster.downgrade_target or ""
             ),
         )
-        if position.has_deleted_files:
+        if not position.integrity.may_acknowledge:
             response.errors.append(FILES_ARE_DELETED)
         if not leader:
             response.errors.append("etcdserver: no leader")

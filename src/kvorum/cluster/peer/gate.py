@@ -1,16 +1,13 @@
 """Keeps Raft's messages between members of one history.
 
-A member with self-repair names its run in each request, and another one refuses that run until the two have
-compared their histories. Other senders are accepted unless they are known to have another history.
-Without self-repair, the gate is open unless the member's own log is in doubt (``start/history_check.py``).
+A member names its run in each request, and another one refuses that run until the two have compared their
+histories. Other senders, such as etcd, are accepted unless they may have another history.
 """
 
-from collections.abc import Callable
 from typing import Final, final
 
 from kvorum.cluster.peer.headers import RUN_HEADER, parse_id
 from kvorum.net.http1.types import HttpRequest
-from kvorum.raft.types import Message
 
 _MAX_RUNS: Final = 256
 
@@ -21,11 +18,9 @@ class PeerGate:
 
     def __init__(self) -> None:
         self.run = 0
-        """The number by which the other members' gates know this run, or 0 without self-repair."""
+        """The number by which the other members' gates know this run, or 0 before its checks."""
         self.ignored: Final[set[int]] = set()
         """The members to and from which messages are dropped, also on streams that are already open."""
-        self.holds: Callable[[Message], bool] | None = None
-        """Returns whether a received message is kept from Raft. None means that no message is."""
         self._admitted: Final[dict[int, None]] = {}
 
     def admits(self, request: HttpRequest) -> bool:

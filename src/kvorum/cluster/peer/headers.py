@@ -16,7 +16,7 @@ MIN_CLUSTER_VERSION: Final = "3.0.0"
 INCOMPATIBLE_VERSION: Final = "incompatible version"
 CLUSTER_ID_MISMATCH: Final = "cluster ID mismatch"
 RUN_HEADER: Final = "X-Kvorum-Run"
-"""Sent only by members with self-repair (``gate.py``)."""
+"""Sent only by members of Kvorum (``gate.py``)."""
 PROTOBUF_CONTENT: Final = ("Content-Type", "application/protobuf")
 
 _VERSION: Final = re.compile(r"([0-9]+)\.([0-9]+)\.([0-9]+)(?:-[0-9A-Za-z.-]+)?(?:\+[0-9A-Za-z.-]+)?")

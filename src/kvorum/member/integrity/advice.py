@@ -13,6 +13,7 @@ from kvorum.base.procedures import (
     choose_history,
     force_new_cluster,
     rejoin_member,
+    replace_member,
     restore_backup,
 )
 from kvorum.base.survivors import FIRST_START, RETURN_TO_NEWER_FILES, Survivor, last_resort, ranked
@@ -44,12 +45,22 @@ class RemedyKind(Enum):
         " runs and that it can be reached. The cluster then continues by itself."
     )
     CONFIRM_COPY = (
-        "If the files of {} were copied after the member's last stop, delete member/identity in"
-        " the data directory. With an earlier copy, that can lose the writes made since."
+        "If the files of {} were copied after the member's last stop, confirm that with `rm"
+        " DATA_DIR/member/identity`. With an earlier copy, that can lose the writes made since."
     )
-    FOUND = (
-        f"{FIRST_START} If this is a new cluster and the empty members still wait, as they do beside etcd,"
-        " start them once without --auto-join and --auto-repair."
+    FOUND = FIRST_START
+    MAJORITY = (
+        "Only if the cluster has never run, start its members with --bootstrap-with-majority to found it"
+        " without the others, and remove that flag afterwards. If it has run, that can lose all its data."
+    )
+    OWN_FILES = (
+        "First check --data-dir and --wal-dir of {}, and that its volume is mounted. It continues by itself"
+        " if its newest files return."
+    )
+    REPLACE = f"Otherwise it needs a new ID. {replace_member('{}')}"
+    ADD = (
+        "If {} is meant to join that cluster, run `kvorumctl member add` for it, and start it with the"
+        " printed settings. Otherwise correct its --initial-cluster."
     )
     NEWER_FILES = RETURN_TO_NEWER_FILES
     FORCE = ""  # ``last_resort`` has the text
@@ -71,7 +82,7 @@ class RemedyKind(Enum):
         "Only if the members that do not respond are permanently gone, or were the copy of a drill, restart"
         " {} with its files. Writes that only they have are then lost."
     )
-    EMPTY = f"First {COMPARE_SIDES} Only if the cluster has the right data, join it. {rejoin_member('{}')}"
+    EMPTY = f"First {COMPARE_SIDES} Only if the cluster has the right data, join it."
     RESCUE = "If {} has the last copy of the data, follow the procedure rescue-last-copy instead."
     UPDATE_MEMBER = (
         "If {} is meant to run at its new address, announce that with `kvorumctl member update ID"
@@ -116,9 +127,24 @@ NO_FLAGS: Final = Explanation(
 )
 
 
+SET_ASIDE_ONLY: Final = Explanation(
+    "its files were set aside, so it founds no cluster: check --data-dir, or move the folder set-aside away"
+)
+
+
 def remedy(kind: RemedyKind, *names: str) -> Remedy:
     """Return a remedy with its usual text."""
     return Remedy(kind, names, kind.value.format(", ".join(names)))
+
+
+def _new_id(own: PeerStatus) -> str:
+    """Return the procedure that gives a member a new ID, which depends on its flags."""
+    return rejoin_member(own.name) if own.admits else replace_member(own.name)
+
+
+def with_new_id(kind: RemedyKind, own: PeerStatus) -> Remedy:
+    """Return a remedy whose usual text ends with the procedure for a new ID."""
+    return Remedy(kind, (own.name,), f"{kind.value} {_new_id(own)}")
 
 
 def silence(silent: Mapping[tuple[str, ...], str]) -> str:
@@ -136,6 +162,86 @@ def refusal_of_force(with_leader: Sequence[PeerStatus]) -> str:
         " `kvorumctl snapshot save` and `kvorumutl snapshot restore`. To continue from this member instead,"
         f" back up the cluster first. {force_new_cluster('this member')}"
     )
+
+
+def other_founders(peer: PeerStatus) -> str:
+    """Return why an empty peer is no founder of this member's cluster."""
+    return (
+        f"{peer.name} would not bootstrap the same cluster: give all members the same --initial-cluster,"
+        " --initial-cluster-token and --initial-cluster-state"
+    )
+
+
+def founders_missing(reasons: Sequence[str]) -> Explanation:
+    """Explain that a founder waits for the other members of ``--initial-cluster``."""
+    cause = "a new cluster needs all members of --initial-cluster, because one of them may have data"
+    cause = f"{cause}: {'; '.join(reasons)}"
+    return Explanation(cause, (remedy(RemedyKind.FOUND), remedy(RemedyKind.MAJORITY)))
+
+
+def witnesses_missing(member_id: int, reasons: Sequence[str]) -> Explanation:
+    """Explain that an empty member waits for the members that could have seen its ID serve."""
+    cause = f"too few voters confirm that the ID {hex_id(member_id)} has never served: {'; '.join(reasons)}"
+    return Explanation(cause, (remedy(RemedyKind.START, "the other members"),))
+
+
+def not_listed(with_data: Sequence[PeerStatus], silent: Mapping[tuple[str, ...], str]) -> Explanation:
+    """Explain that an empty member has found no cluster that expects it."""
+    facts = [f"the cluster of {peer.name} does not list its peer URL" for peer in with_data[:1]]
+    facts = facts or ["no member that responds has data, but --initial-cluster-state is existing"]
+    first = (
+        remedy(RemedyKind.ADD, "this member") if with_data else remedy(RemedyKind.START, "the other members")
+    )
+    return Explanation("; ".join(filter(None, [*facts, silence(silent)])), (first,))
+
+
+def emptied(
+    member_id: int, witness: PeerStatus, evidence: Evidence, silent: Mapping[tuple[str, ...], str]
+) -> Explanation:
+    """Explain that an empty member does not vote under its former ID. The first words are etcd's."""
+    cause = f"member {hex_id(member_id)} has already been bootstrapped, as {witness.name} knows"
+    return _without_its_files(f"{cause}, but its data directory is empty", evidence, silent)
+
+
+def outdated(evidence: Evidence, silent: Mapping[tuple[str, ...], str]) -> Explanation:
+    """Explain that a member does not vote with files that lack what it has had."""
+    if len(evidence.own.members) > 1:
+        return _without_its_files("it must not vote under its ID with these files", evidence, silent)
+    keep = (
+        "Only if the other cluster is not wanted, stop its members, and confirm these files with `rm"
+        " DATA_DIR/member/identity`."
+    )
+    remedies = remedy(RemedyKind.OWN_FILES, evidence.own.name), remedy(RemedyKind.CHOOSE)
+    cause = "it must not serve beside the cluster that has its ID"
+    return Explanation(cause, (*remedies, Remedy(RemedyKind.CONFIRM_COPY, (), keep)))
+
+
+def _without_its_files(cause: str, evidence: Evidence, silent: Mapping[tuple[str, ...], str]) -> Explanation:
+    own = evidence.own
+    files = remedy(RemedyKind.OWN_FILES, own.name)
+    replace = remedy(RemedyKind.REPLACE, own.name)
+    if evidence.quorum or _are_all_etcd(evidence):
+        return Explanation(cause, (files, replace))
+    why = explain(evidence, silent)
+    harmless = [one for one in why.remedies if one.kind in (RemedyKind.START, RemedyKind.FINISH)]
+    rest = [one for one in why.remedies if one not in harmless]
+    # Beside another history, its files may have writes that the others lack.
+    ordinary = [] if evidence.other_history else [replace]
+    return Explanation(f"{cause}; {why.cause}", (files, *harmless, *ordinary, *rest))
+
+
+def _are_all_etcd(evidence: Evidence) -> bool:
+    return {peer.state for peer in evidence.peers} == {FOREIGN}
+
+
+def alone_beside(stranger: PeerStatus) -> Explanation:
+    """Explain that a member does not serve as a cluster of its own beside a member that its flags list."""
+    cause = (
+        f"it has always been a cluster of its own, but --initial-cluster also lists {stranger.name}, which"
+        " has other data; that flag is ignored once the data directory exists"
+    )
+    alone = "If this member is meant to be alone, list only itself in --initial-cluster."
+    return Explanation(cause, (Remedy(RemedyKind.FINISH, (), alone), remedy(RemedyKind.CHOOSE)))
 
 
 def original_runs(own: PeerStatus) -> Explanation:
@@ -156,8 +262,9 @@ def copy_at_other_address(
     if quorum is None:  # ``member update`` needs a quorum
         why = explain(evidence, silent)
         return why._replace(cause=f"{cause}; {why.cause}")
-    kind = RemedyKind.UPDATE_MEMBER if entry in quorum.head.members else RemedyKind.EMPTY
-    return Explanation(cause, (remedy(RemedyKind.STOP_CLONE), remedy(kind, own.name)))
+    is_listed = entry in quorum.head.members
+    second = remedy(RemedyKind.UPDATE_MEMBER, own.name) if is_listed else with_new_id(RemedyKind.EMPTY, own)
+    return Explanation(cause, (remedy(RemedyKind.STOP_CLONE), second))
 
 
 def survivor_at_other_address(survivor: PeerStatus) -> Explanation:
@@ -185,9 +292,9 @@ def possibly_other_cluster(head: PeerStatus, silent: Mapping[tuple[str, ...], st
 
 def removed_by(remover: PeerStatus, own: PeerStatus) -> Explanation:
     """Explain who has removed a member. A recovery looks like a drill, so there are two ways out."""
-    join, rescue = remedy(RemedyKind.EMPTY, own.name), remedy(RemedyKind.RESCUE, own.name)
+    join, rescue = with_new_id(RemedyKind.EMPTY, own), remedy(RemedyKind.RESCUE, own.name)
     if own.is_removed:
-        text = f"Only if the other members still serve, it can join them again. {rejoin_member(own.name)}"
+        text = f"Only if the other members still serve, it can join them again. {_new_id(own)}"
         return Explanation("an operator has removed it", (join._replace(text=text), rescue))
     if remover is own:
         cause = "a peer has reported its removal, but none confirms that any longer"
@@ -223,12 +330,14 @@ def explain(evidence: Evidence, silent: Mapping[tuple[str, ...], str]) -> Explan
         return removed_by(forced, evidence.own)
     if several := several_histories(evidence):
         return several
-    if not evidence.own.is_running and {peer.state for peer in evidence.peers} == {FOREIGN}:
+    own = evidence.own
+    needs_admission = own.admits and not own.is_running and own.files is not FileState.COPY
+    if needs_admission and _are_all_etcd(evidence):
         return NO_FLAGS
     if evidence.quorum:
-        own, head = evidence.own, evidence.quorum.head
+        head = evidence.quorum.head
         is_unknown = own.is_running and not (head.member(own.member_id) or head.has_removed_asker)
-        remedies = (remedy(RemedyKind.EMPTY, own.name),) if is_unknown else ()
+        remedies = (with_new_id(RemedyKind.EMPTY, own),) if is_unknown else ()
         return Explanation(f"it is not yet connected to the quorum of {head.name}", remedies)
     members = [evidence.own, *evidence.peers]
     voting = [member for member in members if member.can_vote]

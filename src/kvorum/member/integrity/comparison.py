@@ -58,17 +58,29 @@ def have_forked(first: PeerStatus, second: PeerStatus) -> bool:
     return bool(first.fork_from(second) or second.fork_from(first) or first_conflict(first, second))
 
 
+def unconfirmed_peers(member: PeerStatus) -> set[int]:
+    """Return the members that a restored one has not seen in its own history. They may not be restored yet.
+
+    A member that was added later is a learner or has no name until it serves.
+    """
+    if not member.is_restored:
+        return set()
+    unserved = {entry.id for entry in member.members if entry.name and not entry.client_urls}
+    return unserved.intersection(member.voters) - {member.member_id, *member.seen}
+
+
 def _is_restored_over(member: PeerStatus, other: PeerStatus) -> bool:
     """Return whether a member was restored, and another one remembers its ID from before the restore.
 
     The short log of a restored member contradicts nothing, so the old leader would simply undo the restore.
+    This needs only the other's member list, so it also works against etcd.
     """
     if not member.is_restored or history.share_a_leader(member.marks, other.marks):
         return False
-    listed = other.member(member.member_id)
-    has_served = listed is not None and bool(listed.client_urls)
-    has_had_no_leader = member.term == FIRST_TERM
-    return (has_served and has_had_no_leader) or bool(broken_promise(member, other))
+    is_stranger = member.last_term == FIRST_TERM or other.member_id in unconfirmed_peers(member)
+    has_log = other.last_index > 0 or other.state == FOREIGN  # a new member only repeats another one's list
+    remembers = has_log and other.has_seen_serve(member.member_id)
+    return (is_stranger and remembers) or bool(broken_promise(member, other))
 
 
 def _is_restore_between(first: PeerStatus, second: PeerStatus) -> bool:

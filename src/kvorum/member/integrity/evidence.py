@@ -125,6 +125,16 @@ class Evidence:
         return is_same_member and not differ(own, peer)
 
     @property
+    def grown_cluster(self) -> PeerStatus | None:
+        """The leader of another quorum with this member's cluster ID, in which its ID and address serve."""
+        own = self.own
+        for head in (quorum.head for quorum in self.quorums if own not in quorum.members):
+            is_listed = own.is_at(head.member(own.member_id)) and head.has_seen_serve(own.member_id)
+            if is_listed and own.has_cluster_of(head):
+                return head
+        return None
+
+    @property
     def can_continue(self) -> bool:
         """Whether its own history has a leader, or the members that respond could elect one with it.
 
@@ -150,7 +160,7 @@ class Evidence:
     def remover(self) -> PeerStatus | None:
         """A process that has removed this member, at an address that Raft dials. etcd stops for it (rule 3).
 
-        Without self-repair, Raft would also still dial the members that were removed automatically. A member
+        Raft would also still dial the members that self-repair has removed. A member
         of etcd does not count, because it may only be too far behind to list this one.
         """
         own = self.own

@@ -26,7 +26,7 @@ from kvorum.member.integrity.status import (
     PeerStatus,
     Promise,
 )
-from kvorum.member.start.joining import JoinError, fetch_cluster
+from kvorum.member.start.joining import fetch_cluster
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
 from kvorum.runtime.timers import next_period
 
@@ -76,9 +76,9 @@ def _is_healthy(own: PeerStatus, responses: Responses) -> bool:
     """Return whether all members follow one leader, need nothing, and would call if that changed."""
     if responses.silent or responses.callers:
         return False
-    return all(
-        member.admits and member.is_current and member.leader == own.leader and not member.is_damaged
-        for member in (own, *responses.statuses)
+    members = own, *responses.statuses
+    return all(member.calls or member.admits for member in members) and all(
+        member.is_current and member.leader == own.leader and not member.is_damaged for member in members
     )
 
 
@@ -332,8 +332,8 @@ class StatusExchange:
         if answer.status == 200:
             return PeerStatus.decode(answer.body)
         try:
-            cluster = await fetch_cluster([url], client, seconds, None)
-        except JoinError:
+            cluster = await fetch_cluster(url, client, seconds)
+        except ValueError:
             raise ValueError(
                 f"{url} is not the peer port of a member (HTTP status {answer.status})"
             ) from None

@@ -13,7 +13,7 @@ from kvorum.cluster.membership import Cluster
 from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
 from kvorum.member.integrity.history import FIRST_TERM, LogHistory, mark_at
-from kvorum.member.integrity.records import FileCondition, MemberRecords, SavedHistory
+from kvorum.member.integrity.records import FileCondition, MemberRecords
 from kvorum.member.integrity.status import FileState, PeerStatus, Promise
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.proto.etcdserver_pb2 import Metadata
@@ -54,9 +54,9 @@ def known_condition(config: Config, records: MemberRecords) -> FileCondition | N
     return FileCondition(FileState.MOVED)
 
 
-def history_of(parts: MemberParts, saved: SavedHistory) -> LogHistory:
+def history_of(parts: MemberParts, records: MemberRecords) -> LogHistory:
     """Return the committed history of opened files. The saved one adds what the log has dropped."""
-    log, store = parts.raft.core.log, parts.store
+    log, store, saved = parts.raft.core.log, parts.store, records.history()
     is_own = (saved.member_id, saved.cluster_id) == (parts.member_id, parts.cluster.id)
     start = _before(
         saved.history if is_own and log.last_term > FIRST_TERM else LogHistory(), log.offset, log.offset_term
@@ -64,6 +64,9 @@ def history_of(parts: MemberParts, saved: SavedHistory) -> LogHistory:
     start = start.after_snapshot(
         log.offset, log.offset_term, store.revision if store.term == FIRST_TERM else 0
     )
+    # An entry adds at most one revision, so more revisions than entries also prove a restore.
+    if records.has_restored_peers or store.revision > max(store.consistent_index, 1):
+        start = start._replace(is_restored=True)
     return start.extended(parts.raft.committed_after(log.offset))
 
 

@@ -2,12 +2,11 @@
 
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from typing import Final, final
 
 from kvorum.cluster import request_ids
 from kvorum.config.settings import Config
-from kvorum.member.integrity.comparison import may_talk
+from kvorum.member.integrity.comparison import may_talk, unconfirmed_peers
 from kvorum.member.integrity.history import FIRST_TERM
 from kvorum.member.integrity.history_tracker import HistoryTracker
 from kvorum.member.integrity.inspection import history_of, with_log
@@ -17,7 +16,6 @@ from kvorum.member.integrity.status import RUNNING, PeerStatus, Promise, is_perm
 from kvorum.member.peer_connections import ClusterServices
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.server.driver import Driver
-from kvorum.storage.wal import segments
 
 BesideLoop = Callable[[Callable[[], None]], Awaitable[None]]
 """Runs a call that may wait for the disk."""
@@ -49,20 +47,8 @@ class Monitor:
         self._saved = records.history(), records.peers()
         self._saved_at = -math.inf
         self._has_failed = False
-        self._wal_folder: Final = str(config.wal_path)
-        self._tracker: HistoryTracker | None = None
-        self._began_at_restore: Final = parts.raft.core.log.offset_term == FIRST_TERM
-
-    @property
-    def _history(self) -> HistoryTracker:
-        """The tracker. A member without the flags has none until another one asks for its status."""
-        if self._tracker is None:
-            history = history_of(self.parts, self._saved[0])
-            if not (self._began_at_restore or self._saved[0].history.is_restored):
-                history = history._replace(is_restored=False)  # a compaction may end in the first term, too
-            self._tracker = HistoryTracker(self.parts.raft, self.parts.store, history)
-            self.node.position.when_applied.append(self._tracker.applied)
-        return self._tracker
+        self._history: Final = HistoryTracker(parts.raft, parts.store, history_of(parts, records))
+        self.node.position.when_applied.append(self._history.applied)
 
     @property
     def wants_vote(self) -> bool:
@@ -86,10 +72,10 @@ class Monitor:
             term=current.term,
             vote=current.vote,
             # A restored cluster is in the first term, too, but its log begins after a snapshot.
-            is_pristine=raft.term == FIRST_TERM and raft.first_index == 1 and node.store.revision == 1,
+            is_pristine=raft.core.log.last_term == FIRST_TERM and raft.first_index == 1,
             founds=request_ids.cluster_id(cluster.members),
             is_damaged=bool(node.damage.cause),
-            has_deleted_files=node.position.has_deleted_files,
+            has_deleted_files=not node.position.integrity.may_acknowledge,
             is_removed=cluster.is_removed(cluster.local_id),
             stays_learner=not self.wants_vote,
             leader=node.position.leader,
@@ -117,6 +103,10 @@ class Monitor:
             gate.ignored.discard(peer.member_id)
         elif is_member:
             gate.ignored.add(peer.member_id)
+        if is_admitted and is_member:  # it has the restored history, and so has each member that it saw serve
+            for member_id in unconfirmed_peers(own):
+                if member_id == peer.member_id or peer.has_seen_serve(member_id):
+                    self._note(member_id, Promise())
         if is_admitted and is_member and peer.state == RUNNING:
             if peer.is_current and peer.term < self._seen.get(peer.member_id, peer.promise).term > own.term:
                 del self._seen[peer.member_id]  # a majority was rolled back, and this member follows it
@@ -124,23 +114,12 @@ class Monitor:
             if peer.is_current and (peer.leader, peer.term) == (own.leader, own.term):
                 self._history.learn(peer)
 
-    def _is_save_due(self) -> bool:
+    def is_save_due(self) -> bool:
+        """Return whether the records must be saved although only positions have changed."""
         seconds = _SAVE_CHECKS * self.node.options.election_seconds
-        return self.node.timers.time() >= self._saved_at + seconds or self._lags_snapshot()
-
-    async def check_log(self, beside_loop: BesideLoop) -> None:
-        """Do what ``check_directory`` does, if only positions have changed and no decision follows."""
-        has_log = False
-
-        def check() -> None:
-            nonlocal has_log
-            with suppress(OSError):  # the full check reports it
-                has_log = segments.exists(self._wal_folder, self._records.disk)
-
-        if not (self._has_failed or self._is_save_due()):
-            await beside_loop(check)
-        if not has_log:
-            await self.check_directory(beside_loop)
+        return (
+            self._has_failed or self.node.timers.time() >= self._saved_at + seconds or self._lags_snapshot()
+        )
 
     async def check_directory(self, beside_loop: BesideLoop) -> Directory:
         """Return whether the data directory is still the member's own, and if so, save the records there."""
@@ -151,17 +130,14 @@ class Monitor:
         durable = history.history
         peers = [member.peer_urls for member in cluster.others()], dict(self._seen)
         now, (old_history, old_peers) = node.timers.time(), self._saved
-        is_due = self._is_save_due()
+        is_due = self.is_save_due() or peers[1].keys() != self._saved[1][1].keys()
         is_due |= (durable.marks, peers[0]) != (old_history.history.marks, old_peers[0])
-        has_log, is_replaced = True, False
+        is_replaced = False
 
         def check() -> None:
-            nonlocal has_log, is_replaced
-            # Asked twice, so that a directory which leaves or returns meanwhile does not count as deleted.
+            nonlocal is_replaced
             is_replaced = records.is_replaced()
-            has_log = is_replaced or records.has_log
-            is_replaced = is_replaced or records.is_replaced()
-            if has_log and is_due and not is_replaced:
+            if is_due and not is_replaced and records.has_log:  # ``deleted_files.py`` reports a missing one
                 if peers != old_peers:
                     records.save_peers(*peers)
                 if history != old_history and durable.end:
@@ -176,11 +152,7 @@ class Monitor:
         else:
             node.problems.clear("peers-file")
             self._has_failed = False
-        if is_replaced:
-            return Directory.CHANGED
-        if not has_log and cluster.others() and not node.damage.cause:
-            node.damage.found(f"the log in {self._config.wal_path} was deleted while the member ran")
-        return Directory.SAME
+        return Directory.CHANGED if is_replaced else Directory.SAME
 
     def close(self) -> None:
         """Save the history if the next start could not derive its end from the log. Raises OSError."""

@@ -1,22 +1,22 @@
 """The decisions of ``planner.py`` for a member without data: whether it founds or joins a cluster.
 
-The founders of a cluster do not start at the same instant, so one that has not taken part in an election
-still counts as empty. A founder that arrives after the first election joins as a replacement.
+``founding.py`` has the rule for all members. With ``--auto-join``, a member that it refuses asks for a new
+ID, and founders also agree on a random cluster ID. They do not start at the same instant, so one that has no
+entry of a leader still counts as empty.
 """
 
 from typing import Final
 
-from kvorum.member.integrity import advice
-from kvorum.member.integrity.advice import NO_FLAGS, Explanation, explain, several_histories, silence
-from kvorum.member.integrity.evidence import Evidence, Quorum, best_informed, only
+from kvorum.cluster.request_ids import is_self_chosen
+from kvorum.member.integrity import advice, founding
+from kvorum.member.integrity.advice import NO_FLAGS, Explanation, explain, silence
+from kvorum.member.integrity.evidence import Evidence, Quorum, only
 from kvorum.member.integrity.states import (
-    JOIN,
     DataState,
     Decision,
     Found,
     Join,
     Observation,
-    ReadArchive,
     TakeId,
     Wait,
     become,
@@ -30,11 +30,14 @@ a second, if it was one of them."""
 
 def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     """Return the next state and the actions of a member without data."""
+    if not seen.auto_join:
+        return founding.decide(seen, evidence)
     if seen.own.files is FileState.BLANK:
         if all(peer.state == BLANK or peer.is_pristine for peer in evidence.peers):
-            return _found(state, seen, evidence)
-        if announced := _added_by_operator(seen, evidence):
-            return become(DataState.RUNNING, announced)
+            return founding.decide(seen, evidence) if seen.with_majority else _found(state, seen, evidence)
+        for action in (decision := founding.decide(seen, evidence)).actions:
+            if isinstance(action, TakeId) and not is_self_chosen(action.member.id):  # or it has asked for it
+                return decision
     # The cluster that lists this member comes first, because its flags may name a reused address (rule 4).
     quorums = evidence.quorums
     if listed_in := {peer.cluster_id for peer in evidence.peers if seen.own.name in peer.names}:
@@ -67,18 +70,14 @@ def _may_be_reused_address(seen: Observation, head: PeerStatus) -> bool:
 
 
 def _found(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
-    """Found a cluster once all founders agree. Each checks for itself, as it may know more than the rest."""
+    """Found a cluster with a random ID once all agree. Each checks for itself, as it may know more."""
     peers = evidence.peers
     if seen.age < LISTENING_AGE:
         return become(DataState.EMPTY)
     if obstacle := _obstacle_to_founding(seen, evidence):
         return become(DataState.EMPTY, Wait(Explanation(obstacle)))
-    if state is not DataState.FOUNDING:
-        # If all disks are lost, only the archive shows that this is no first installation.
-        if seen.archive_obstacle is None:
-            return become(DataState.EMPTY, ReadArchive())
-        if seen.archive_obstacle:
-            return become(DataState.EMPTY, Wait(Explanation(seen.archive_obstacle)), ReadArchive())
+    if state is not DataState.FOUNDING and (reading := founding.archive_first(seen)):
+        return reading
     if undecided := [peer for peer in peers if not peer.agrees_to_found]:
         peer = max(undecided, key=lambda peer: bool(peer.waits_for))
         if peer.waits_for:
@@ -99,27 +98,8 @@ def _obstacle_to_founding(seen: Observation, evidence: Evidence) -> str:
         return "no listed member has data, but --initial-cluster-state is existing"
     for peer in evidence.peers:
         if peer.founds != seen.own.founds:
-            return (
-                f"{peer.name} would not bootstrap the same cluster: give all members the same "
-                "--initial-cluster, --initial-cluster-token and --initial-cluster-state"
-            )
+            return advice.other_founders(peer)
     return ""
-
-
-def _added_by_operator(seen: Observation, evidence: Evidence) -> TakeId | None:
-    """Return the ID that ``member add`` has given this member, if no process has run under it.
-
-    A cluster that has just got its second voter has no quorum for a replacement.
-    """
-    # A silent member may know that the ID has voted.
-    if not seen.only_joins or seen.silent or several_histories(evidence):
-        return None
-    newest = best_informed(evidence.peers)
-    for member in newest.members:
-        has_run = member.is_started or any(member.id in peer.seen for peer in evidence.peers)
-        if not has_run and set(member.peer_urls) == set(seen.own.peer_urls):
-            return TakeId(newest, member)
-    return None
 
 
 def admitting(quorum: Quorum) -> PeerStatus | None:
@@ -128,7 +108,7 @@ def admitting(quorum: Quorum) -> PeerStatus | None:
     return max(able, key=lambda member: (member.is_leader, not member.is_damaged), default=None)
 
 
-def join(seen: Observation, quorum: Quorum, kind: str = JOIN) -> Join | Wait:
+def join(seen: Observation, quorum: Quorum, kind: str = "") -> Join | Wait:
     """Return the request for a new ID, with the role that the member had before."""
     own, head, asked = seen.own, quorum.head, admitting(quorum)
     if asked is None:

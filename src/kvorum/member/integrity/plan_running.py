@@ -32,7 +32,7 @@ from kvorum.member.integrity.states import (
     Wait,
     become,
 )
-from kvorum.member.integrity.status import FileState
+from kvorum.member.integrity.status import FileState, PeerStatus
 from kvorum.telemetry.logging import hex_id
 
 
@@ -71,16 +71,29 @@ def _ending(seen: Observation, evidence: Evidence) -> list[Action]:
         if own.is_damaged and seen.auto_repair:  # the next start may not come across the damage
             return [RecordState(FileState.DAMAGED, seen.fault), restart]
         return [restart]
-    if evidence.loss or seen.has_lost_entries:
-        loss = evidence.loss or "the leader has committed entries that the member had, and has lost"
+    if loss := _loss(seen, evidence):
         return [RecordState(FileState.OUTDATED, loss), Restart(loss)]
     return []
+
+
+def _loss(seen: Observation, evidence: Evidence) -> str:
+    """Return what shows that the member has had more than it has, or an empty text."""
+    if seen.has_been_alone and (head := evidence.grown_cluster):
+        return (
+            f"it runs as a cluster of its own, but {head.name} has a quorum in which its ID has served: its"
+            " directory was emptied, or is from before the cluster has grown"
+        )
+    if seen.has_lost_entries and not evidence.loss:
+        return "the leader has committed entries that the member had, and has lost"
+    return evidence.loss
 
 
 def _requests(seen: Observation, evidence: Evidence) -> list[Action]:
     """Return what a member needs from its leader: a repair, a promotion, or nothing."""
     own = seen.own
     if own.is_damaged:
+        if own.is_leader and (successor := _successor(evidence)):  # the leader is the source of new files
+            return [HandOver(successor.member_id)]
         has_peers = len(own.members) > 1
         return [_repair(seen, evidence)] if seen.auto_repair and has_peers else []
     if own.entry is None or own.is_voter or own.stays_learner:
@@ -90,13 +103,16 @@ def _requests(seen: Observation, evidence: Evidence) -> list[Action]:
     return [Wait(NO_FLAGS)]
 
 
+def _successor(evidence: Evidence) -> PeerStatus | None:
+    healthy = [peer for peer in evidence.same_history if peer.is_running and not peer.is_damaged]
+    voters = [peer for peer in healthy if peer.member_id in evidence.own.voters]
+    return max(voters, key=lambda peer: peer.last_index, default=None)
+
+
 def _repair(seen: Observation, evidence: Evidence) -> Action:
     """Return the next step of a damaged member, which votes until the leader can spare it (rule 1)."""
     own, quorum = seen.own, evidence.quorum
-    if own.is_leader:  # the leader is the source of the new files
-        healthy = [peer for peer in evidence.same_history if peer.is_running and not peer.is_damaged]
-        if voters := [peer for peer in healthy if peer.member_id in own.voters]:
-            return HandOver(max(voters, key=lambda peer: peer.last_index).member_id)
+    if own.is_leader:
         return Wait(Explanation("no other voter is healthy"), REPAIR)
     if seen.repair_limit:
         return at_limit(seen)

@@ -1,4 +1,4 @@
-"""The decisions of ``planner.py`` before Raft starts: whether a member uses or replaces its files.
+"""The decisions of ``planner.py`` before Raft starts: whether a member uses or gives up its files.
 
 Two checks find an old copy of the directory:
 
@@ -6,7 +6,7 @@ Two checks find an old copy of the directory:
   which works on Linux with ext4, XFS and Btrfs. A copy is no damage, but it may be old, so its member does
   not vote at once. It continues if a quorum runs without it, and has not seen more of it.
 - Another member has seen more. Members remember each other's term, vote and end of the log. If a quorum runs,
-  a member that is behind what it has had is repaired with ``--auto-repair``, and exits without it.
+  a member that is behind what it has had needs a new ID, which it asks for with ``--auto-repair``.
 
 Without a quorum, members of both kinds wait until all voters have responded. They then keep their IDs, but
 begin in a new term and vote only for a log that is as complete as the best one. The next leader therefore has
@@ -42,7 +42,7 @@ from kvorum.member.integrity.states import (
     become,
 )
 from kvorum.member.integrity.status import FOREIGN, FileState, PeerStatus
-from kvorum.storage.damage import REMEDY
+from kvorum.storage.damage import REMEDY, RESTORE_REMEDY
 
 SUCCESSOR_AGE: Final = 5.0
 """Election timeouts for which a former leader waits for an election without it."""
@@ -64,7 +64,9 @@ def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     if evidence.is_forced_out:
         return _stay_removed(seen, evidence)
     if own.files is FileState.OUTDATED:
-        return _replace(state, seen, evidence) if evidence.quorum else _recover(seen, evidence)
+        return _outdated(state, seen, evidence)
+    if stranger := _listed_stranger(seen):
+        return become(DataState.OTHER_HISTORY, Wait(advice.alone_beside(stranger)))
     if _waits_for_own_history(state, evidence):
         return become(DataState.OTHER_HISTORY, Wait(explain(evidence, seen.silent)))
     if _waits_for_new_id(state, seen, evidence):
@@ -93,7 +95,8 @@ def _entry_at_other_address(state: DataState, evidence: Evidence) -> MemberInfo 
     Otherwise a copy that was made for a test would serve, and change, the data of the real cluster.
     """
     own, quorum = evidence.own, evidence.quorum
-    if own.files is FileState.INTACT and state is not DataState.CLONE:
+    is_renamed = own.entry is not None and own.entry.name not in ("", own.name)
+    if own.files is FileState.INTACT and state is not DataState.CLONE and not is_renamed:
         return None  # nothing shows a copy, so the host has a new address, with which etcd starts too
     newest = quorum.head if quorum else best_informed([own, *evidence.same_history])
     if newest.voters == [own.member_id]:
@@ -110,6 +113,16 @@ def _is_announced_to_etcd(evidence: Evidence) -> bool:
     own, peers = evidence.own, evidence.same_history
     entries = (peer.member(own.member_id) if peer.state == FOREIGN else None for peer in peers)
     return all(entry and own.is_at(entry) for entry in entries) and majority_among(peers)
+
+
+def _listed_stranger(seen: Observation) -> PeerStatus | None:
+    """Return a member of ``--initial-cluster`` that has data, although this one has always been alone.
+
+    That flag counts only at the first start. Hosts that have each run once without it are separate clusters,
+    which may even have the same IDs, and clients would take them for one.
+    """
+    others = set(seen.listed_names) - {seen.own.name} if seen.has_been_alone else set()
+    return next((peer for peer in seen.peers if peer.members and peer.name in others), None)
 
 
 def _waits_for_own_history(state: DataState, evidence: Evidence) -> bool:
@@ -134,6 +147,21 @@ def _waits_for_new_id(state: DataState, seen: Observation, evidence: Evidence) -
 # --- files that may be old, without a quorum ----------------------------------------------------------------
 
 
+def _outdated(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
+    """Decide for files that are known to lack something. Beside a quorum, they need a new ID (rule 1)."""
+    if seen.auto_repair and evidence.quorum:
+        return _replace(state, seen, evidence)
+    if evidence.quorum or len(seen.own.members) == 1:  # by itself, it would be a quorum of the wrong list
+        return _unconfirmed(seen, evidence)
+    return _recover(seen, evidence)
+
+
+def _unconfirmed(seen: Observation, evidence: Evidence) -> Decision:
+    is_lost = seen.own.files is FileState.OUTDATED and not (seen.auto_repair and len(seen.own.members) > 1)
+    why = advice.outdated(evidence, seen.silent) if is_lost else explain(evidence, seen.silent)
+    return become(DataState.UNCONFIRMED, Wait(why))
+
+
 def _recover(seen: Observation, evidence: Evidence) -> Decision:
     """Start with files that may be old, where the cluster cannot elect a leader without them.
 
@@ -143,7 +171,7 @@ def _recover(seen: Observation, evidence: Evidence) -> Decision:
     members = [seen.own, *(peer for peer in evidence.same_history if not peer.is_removed)]
     best = _most_complete_voter(seen.own, members)
     if best is None:
-        return become(DataState.UNCONFIRMED, Wait(explain(evidence, seen.silent)))
+        return _unconfirmed(seen, evidence)
     return become(DataState.RECOVERING, Start(max(member.term for member in members) + 1, best.log_end))
 
 
@@ -186,6 +214,8 @@ def _most_complete_voter(own: PeerStatus, members: Sequence[PeerStatus]) -> Peer
 def _replace(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     """Give up the ID and the files, if a live quorum has everything that they hold (rule 1)."""
     own = seen.own
+    if not own.admits:
+        return _give_up(seen)
     if own.files in _NEED_REPAIR:
         if not seen.auto_repair:
             return _give_up(seen)
@@ -195,7 +225,9 @@ def _replace(state: DataState, seen: Observation, evidence: Evidence) -> Decisio
     if evidence.quorum is None:
         return become(DataState.REPLACING, Wait(explain(evidence, seen.silent)))
     if doubt := missing_proof(own, evidence.quorum.head):
-        return become(DataState.REPLACING, Wait(Explanation(doubt, (remedy(RemedyKind.EMPTY, own.name),))))
+        return become(
+            DataState.REPLACING, Wait(Explanation(doubt, (advice.with_new_id(RemedyKind.EMPTY, own),)))
+        )
     if seen.move_obstacle:
         return become(DataState.ENDED, Exit("; ".join(filter(None, (seen.fault, seen.move_obstacle)))))
     if own.files in _NEED_REPAIR and seen.repair_limit:
@@ -204,7 +236,8 @@ def _replace(state: DataState, seen: Observation, evidence: Evidence) -> Decisio
 
 
 def _give_up(seen: Observation) -> Decision:
-    return become(DataState.ENDED, Exit(seen.fault if REMEDY in seen.fault else f"{seen.fault}; {REMEDY}"))
+    has_remedy = REMEDY in seen.fault or RESTORE_REMEDY in seen.fault
+    return become(DataState.ENDED, Exit(seen.fault if has_remedy else f"{seen.fault}; {REMEDY}"))
 
 
 def at_limit(seen: Observation) -> Wait:

@@ -1,8 +1,9 @@
-"""Decides what a member does for self-repair. It is a state machine without input, output or clocks.
+"""Decides whether a member uses its files. It is a state machine without input, output or clocks.
 
 Every decision follows from five rules, which ``docs/operating/self-repair.md`` states for operators:
 
-1. A member whose own files are missing or damaged gets them from a live quorum of its cluster, on proof.
+1. A member whose own files are missing or damaged gives up its ID. With self-repair, it gets them from a live
+   quorum of its cluster, on proof.
 2. A command is obeyed or refused, but never turned into another one.
 3. A removed member stops, as in etcd, and a member that has a log never adopts another history.
 4. A member with files trusts only the current member list. An empty one has only its flags.
@@ -12,7 +13,8 @@ Every decision follows from five rules, which ``docs/operating/self-repair.md`` 
 |---|---|---|
 | ``UNREAD`` | has not read its directory, or that has changed | it has read it |
 | ``CHECKING`` | asks its peers about its files | they have responded or are silent |
-| ``EMPTY`` | has no data | a quorum admits it, or all listed members are empty |
+| ``EMPTY`` | has no data | it may take an ID (``founding.py``), or a quorum admits it |
+| ``EMPTIED`` | has no data, but its ID has served | its files return, or ``member add`` gives it an ID |
 | ``FOUNDING`` | would found a cluster | the other founders agree |
 | ``UNCONFIRMED`` | has a copy or outdated files | a quorum runs without it, or all voters respond |
 | ``REPLACING`` | needs a new ID | a quorum that has all its data admits it |
@@ -89,7 +91,8 @@ def _without_unrelated_clusters(seen: Observation) -> Observation:
     silent = dict(seen.silent)
     for peer in unrelated:
         silent[(peer.address,)] = f"the process there, {peer.name}, is in a cluster with other member names"
-    return replace(seen, peers=[peer for peer in seen.peers if peer not in unrelated], silent=silent)
+    related = [peer for peer in seen.peers if peer not in unrelated]
+    return replace(seen, peers=related, silent=silent, earlier=[*seen.earlier, *unrelated])
 
 
 def _is_unrelated(peer: PeerStatus, seen: Observation) -> bool:
@@ -97,7 +100,8 @@ def _is_unrelated(peer: PeerStatus, seen: Observation) -> bool:
     own = seen.own
     if not peer.members or own.has_cluster_of(peer):
         return False
-    return {own.name, *(own.names or seen.listed_names)}.isdisjoint([peer.name, *peer.names])
+    names = seen.listed_names if seen.has_been_alone or not own.names else own.names
+    return {own.name, *names}.isdisjoint([peer.name, *peer.names])
 
 
 def _unread(seen: Observation, evidence: Evidence) -> Decision:
@@ -128,8 +132,8 @@ def _force(seen: Observation, evidence: Evidence) -> Decision:
 def _final_remover(seen: Observation, evidence: Evidence) -> PeerStatus | None:
     """Return the member whose word ends this one's process, as it would in etcd (rule 3)."""
     own, told = seen.own, seen.told_removed
-    if evidence.must_rejoin:
-        return None
+    if evidence.must_rejoin:  # a leader with self-repair has removed it, which takes a flag to undo
+        return None if own.admits else evidence.remover or own
     if own.is_removed:  # a leader that has removed itself first gets time to hand over
         return None if told is None else own
     if evidence.remover or told is None or told < limits.REPLACE_AFTER_CHECKS:
@@ -157,8 +161,7 @@ def _check(state: DataState, seen: Observation, evidence: Evidence, decision: De
                 _check_join(action, evidence)
             case Found():
                 assert own.files is FileState.BLANK, "a founder has never had data"
-                assert not seen.silent, "all founders respond"
-                assert all(peer.agrees_to_found for peer in evidence.peers), "all founders agree"
+                assert not seen.only_joins, "a command is not turned into another"
             case Start() if state is not DataState.UNREAD:
                 assert evidence.original is None, "an ID belongs to one process"
                 assert evidence.remover is None, "a removed member does not serve"
@@ -167,11 +170,13 @@ def _check(state: DataState, seen: Observation, evidence: Evidence, decision: De
             case ReadFiles():
                 assert action.is_forced == (seen.force is Force.ASKED), "a command is not turned into another"
             case RecordState(files=FileState.OUTDATED):
-                assert seen.has_lost_entries or not own.is_current, "the leader knows better than any peer"
+                is_proven = seen.has_lost_entries or seen.has_been_alone
+                assert is_proven or not own.is_current, "the leader knows better than any peer"
 
 
 def _check_join(join: Join, evidence: Evidence) -> None:
     own = evidence.own
+    assert own.admits, "only a flag lets a member change the membership"
     quorum = next((quorum for quorum in evidence.quorums if join.asked in quorum.members), None)
     assert quorum is not None, "only a live quorum admits a member"
     assert not missing_proof(own, quorum.head), "data is set aside only if that quorum has it"

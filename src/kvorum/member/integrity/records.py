@@ -1,4 +1,4 @@
-"""The small files that self-repair keeps in a data directory, in the form of ``storage/small_files.py``.
+"""The small files that the checks keep in a data directory, in the form of ``storage/small_files.py``.
 
 | path | content | if it is damaged |
 |---|---|---|
@@ -7,6 +7,9 @@
 | ``member/peers`` | the others' addresses, and what they have had on disk | it counts as missing |
 | ``member/retired`` | why the member must not start under its ID again | the files count as damaged |
 | ``member/rejoined`` | when the member joined empty, and in place of which ID | it counts as missing |
+
+Release 0.3.0 wrote two more, if it ran without self-repair. ``member/lost-log`` has the end of the entries
+that the member has lost, and ``member/restored-peers`` shows that it was restored.
 """
 
 import errno
@@ -172,6 +175,20 @@ class MemberRecords:
             condition = FileCondition(FileState.COPY, fault)
         return LastStart(found["member_id"], condition, found["forced"])
 
+    def condition(self, log_end: tuple[int, int]) -> FileCondition:
+        """Return the condition of files that can be opened, and whose log ends with this term and index."""
+        path = self._config.member_path / layout.LOST_LOG_FILE
+        if self._has(path.name):
+            lost_end = small_files.read(self.disk, path)
+            if lost_end is None or tuple(lost_end) > log_end:
+                return FileCondition(FileState.OUTDATED, f"{path} records that it has lost a part of its log")
+        return self.identity().condition
+
+    @property
+    def has_restored_peers(self) -> bool:
+        """Whether a restore is recorded in the way of release 0.3.0."""
+        return self._has(layout.RESTORED_PEERS_FILE)
+
     def save_identity(self, start: LastStart) -> None:
         """Record durably under which ID the files may be used, before the member sends its first message."""
 
@@ -186,13 +203,15 @@ class MemberRecords:
             small_files.replace(self.disk, self._config.member_path / layout.IDENTITY_FILE, content)
         except OSError as error:
             # On a full disk, the member can still serve from the space that its log has reserved.
-            if error.errno not in (errno.ENOSPC, errno.EDQUOT) or self.identity() != start:
+            is_same = self.identity() in (
+                start,
+                start._replace(member_id=0),
+            )  # 0.3.0 may have left none
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT) or not is_same:
                 raise
         self._remove(layout.RETIRED_FILE)
-
-    def forget(self) -> None:
-        """Remove the records of a member that starts without the flags, because they would become wrong."""
-        self._remove(layout.IDENTITY_FILE, layout.HISTORY_FILE, layout.PEERS_FILE, layout.RETIRED_FILE)
+        if start.condition.files is FileState.INTACT:
+            self._remove(layout.LOST_LOG_FILE)
 
     def retirement(self) -> FileCondition | None:
         """Return why the member must not start under its ID, if it must not."""

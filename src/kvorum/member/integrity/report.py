@@ -1,4 +1,4 @@
-"""What a member tells operators about self-repair: its metrics, and the status that ``doctor`` reads.
+"""What a member tells operators about its checks and repairs: its metrics, and the status for ``doctor``.
 
 The status is also served over HTTP without a login, because a login needs a quorum. Like ``Checkup/Vitals``,
 it has causes, paths and addresses only for a caller that is known to be root.
@@ -87,9 +87,8 @@ class RepairReporter:
         """Bind the metrics of self-repair. A scrape cannot wait, so it reads the files for the next one."""
         config = self._config
         self._latest_past()
-        if config.manages_membership:  # so that the series exist before they are needed
-            for kind in set(PROBLEMS) - {one.kind for one in self.problems.current()}:
-                self.problems.clear(kind)
+        for kind in set(PROBLEMS) - {one.kind for one in self.problems.current()}:
+            self.problems.clear(kind)  # so that the series exist before they are needed
         metrics.bind("kvorum_admissions_total", self._admissions)
         metrics.bind("kvorum_auto_repair_enabled", lambda: int(config.auto_repair))
         metrics.bind("kvorum_member_joining", lambda: int(self._is_joining()))

@@ -3,19 +3,21 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import dataclass, replace
-from functools import cached_property
+from dataclasses import dataclass, field, replace
 from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.forward import PeerHttpClient
-from kvorum.config.settings import Config, ConfigError
+from kvorum.cluster.peer.reader import PEER_DIAL_RETRY_SECONDS
+from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
 from kvorum.member.integrity import inspection, planner, states
 from kvorum.member.integrity.advice import REPEATED_FORCE, Explanation, RemedyKind
+from kvorum.member.integrity.comparison import unconfirmed_peers
 from kvorum.member.integrity.exchange import NotAdmittedError, Responses, StatusExchange, Urls
+from kvorum.member.integrity.history import FIRST_TERM
 from kvorum.member.integrity.monitor import BesideLoop, Monitor
 from kvorum.member.integrity.plan_empty import LISTENING_AGE
 from kvorum.member.integrity.records import FileCondition, FileSystem, LastStart, MemberRecords
@@ -42,23 +44,29 @@ from kvorum.member.integrity.status import (
 from kvorum.member.peer_connections import ClusterServices
 from kvorum.member.self_repair.admission import Admission, VerifyFiles
 from kvorum.member.self_repair.set_aside import SetAside
-from kvorum.member.start import advertised_urls, lost_end
+from kvorum.member.start import joining
 from kvorum.member.start.bootstrap import JoinedCluster, MemberParts
-from kvorum.member.start.joining import JoinError, initial_members
 from kvorum.net.http1.server import HttpServer
 from kvorum.runtime import failpoint
 from kvorum.runtime.tasks import Tasks
 from kvorum.server.driver import Driver
+from kvorum.server.integrity import TABLE, Integrity
 from kvorum.storage.damage import DamageError
 from kvorum.storage.own_directory import is_caused_by_replacement
 from kvorum.telemetry.logging import Logger, hex_id
 from kvorum.telemetry.problem_kinds import JOIN_AS_LEARNER, JOIN_WITHOUT_LEADER, KINDS
 from kvorum.telemetry.problems import Problems
 
+_CALLS_SECONDS: Final = 2 * PEER_DIAL_RETRY_SECONDS
+"""For so long, a founder waits for calls, because its flags may be from before its cluster has grown."""
+_SHORT_PAUSE_SECONDS: Final = 0.1
+"""Between two checks while nothing stands in the way, so that founders start before their first election."""
+
 # These times are in election timeouts.
 _SHORT_PAUSE: Final = 0.1
-"""Between two checks while nothing stands in the way, so that founders start before their first election."""
 _WAITING_PAUSE: Final = 0.5
+_FOUNDING: Final = 10.0
+"""For so long, an empty member makes only short pauses while it waits for silent ones."""
 _SETTLING: Final = 3.0
 """For so long, a directory that has changed must stay as it is before the member reads it."""
 _PROMOTION_WAIT: Final = 5.0
@@ -72,12 +80,14 @@ class RetiredError(DamageError):
 @final
 @dataclass(frozen=True, kw_only=True)
 class ChecksHost:
-    """What self-repair runs on."""
+    """What the checks run on."""
 
     client: PeerHttpClient
     files: FileSystem
     open_files: Callable[[Config, JoinedCluster | None], Awaitable[MemberParts]]
     """Opens or creates the member's files, as ``Bootstrap.begin`` does."""
+    find_members: Callable[[Config], Awaitable[Config]]
+    """Checks the flags of an empty member, and returns them with the members from any discovery."""
     new_id: Callable[[], int]
     """Returns 63 random bits."""
     beside_loop: BesideLoop
@@ -103,10 +113,13 @@ class _Reading:
     """The other members, by the files."""
     seen: dict[int, Promise]
     removed: set[int]
+    responses: dict[str, PeerStatus] = field(default_factory=dict)
+    """While the member is empty, the last response from each address."""
     parts: MemberParts | None = None
     """The files while they are open. A member that waits closes them, so that they can be replaced."""
     force: Force = Force.OFF
     """What ``--force-new-cluster`` means for these files, until the member has opened them."""
+    derived_id: int = 0
     listing: object = None
     changed_at: float | None = None
     """When the listing was last found to be different."""
@@ -114,10 +127,7 @@ class _Reading:
 
 @final
 class IntegrityChecks:
-    """Call ``enter`` if ``decides_start`` and ``adopt`` otherwise, then ``begin``, ``stop`` and ``close``.
-
-    A member without the flags only answers the others' questions about it.
-    """
+    """Call ``enter``, then ``begin``, ``stop`` and ``close``."""
 
     def __init__(self, config: Config, host: ChecksHost, log: Logger) -> None:
         self._config = config
@@ -136,7 +146,9 @@ class IntegrityChecks:
             is_removed=self._is_removed,
             heard=self._heard,
         )
-        self.state = DataState.UNREAD
+        self.integrity: Final = Integrity()
+        """The causes that this and the other checks have found. The node reads its permissions there."""
+        self._has_found_members = False
         self.waits: list[Wait] = []
         """What the last check has found in the way."""
         self.rejoins = False
@@ -149,6 +161,7 @@ class IntegrityChecks:
         self._may_force = config.force_new_cluster
         """Whether the flag is still undecided. Once ignored, it must not take effect by itself later."""
         self._read = self._unread()
+        self._enter(DataState.UNREAD)
         self._start = states.Start()
         self._archive_obstacle: str | None = None
         self._waiting_since: float | None = None
@@ -160,12 +173,6 @@ class IntegrityChecks:
 
     # --- the run of a member --------------------------------------------------------------------------------
 
-    @property
-    def decides_start(self) -> bool:
-        """Whether ``enter`` opens the files. ``--auto-remove-after`` alone leaves a first start as it is."""
-        config = self._config
-        return config.joins_automatically or (config.manages_membership and not self.records.is_blank)
-
     async def enter(self, http: HttpServer) -> MemberParts:
         """Return the member's files once it may use them, if ever. ``http`` serves the peer port meanwhile.
 
@@ -176,11 +183,11 @@ class IntegrityChecks:
         http.route(("GET", "POST"), STATUS_PATH, self.exchange.answer)
         http.router.fallback = self.exchange.refuse_raft
         try:
-            while self.state not in WITH_RAFT:
+            while not (self.integrity.may_vote and self.integrity.may_acknowledge):
                 before = self.state
                 await self._check()
                 if self.state is before:
-                    await self._pause(_WAITING_PAUSE if self.waits else _SHORT_PAUSE)
+                    await asyncio.sleep(self._seconds_between_checks())
             assert self._read.parts is not None, "each way to Raft opens the files"
             self._claim(self._read.parts)
         except BaseException:
@@ -188,18 +195,18 @@ class IntegrityChecks:
             raise
         return self._read.parts
 
-    def adopt(self, http: HttpServer, parts: MemberParts) -> None:
-        """Continue with files that were opened as in etcd. Raises OSError."""
-        http.route(("GET", "POST"), STATUS_PATH, self.exchange.answer)
-        self.state, self._read.condition, self._read.parts = DataState.RUNNING, FileCondition(), parts
-        try:
-            if self._config.manages_membership:
-                self._claim(parts)
-            else:
-                self.records.forget()
-        except BaseException:
-            self._close()
-            raise
+    def _enter(self, state: DataState) -> None:
+        """Change the state, and report its cause."""
+        self.state = state
+        found = states.cause_of(state, self._read.condition.files)
+        for cause in states.CAUSES if state is not DataState.ENDED else ():
+            self.integrity.update(cause, holds=cause is found)
+
+    def _seconds_between_checks(self) -> float:
+        is_founding = self.state is DataState.EMPTY and self._age(self._read.at) < _FOUNDING
+        if self.waits and not (is_founding and self.exchange.last.silent):
+            return _WAITING_PAUSE * self._election_seconds
+        return min(_SHORT_PAUSE * self._election_seconds, _SHORT_PAUSE_SECONDS)
 
     def _claim(self, parts: MemberParts) -> None:
         read = self._read
@@ -216,15 +223,16 @@ class IntegrityChecks:
         self._monitor = Monitor(config, parts, driver, services, self.records, self._read.seen)
         http.router.fallback = None
         if config.manages_membership:
-            names = config.initial_members() if config.initial_cluster else ()
+            node, names = driver.node, joining.listed_members(config)
             self.admission = Admission(
-                driver.node, parts.raft, self.exchange, services.maintenance, verify_files, self._log, names
+                node, parts.raft, self.exchange, services.maintenance, verify_files, self._log, names
             )
             http.route("POST", JOIN_PATH, self.admission.answer)
-            own = self.status()
-            for peer in (*self.exchange.last.statuses, *self.exchange.last.callers):
-                self._monitor.heard(own, peer)
-            self._task = Tasks(self._log).spawn(self._run())
+        own = self.status()
+        parts.peer_gate.ignored.update(unconfirmed_peers(own))  # members of etcd name no run
+        for peer in (*self.exchange.last.statuses, *self.exchange.last.callers):
+            self._monitor.heard(own, peer)
+        self._task = Tasks(self._log).spawn(self._run())
 
     async def _run(self) -> None:
         while True:
@@ -233,7 +241,7 @@ class IntegrityChecks:
                     await self._check()
             except Exception as error:  # otherwise the loop would end for good, unnoticed
                 self._settled = None
-                self._log.error("self-repair: unexpected error", error=error)
+                self._log.error("unexpected error in the checks of the member's data", error=error)
                 if self.state is DataState.ENDED:
                     self._host.fail(error)
                 self._report([Wait(Explanation(repr(error)), states.REPAIR)])
@@ -254,8 +262,19 @@ class IntegrityChecks:
         own = self.status()
         if not own.continues(seen.own) or not await self.exchange.share_promises(own):
             return False
-        await monitor.check_log(self._host.beside_loop)
+        if monitor.is_save_due():
+            await monitor.check_directory(self._host.beside_loop)
         return not (monitor.node.damage.cause or self._has_lost_entries())
+
+    async def wait_for_first_entry(self, failed: asyncio.Future[BaseException]) -> None:
+        """Return when a restored member may publish its client URLs, or has failed.
+
+        If it crashed after that with no entry on its disk, it would look as if it had been restored again.
+        """
+        log, node = self._running.parts.raft.core.log, self._running.node
+        is_restored = log.offset > 0 and bool(node.cluster.others())
+        while is_restored and log.term(log.durable) == FIRST_TERM and not failed.done():
+            await asyncio.wait([failed], timeout=node.options.heartbeat_seconds)
 
     async def wait_for_promotion(self) -> None:
         """Wait a moment until a new member votes, because a learner refuses most requests of clients."""
@@ -281,7 +300,7 @@ class IntegrityChecks:
     def failed(self, error: BaseException) -> None:
         """Decide whether a member that has opened its files and cannot continue begins again, or exits."""
         config, parts = self._config, self._read.parts
-        if parts is None or self.state not in WITH_RAFT or not config.manages_membership:
+        if parts is None or self.state not in WITH_RAFT:
             return
         if is_caused_by_replacement(error) or self.records.is_replaced():
             # Its owner waits for the directory. After an exit, a supervisor would start it on other files.
@@ -292,8 +311,8 @@ class IntegrityChecks:
                 self.state, self.rejoins = DataState.ENDED, True
 
     def removed(self) -> None:
-        """Stop serving at once (rule 3). With the flags, the next check decides whether to join anew."""
-        if self._task is None:
+        """Stop serving at once (rule 3). With self-repair, the next check decides whether to join anew."""
+        if self.admission is None:
             self._host.stay_out()
         elif self._told_removed_at is None:
             self._told_removed_at = self._time()
@@ -324,7 +343,9 @@ class IntegrityChecks:
     def _is_told_to_peers(self, wait: Wait) -> bool:
         if self._monitor is None:
             return self.state is not DataState.FOUNDING
-        return wait.kind == states.JOIN and any(one.kind is RemedyKind.CHOOSE for one in wait.why.remedies)
+        return wait.kind in ("", states.JOIN) and any(
+            one.kind is RemedyKind.CHOOSE for one in wait.why.remedies
+        )
 
     def _is_removed(self, member_id: int) -> bool:
         monitor = self._monitor
@@ -336,30 +357,13 @@ class IntegrityChecks:
         if self._task is not None and self.state in WITH_RAFT:
             self._running.heard(own, peer)
 
-    @cached_property
-    def _listed(self) -> dict[str, Urls]:
-        """The members in ``--initial-cluster``."""
-        listed = self._config.initial_members() if self._config.initial_cluster else {}
-        return {name: tuple(map(str, urls)) for name, urls in listed.items()}
-
     async def _observe(self) -> Observation:
-        config, responses = self._config, Responses([], {})
+        config = self._config
         if self.state is DataState.UNREAD and self._read.force is Force.OFF:
             self._begin_reading()
-        before, force = self.status(), self._read.force
-        listed = self._listed
-        former = [urls for name, urls in listed.items() if name != config.name]
-        former += self._read.addresses
-        # At its own address, it may find the original whose copy it is, or itself under another host name.
-        members = [entry.peer_urls for entry in before.members]
-        others = [entry.peer_urls for entry in before.members if entry.id != before.member_id]
-        if before.leader:  # its member list is current, and the former addresses may have been reused
-            responses = await self.exchange.survey(others if before.is_at_listed_address else members)
-            if config.auto_remove_after.seconds:
-                self._read.addresses += [urls for urls in others if urls not in former]
-                responses = await self.exchange.with_removed(responses, former)
-        elif self.state is not DataState.UNREAD or force is Force.ASKED:
-            responses = await self.exchange.survey(members + former)
+        before, read, listed = self.status(), self._read, joining.listed_members(config)
+        listed_urls = [urls for name, urls in listed.items() if name != config.name]
+        responses = await self._survey(before, listed_urls + read.addresses)
         directory = await self._directory()
         own = self.status().changed(
             promise=before.promise,
@@ -367,20 +371,28 @@ class IntegrityChecks:
             members=before.members,
             seen=before.seen,
         )
-        needs_repair = own.is_damaged or self._monitor is None
+        needs_repair = config.manages_membership and (own.is_damaged or self._monitor is None)
         return Observation(
             own=own,
             peers=responses.statuses,
             callers=responses.callers,
             silent=responses.silent,
-            knows_peers=bool(former or others),
-            age=self._age(self._read.at),
+            earlier=[] if own.member_id else self._earlier(responses),
+            knows_peers=bool(listed_urls or read.addresses or len(before.members) > 1),
+            age=self._age(read.at),
             directory=directory,
             fault=self._fault,
+            has_been_alone=self._has_been_alone(own),
+            auto_join=config.joins_automatically,
             auto_repair=config.auto_repair,
             listed_names=tuple(listed),
+            listed_urls=listed_urls,
+            aliases=(*listed.get(config.name, ()), *self.exchange.aliases),
+            derived_id=read.derived_id,
+            with_majority=config.bootstrap_with_majority,
+            awaits_calls=self._time() < read.at + _CALLS_SECONDS and joining.has_fixed_peer_url(config),
             only_joins=config.initial_cluster_state == "existing",
-            force=force,
+            force=read.force,
             stays_learner=self._stays_learner,
             archive_obstacle=self._archive_obstacle,
             move_obstacle=self.set_aside.obstacle_to_moving() if needs_repair else "",
@@ -389,6 +401,35 @@ class IntegrityChecks:
             has_lost_entries=self._has_lost_entries(),
             told_removed=None if self._told_removed_at is None else self._age(self._told_removed_at),
         )
+
+    async def _survey(self, own: PeerStatus, former: list[Urls]) -> Responses:
+        """Ask the other members. ``former`` are the addresses in the flags and from earlier runs."""
+        # At its own address, it may find the original whose copy it is, or itself under another host name.
+        members = [entry.peer_urls for entry in own.members]
+        others = [entry.peer_urls for entry in own.members if entry.id != own.member_id]
+        if not own.leader:
+            is_unread = self.state is DataState.UNREAD and self._read.force is not Force.ASKED
+            return Responses([], {}) if is_unread else await self.exchange.survey(members + former)
+        # Its member list is current, and the former addresses may have been reused.
+        responses = await self.exchange.survey(others if own.is_at_listed_address else members)
+        if self._config.auto_remove_after.seconds:
+            self._read.addresses += [urls for urls in others if urls not in former]
+            responses = await self.exchange.with_removed(responses, former)
+        return responses
+
+    def _earlier(self, responses: Responses) -> list[PeerStatus]:
+        """Remember the responses, and return the last ones of the members that are silent now."""
+        known = self._read.responses
+        known.update(
+            (peer.address, peer) for peer in responses.statuses if peer.files is not FileState.UNREAD
+        )
+        return [known[url] for urls in responses.silent for url in urls if url in known]
+
+    def _has_been_alone(self, own: PeerStatus) -> bool:
+        """Return ``Observation.has_been_alone``. An embedded member has ``start/listed_peers.py`` instead."""
+        if len(own.members) != 1 or own.is_restored or self._config.follows_peers:
+            return False
+        return not (self._read.removed or (self._monitor and self._monitor.node.cluster.removed))
 
     def _unread(self) -> _Reading:
         config = self._config
@@ -399,6 +440,7 @@ class IntegrityChecks:
             token=fingerprint(config.initial_cluster_token),
             run=self._host.new_id(),
             admits=config.manages_membership,
+            calls=True,
         )
         condition = FileCondition(FileState.UNREAD)
         return _Reading(
@@ -419,12 +461,13 @@ class IntegrityChecks:
         # Opening the files would either force them or fail where only a forced start succeeds.
         found = inspection.describe_remains(read.status, self._config, self.records)
         has_moved = found.entry is not None and not found.is_at_listed_address
-        if last.was_forced and not (has_moved or last.condition.files is FileState.COPY):
+        was_forced = last.was_forced and self.records.has_log  # a backup has been copied in since
+        if was_forced and not (has_moved or last.condition.files is FileState.COPY):
             read.force = Force.REPEATED
             return
         read.status, read.at = replace(read.status, cluster_id=found.cluster_id), self._time()
         read.addresses += [entry.peer_urls for entry in found.members if entry.id != found.member_id]
-        read.force = Force.UNCERTAIN if last.was_forced and read.addresses else Force.ASKED
+        read.force = Force.UNCERTAIN if was_forced and read.addresses else Force.ASKED
 
     async def _directory(self) -> Directory:
         read = self._read
@@ -448,7 +491,8 @@ class IntegrityChecks:
         seen = await self._observe()
         if self.state is DataState.ENDED:  # it has failed meanwhile
             return
-        before, (self.state, actions) = self.state, planner.decide(self.state, seen)
+        before, (after, actions) = self.state, planner.decide(self.state, seen)
+        self._enter(after)
         is_settled = before is self.state is DataState.RUNNING and seen.directory is Directory.SAME
         self._settled = seen if is_settled and not actions else None
         if self.state is DataState.REPLACING and before is not DataState.REPLACING:
@@ -459,7 +503,7 @@ class IntegrityChecks:
         try:
             for action in actions:
                 await self._perform(action)
-        except NotAdmittedError as error:
+        except (NotAdmittedError, joining.UndecidedError) as error:
             is_repair = self._monitor is not None and seen.own.is_damaged
             waits.append(Wait(Explanation(str(error)), states.REPAIR if is_repair else states.JOIN))
         self._report(waits)
@@ -476,7 +520,7 @@ class IntegrityChecks:
             case states.Found():
                 await self._found(action.cluster_id or self._new_id())
             case states.TakeId():
-                await self._create(action.cluster.cluster_id, action.member.id, action.cluster.members)
+                await self._take_id(action)
             case states.Join():
                 await self._join(action)
             case states.Promote() | states.HandOver():
@@ -508,8 +552,10 @@ class IntegrityChecks:
         age = self._age(self._waiting_since or 0.0)
         problems = self.problems if monitor is None else monitor.node.problems
         ended = "the member no longer waits for its cluster" if monitor is None else "a problem has ended"
+        found = states.cause_of(self.state, self._read.condition.files)
+        usual = (found and TABLE[found].problem) or states.JOIN
         for kind in states.PROBLEMS:
-            why, entry = next((one.why for one in waits if one.kind == kind), None), KINDS[kind]
+            why, entry = next((one.why for one in waits if (one.kind or usual) == kind), None), KINDS[kind]
             if why is None:
                 problems.clear(kind, line=ended)
             elif kind == states.REPAIR_LIMIT:
@@ -537,38 +583,33 @@ class IntegrityChecks:
         if condition is None:
             try:
                 await self._open(None)
-                condition = records.identity().condition
+                condition = records.condition(read.status.log_end)
             except DamageError as error:
                 condition = FileCondition(FileState.DAMAGED, str(error))
         if condition.files in (FileState.DAMAGED, FileState.GIVEN_UP):
             read.status = inspection.describe_remains(read.status, config, records)
         if (saved := records.history()).member_id:
             self._stays_learner = saved.stays_learner
-        read.condition, read.at = condition, self._time()
-        if condition.files is FileState.BLANK:
-            read.status = replace(read.status, founds=await self._check_flags())
+        if condition.files in (FileState.BLANK, FileState.MOVED):
+            await self._find_members()
         else:
             read.listing = records.listing()
+        read.condition, read.at = condition, self._time()
 
-    async def _check_flags(self) -> int:
-        """Check the flags of a blank member, and return a hash of the founders that they list, if any."""
-        if self._config.initial_cluster_state == "existing":
-            self._config.verify_join_existing()
-            return 0
-        config = self._config = await advertised_urls.match_initial_cluster(self._config, self._log)
-        config.verify_bootstrap()
-        try:
-            members = initial_members(config.initial_members(), config.initial_cluster_token)
-        except JoinError as error:
-            raise ConfigError(str(error)) from None
-        return request_ids.cluster_id(member.id for member in members)
+    async def _find_members(self) -> None:
+        """Check the flags of an empty member, and derive the IDs that it would have as a founder."""
+        if not self._has_found_members:  # a discovery service accepts each member only once
+            self._config, self._has_found_members = await self._host.find_members(self._config), True
+        read = self._read
+        read.derived_id, founds = joining.derived_ids(self._config)
+        read.status = replace(read.status, founds=founds)
 
     async def _open(self, joined: JoinedCluster | None, *, is_forced: bool = False) -> MemberParts:
         read = self._read
         parts = read.parts = await self._host.open_files(
             replace(self._config, force_new_cluster=is_forced), joined
         )
-        history = inspection.history_of(parts, self.records.history())
+        history = inspection.history_of(parts, self.records)
         read.status, read.removed = inspection.describe(read.status, parts, history)
         return parts
 
@@ -597,8 +638,15 @@ class IntegrityChecks:
         )
         await self._open(None)
 
+    async def _take_id(self, announced: states.TakeId) -> None:
+        config, cluster, own_id = self._config, announced.cluster, announced.member.id
+        if config.initial_cluster_state == "existing":  # a cluster that is being founded has no version
+            await joining.check_compatible(config, cluster.members, own_id, self._host.client, self._log)
+        await self._create(cluster.cluster_id, own_id, cluster.members)
+
     async def _create(self, cluster_id: int, member_id: int, members: tuple[MemberInfo, ...]) -> None:
-        self.state, self._read = DataState.RUNNING, replace(self._unread(), condition=FileCondition())
+        self._read = replace(self._unread(), condition=FileCondition())
+        self._enter(DataState.RUNNING)
         local = next(one for one in members if one.id == member_id)
         await self._open(JoinedCluster(cluster_id, local, tuple(one for one in members if one is not local)))
 
@@ -658,13 +706,13 @@ class IntegrityChecks:
     def _record(self, condition: FileCondition) -> None:
         read, records = self._read, self.records
         read.condition = condition
+        self._enter(self.state)
         if condition.files is FileState.DAMAGED:
             records.retire(condition.fault)
         else:
             records.save_identity(
                 records.identity()._replace(member_id=self.status().member_id, condition=condition)
             )
-        lost_end.forget(self._config, records.disk)  # that of a run without the flags, which this replaces
         read.listing = records.listing()
 
     def _request(self, member_id: int) -> JoinRequest:

@@ -9,13 +9,12 @@ from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.integrity import status
 from kvorum.member.integrity.advice import Explanation
 from kvorum.member.integrity.status import FileState, PeerStatus
+from kvorum.server.integrity import TABLE, Cause
 
 JOIN: Final = "join"
 REPAIR: Final = "repair"
 REPAIR_LIMIT: Final = "repair-limit"
 HISTORY: Final = "history"
-PROBLEMS: Final = (JOIN, REPAIR, REPAIR_LIMIT, HISTORY)
-"""The kinds of problem."""
 
 
 class DataState(Enum):
@@ -24,6 +23,7 @@ class DataState(Enum):
     UNREAD = "unread"
     CHECKING = "checking"
     EMPTY = "empty"
+    EMPTIED = "emptied"
     FOUNDING = "founding"
     UNCONFIRMED = "unconfirmed"
     REPLACING = "replacing"
@@ -36,6 +36,7 @@ class DataState(Enum):
 
 
 WITH_RAFT: Final = (DataState.RECOVERING, DataState.RUNNING)
+_WITHOUT_FILES: Final = (DataState.EMPTY, DataState.EMPTIED, DataState.FOUNDING)
 _WITH_FILES: Final = (
     DataState.UNCONFIRMED,
     DataState.REPLACING,
@@ -46,8 +47,9 @@ _WITH_FILES: Final = (
 )
 TRANSITIONS: Final[Mapping[DataState, tuple[DataState, ...]]] = {
     DataState.UNREAD: (DataState.CHECKING, DataState.RUNNING),
-    DataState.CHECKING: (DataState.UNREAD, DataState.EMPTY, DataState.FOUNDING, *_WITH_FILES),
-    DataState.EMPTY: (DataState.UNREAD, DataState.FOUNDING, DataState.RUNNING),
+    DataState.CHECKING: (DataState.UNREAD, *_WITHOUT_FILES, *_WITH_FILES),
+    DataState.EMPTY: (DataState.UNREAD, DataState.EMPTIED, DataState.FOUNDING, DataState.RUNNING),
+    DataState.EMPTIED: (DataState.UNREAD, DataState.EMPTY, DataState.RUNNING),
     DataState.FOUNDING: (DataState.UNREAD, DataState.EMPTY, DataState.RUNNING),
     DataState.UNCONFIRMED: (DataState.UNREAD, *_WITH_FILES),
     DataState.REPLACING: (DataState.UNREAD, *_WITH_FILES),
@@ -58,6 +60,29 @@ TRANSITIONS: Final[Mapping[DataState, tuple[DataState, ...]]] = {
     DataState.RUNNING: (),
 }
 """The states that can follow each state, besides itself and ``ENDED``."""
+_CAUSES: Final = {
+    DataState.UNREAD: Cause.UNCHECKED,
+    DataState.CHECKING: Cause.UNCHECKED,
+    DataState.EMPTY: Cause.EMPTY,
+    DataState.FOUNDING: Cause.EMPTY,
+    DataState.EMPTIED: Cause.EMPTIED,
+    DataState.UNCONFIRMED: Cause.COPY,
+    DataState.REPLACING: Cause.RETIRED,
+    DataState.OTHER_HISTORY: Cause.OTHER_HISTORY,
+    DataState.REMOVED: Cause.OTHER_HISTORY,
+    DataState.CLONE: Cause.DUPLICATE_ID,
+}
+CAUSES: Final = (*dict.fromkeys(_CAUSES.values()), Cause.LOST_LOG)
+"""The causes that the planner finds. Each keeps Raft from starting."""
+PROBLEMS: Final = (*dict.fromkeys(filter(None, (TABLE[one].problem for one in CAUSES))), REPAIR, REPAIR_LIMIT)
+"""The kinds of problem that the planner reports."""
+
+
+def cause_of(state: DataState, files: FileState) -> Cause | None:
+    """Return what keeps a member in a state from using its files, if anything does."""
+    if state is DataState.UNCONFIRMED and files is FileState.OUTDATED:
+        return Cause.LOST_LOG
+    return _CAUSES.get(state)
 
 
 def announced(state: DataState, files: FileState, *, has_raft: bool) -> str:
@@ -107,6 +132,8 @@ class Observation:
     """The responses from addresses that it knows only because it was called from there."""
     silent: Mapping[tuple[str, ...], str] = field(default_factory=dict)
     """The peer URLs of the members that gave no status, each with the reason."""
+    earlier: Sequence[PeerStatus] = ()
+    """For an empty member, the last responses from the addresses in ``silent``."""
     knows_peers: bool = True
     """Whether its flags or files name the address of another member."""
     age: float = 0.0
@@ -114,10 +141,23 @@ class Observation:
     directory: Directory = Directory.SAME
     fault: str = ""
     """What is wrong with its files."""
+    has_been_alone: bool = False
+    """Whether its cluster was founded by this member alone, and has never had another one."""
 
+    auto_join: bool = True
     auto_repair: bool = True
     listed_names: Sequence[str] = ()
     """The names in ``--initial-cluster``."""
+    listed_urls: Sequence[tuple[str, ...]] = ()
+    """The peer URLs of the other members in that flag."""
+    aliases: Sequence[str] = ()
+    """Its own URLs in that flag, and those at which it has reached itself."""
+    derived_id: int = 0
+    """The ID that follows from its flags, if it is empty and may found a cluster."""
+    with_majority: bool = False
+    """Whether it has ``--bootstrap-with-majority``."""
+    awaits_calls: bool = False
+    """Whether members that its flags do not list may be about to dial it, because it has just started."""
     only_joins: bool = False
     """Whether ``--initial-cluster-state`` is ``existing``."""
     force: Force = Force.OFF
@@ -168,7 +208,7 @@ class Found:
 
 @dataclass(frozen=True)
 class TakeId:
-    """Start empty as the member that ``member add`` has announced."""
+    """Start with an empty log, as a late founder or as the member that ``member add`` has announced."""
 
     cluster: PeerStatus
     member: MemberInfo
@@ -212,7 +252,8 @@ class Wait:
     """Report a problem, and change nothing."""
 
     why: Explanation
-    kind: str = JOIN
+    kind: str = ""
+    """The kind of problem, if it is not that of the state's cause."""
 
 
 @dataclass(frozen=True)
@@ -224,7 +265,7 @@ class Restart:
 
 @dataclass(frozen=True)
 class Exit:
-    """End with an error, because the member refuses a forced start, or cannot make a repair that it needs."""
+    """End with an error, because the member refuses a forced start, or has no usable files."""
 
     cause: str
 

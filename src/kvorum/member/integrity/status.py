@@ -90,6 +90,8 @@ class PeerStatus:
     """A random number for each opening of the files. It is 0 for a release that compares no histories."""
     admits: bool = False
     """Whether it has one of the flags, and so accepts requests to join."""
+    calls: bool = False
+    """Whether it calls its peers when its status changes. In release 0.3.0, only those that admit do so."""
     waits_for: str = ""
     stays_learner: bool = False
     """Whether it would not ask for a promotion."""
@@ -100,7 +102,7 @@ class PeerStatus:
     may_found: bool = False
     """Whether it is blank, and has found nothing that speaks against a new cluster."""
     is_pristine: bool = False
-    """Whether it has founded its cluster, and has not yet taken part in an election."""
+    """Whether it has founded its cluster, and has no entry of a leader yet."""
 
     # Its data.
     files: FileState = FileState.INTACT
@@ -250,6 +252,11 @@ class PeerStatus:
     def fork_from(self, other: "PeerStatus") -> tuple[int, ...]:
         """Return the term and index after which a forced start has removed a member, if one has."""
         return self.returning.get(other.member_id, ())
+
+    def has_seen_serve(self, member_id: int) -> bool:
+        """Return whether a member has published its client URLs in this history. A restore has none."""
+        entry = self.member(member_id)
+        return entry is not None and bool(entry.client_urls)
 
     def named(self, name: str) -> MemberInfo | None:
         """Return the member with a name, or None."""

@@ -1,8 +1,7 @@
-"""What probes, scrapers and systemd get from a member with one of the three flags, until it serves clients.
+"""What probes, scrapers and systemd get from a member until it serves clients.
 
-Such a member may wait for days: without a node for its admission, or with one for a quorum. After a moment,
+A member may wait for days: for its peers, for a quorum or for an operator. After a moment,
 its client port answers probes over HTTP/1.1. It closes gRPC connections, so that clients use other members.
-A member without the flags does the same once it finds that it has lost a part of its log.
 """
 
 import asyncio
@@ -80,8 +79,8 @@ class Waiting:
         """Return what the member waits for, in words that any caller may see."""
         node = self._report.node
         usual = "The member waits for a quorum" if node and not node.position.leader else "The member starts"
-        problems = self._report.problems.current()
-        return "; ".join(problem.summary for problem in problems if problem.kind not in EXPIRY_KINDS) or usual
+        problems = [one for one in self._report.problems.current() if one.kind not in EXPIRY_KINDS]
+        return "; ".join(f"{one.summary} (problem {one.kind})" for one in problems) or usual
 
     def _answer(self, request: HttpRequest) -> HttpResponse:
         """Answer a request that has no route yet. Once there is a node, it answers the probes itself."""

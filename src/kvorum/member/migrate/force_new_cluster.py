@@ -43,7 +43,6 @@ def remove_other_members(
     members: Iterable[int],
     local: MemberInfo,
     log: Logger,
-    records_fork: bool = False,
 ) -> Recovered:
     """Append committed entries to the log that remove all other members. Returns the log with them.
 
@@ -54,7 +53,6 @@ def remove_other_members(
         members: the IDs of the members in the database.
         local: this member. Its peer URLs are used if it is no longer in the configuration.
         log: the logger.
-        records_fork: whether the entries say where the history has forked, for self-repair.
 
     Raises:
         ConfChangeError: the log contains an impossible configuration.
@@ -76,7 +74,7 @@ def remove_other_members(
     last = kept[-1].index if kept else commit
     term = max(state.term, kept[-1].term if kept else 0)
     configuration = configuration_after(conf_state, [entry for entry in kept if entry.index > applied])
-    fork = (kept[-1].term if kept else state.term, last) if records_fork else None
+    fork = kept[-1].term if kept else state.term, last
     added = removal_entries(configuration, members, local, term, last, fork)
     forced = HardState(term, state.vote if term == state.term else NONE, last + len(added))
     assert len(kept) == len(entries), "a forced start discards no entry"
@@ -135,13 +133,13 @@ def removal_entries(
     local: MemberInfo,
     term: int,
     commit: int,
-    fork: tuple[int, int] | None,
+    fork: tuple[int, int],
 ) -> list[Entry]:
     """Return the entries to append after ``commit`` so that ``local`` is the only member.
 
     If ``local`` isn't a voter, it is added before the others are removed, because a configuration needs a
-    voter. Its peer URLs may still belong to another member then, so they are set last. A ``fork`` lets
-    members with self-repair tell the forced start from other removals.
+    voter. Its peer URLs may still belong to another member then, so they are set last. ``fork`` lets
+    the other members tell the forced start from other removals.
     """
     changes: list[Change] = []
     if local.id in configuration.learners | configuration.learners_next:
@@ -150,9 +148,7 @@ def removal_entries(
         changes.append(adding(MemberInfo(local.id, (f"http://{hex_id(local.id)}.invalid:2380",))))
     is_new = bool(changes) and not changes[0].is_promotion
     others = configuration.members | set(members)
-    changes += [
-        removing(other, may_return=fork is not None, fork=fork) for other in sorted(others - {local.id})
-    ]
+    changes += [removing(other, may_return=True, fork=fork) for other in sorted(others - {local.id})]
     if is_new:
         changes.append(updating(local))
     encoded = [(ENTRY_CONF_CHANGE, encode_conf_change(change.encoded(0))) for change in changes]

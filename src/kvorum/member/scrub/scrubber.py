@@ -5,7 +5,7 @@ clock moves at most one scrub. The members begin at different shares of the inte
 phase, also after a long stop and after ``kvorumctl scrub``.
 
 A member whose data differs from that of a majority would give wrong answers. It sets
-``MemberPosition.has_wrong_data``, which closes its API for keys, and it leads no longer. Its log is intact,
+``Cause.WRONG_DATA``, which closes its API for keys, and it leads no longer. Its log is intact,
 so it still votes and acknowledges entries, and the cluster's writes continue.
 
 A member that cannot read its stored verdict is in doubt. It refuses the same calls, and all logins, until a
@@ -31,9 +31,9 @@ from kvorum.member.start.bootstrap import MemberParts
 from kvorum.net.http1.server import HttpServer
 from kvorum.runtime.tasks import Tasks
 from kvorum.runtime.timers import pause
+from kvorum.server.integrity import WRONG_DATA, Cause
 from kvorum.server.maintenance.peer_hashes import PeerRequests
 from kvorum.server.node import Node
-from kvorum.server.position import WRONG_DATA
 from kvorum.server.snapshots.transfer import SnapshotSource
 from kvorum.storage.damage import DamageError
 from kvorum.storage.layout import SCRUB_FILE
@@ -338,8 +338,8 @@ class Scrubber:
         """Refuse what may be wrong. Without arguments, the member's data is right."""
         node = self._node
         self._wrong_parts, self._outvoted, self._doubt = parts, how, doubt
-        node.position.has_wrong_data = bool(parts or doubt)
-        node.position.has_wrong_users = USERS in parts or bool(doubt)
+        node.position.integrity.update(Cause.WRONG_DATA, holds=bool(parts or doubt))
+        node.position.integrity.update(Cause.WRONG_USERS, holds=USERS in parts or bool(doubt))
         self._snapshots.refusal = WRONG_DATA if parts or doubt else ""
         self._node.problems.update("scrub-verdict", doubt)
         if parts:

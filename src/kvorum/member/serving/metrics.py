@@ -10,17 +10,14 @@ from typing import Any, Final, final
 from kvorum import ETCD_VERSION, __version__
 from kvorum.api.http.health import HealthHandlers
 from kvorum.base.fault_tolerance import fault_tolerance
-from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.feature_gates import GATES, FeatureGates
-from kvorum.errors import DATA_LOSS, UNAVAILABLE, EtcdError
 from kvorum.member.start.bootstrap import DiskMetrics, MemberParts
 from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.proto.inspect_pb2 import DurationCounts, Sample
 from kvorum.runtime.system.build import COMMIT
 from kvorum.server.driver import Driver
 from kvorum.server.node import Node
-from kvorum.server.position import WRONG_DATA
 from kvorum.state.apply.alarms import NOSPACE
 from kvorum.storage.v2.stats import EXPIRE_COUNT
 from kvorum.telemetry.logging import hex_id
@@ -91,7 +88,8 @@ class NodeHealth:
 
     def refusal(self) -> str:
         """Return why this member takes no part in writes although it runs, or ""."""
-        return FILES_ARE_DELETED if self._node.position.has_deleted_files else ""
+        integrity = self._node.position.integrity
+        return "" if integrity.may_acknowledge else integrity.refusal().message
 
     def serializable_read(self) -> None:
         """Read one key of this member's store."""
@@ -103,10 +101,8 @@ class NodeHealth:
         The read itself needs no sync, but a member whose disk hangs cannot write, and must not look ready. In
         etcd, each linearizable read waits for the running sync.
         """
-        if self._node.position.has_wrong_data:
-            raise EtcdError(DATA_LOSS, WRONG_DATA)
-        if refusal := self.refusal():
-            raise EtcdError(UNAVAILABLE, refusal)
+        if not self._node.position.integrity.may_read_linearizably:
+            raise self._node.position.integrity.refusal()
         began = time.monotonic()
         await self._node.reader.linearizable_read(is_health_check=True)
         while time.monotonic() - began < self._node.stalls.waited_for_disk():  # noqa: ASYNC110 - costs writes nothing

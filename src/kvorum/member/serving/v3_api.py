@@ -23,9 +23,9 @@ from kvorum.api.v3.watch import WatchService
 from kvorum.base import limits
 from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.errors import DATA_LOSS, EtcdError
+from kvorum.server.integrity import WRONG_DATA
 from kvorum.server.node import Node
 from kvorum.server.passwords import PasswordHasher
-from kvorum.server.position import WRONG_DATA
 from kvorum.server.snapshots.transfer import SnapshotSource
 from kvorum.server.versions.downgrade import Downgrade
 from kvorum.telemetry.logging import Logger

@@ -22,7 +22,6 @@ from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.cluster.peer.gate import PeerGate
 from kvorum.config.settings import Config
 from kvorum.member.migrate.member_folders import MemberFolders
-from kvorum.member.start import lost_end
 from kvorum.member.start.catch_up_check import expect_members, is_joining
 from kvorum.member.start.files import make_private, warn_if_on_nfs
 from kvorum.proto.etcdserver_pb2 import Metadata
@@ -322,7 +321,6 @@ class Bootstrap:
             return self._restart(lock)
         if joined is None and has_snapshots(config, self._machine.disk):
             raise OnlySnapshotsError(config)
-        lost_end.forget(config, self._machine.disk)
         expect_members(config, () if joined is None else joined.remotes)
         members: list[MemberInfo] = []
         if joined is not None:
@@ -463,7 +461,6 @@ class Bootstrap:
                 applied=store.consistent_index,
                 conf_state=conf_state,
             )
-            lost_end.load(self._config, self._machine.disk, raft)
         except BaseException:
             store.backend.abandon()
             recovered.wal.close()
@@ -491,7 +488,6 @@ class Bootstrap:
         from kvorum.member.migrate import force_new_cluster  # few starts need it
 
         config = self._config
-        lost_end.forget(config, self._machine.disk)
         return force_new_cluster.remove_other_members(
             recovered,
             store.consistent_index,
@@ -499,7 +495,6 @@ class Bootstrap:
             cluster.members,
             MemberInfo(cluster.local_id, tuple(map(str, config.advertise_peer_urls))),
             self._log,
-            config.manages_membership,
         )
 
     def _finish_installation(self, snapshot: Snapshot) -> None:

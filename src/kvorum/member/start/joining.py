@@ -1,33 +1,23 @@
-"""Joins a new member to a running cluster: asks the other members for the cluster's and the members' IDs.
+"""What an empty member learns from its flags and from discovery, and what it asks a member of etcd.
 
-The member knows all peer URLs from its configuration, but no IDs, so it asks one of the others. The
-configuration must name the same members with the same addresses, and this release must be compatible with the
-cluster's version. Source: etcd ``cluster_util.go`` (GetClusterFromRemotePeers, isMemberBootstrapped),
-``membership/cluster.go`` (ValidateClusterAndAssignIDs), ``server.go`` (NewServer).
+``integrity/founding.py`` decides whether it takes an ID. Source: etcd ``cluster_util.go``
+(GetClusterFromRemotePeers), ``server.go`` (NewServer).
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final, final
 
-from kvorum.base import limits
-from kvorum.base.urls import Url, parse_url
+from kvorum.base.urls import Url
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.cluster.discovery import resolve_cluster
 from kvorum.cluster.forward import PeerHttpClient
 from kvorum.config.settings import Config, ConfigError
 from kvorum.member.start import advertised_urls
-from kvorum.member.start.bootstrap import BootstrapError, JoinedCluster
-from kvorum.net.http1.client import HttpClient
-from kvorum.net.tls.dial import ClientTls
+from kvorum.member.start.bootstrap import BootstrapError
 from kvorum.server.versions import cluster_version as versions
 from kvorum.telemetry.logging import Logger, hex_id
-
-PEER_BOOTSTRAPPED_SECONDS: Final = 1.0
-"""How long a member of a new cluster waits for the others to say whether it was bootstrapped before (etcd
-``bootstrapTimeout``)."""
 
 CLUSTER_ID_HEADER: Final = "X-Etcd-Cluster-ID"
 MEMBERS_PATH: Final = "/members"
@@ -37,6 +27,10 @@ class JoinError(Exception):
     """The cluster refuses this member, or isn't the configured one. The text is one line."""
 
 
+class UndecidedError(Exception):
+    """No member has told the cluster's version yet."""
+
+
 @final
 @dataclass(frozen=True)
 class RemoteCluster:
@@ -44,11 +38,6 @@ class RemoteCluster:
 
     id: int
     members: tuple[MemberInfo, ...]
-
-    def __str__(self) -> str:
-        """Format the cluster as etcd prints it."""
-        members = " ".join(_describe(member) for member in self.members)
-        return f"{{ClusterID:{hex_id(self.id)} Members:[{members}] RemovedMemberIDs:[]}}"
 
 
 def _describe(member: MemberInfo) -> str:
@@ -73,162 +62,78 @@ def initial_members(initial: Mapping[str, Sequence[Url]], token: str) -> list[Me
     return list(members.values())
 
 
-def urls_of_others(members: Iterable[MemberInfo], local_name: str) -> list[str]:
-    """Return the peer URLs of all members except the one with this name."""
-    return sorted(url for member in members if member.name != local_name for url in member.peer_urls)
-
-
-async def fetch_cluster(
-    urls: Sequence[str], client: PeerHttpClient, timeout_seconds: float, log: Logger | None
-) -> RemoteCluster:
-    """Return the description of the cluster by the first member that answers. Log the failures to ``log``.
-
-    Raises:
-        JoinError: no member answers, or the answer lists no members.
-    """
-    for url in urls:
-        address = url + MEMBERS_PATH
-        try:
-            answer = await client.get(url, MEMBERS_PATH, timeout_seconds=timeout_seconds)
-            members = [MemberInfo.from_fields(fields) for fields in read_response(answer.body)]
-            cluster_id = int(answer.header(CLUSTER_ID_HEADER), 16)
-            if not 0 <= cluster_id < 1 << 64 or not all(0 < member.id < 1 << 64 for member in members):
-                raise ValueError("an ID is out of range")
-        except OSError as error:
-            if log is not None:
-                log.warn("failed to get cluster response", address=address, error=error)
-        except (ValueError, TypeError) as error:
-            if log is not None:
-                log.warn("failed to unmarshal cluster response", address=address, error=error)
-        else:
-            if not members:
-                raise JoinError("failed to get raft cluster member(s) from the given URLs")
-            return RemoteCluster(cluster_id, tuple(sorted(members, key=lambda member: member.id)))
-    raise JoinError("could not retrieve cluster information from the given URLs")
-
-
-async def is_bootstrapped(
-    members: Sequence[MemberInfo], local: MemberInfo, client: PeerHttpClient, timeout_seconds: float
-) -> bool:
-    """Return whether these members already run a cluster in which this member has started once.
-
-    Then this member's data was lost. With a new log and the same ID it could break Raft's guarantees.
-    """
+def listed_members(config: Config) -> dict[str, tuple[str, ...]]:
+    """Return the peer URLs in ``--initial-cluster``. A member with data starts with any value of that."""
     try:
-        remote = await fetch_cluster(urls_of_others(members, local.name), client, timeout_seconds, None)
-    except JoinError:
-        return False
-    return any(member.id == local.id and member.client_urls for member in remote.members)
+        listed = config.initial_members() if config.initial_cluster else {}
+    except ConfigError:
+        return {}
+    return {name: tuple(map(str, urls)) for name, urls in listed.items()}
 
 
-async def join_cluster(
-    members: Sequence[MemberInfo], local_name: str, client: PeerHttpClient, log: Logger
-) -> tuple[RemoteCluster, MemberInfo]:
-    """Return the running cluster of the configured members, and this member with the ID that it has there.
+def has_fixed_peer_url(config: Config) -> bool:
+    """Return whether the operator has chosen the member's peer URL, so that other members may know it."""
+    return config.is_given("initial-advertise-peer-urls") and all(
+        url.port != "0" for url in config.listen_peer_urls
+    )
 
-    Raises:
-        JoinError: no member answers, the members differ, or the cluster's version is incompatible.
-    """
+
+def derived_ids(config: Config) -> tuple[int, int]:
+    """Return the IDs of a founder and its cluster, or zeros for a member that joins. Raises ConfigError."""
+    if config.initial_cluster_state == "existing":
+        return 0, 0
     try:
-        remote = await fetch_cluster(
-            urls_of_others(members, local_name), client, limits.PEER_MEMBERS_SECONDS, log
-        )
+        members = initial_members(config.initial_members(), config.initial_cluster_token)
     except JoinError as error:
-        raise JoinError(f"cannot fetch cluster info from peer urls: {error}") from None
-    try:
-        matched = await assign_ids(members, remote.members)
-    except JoinError as error:
-        raise JoinError(f"error validating peerURLs {remote}: {error}") from None
-    local = next(member for member in matched if member.name == local_name)
-    others = [member for member in matched if member is not local]
-    if not versions.is_compatible(await versions.ask_versions(others, client, log), local.id, log):
-        raise JoinError("incompatible with current running cluster")
-    return remote, local
+        raise ConfigError(str(error)) from None
+    local = next(member for member in members if member.name == config.name)
+    return local.id, request_ids.cluster_id(member.id for member in members)
 
 
-async def assign_ids(local: Sequence[MemberInfo], existing: Sequence[MemberInfo]) -> list[MemberInfo]:
-    """Return the configured members with their IDs in the running cluster, matched by peer URLs.
+async def find_members(
+    config: Config, log: Logger, trust_domain: Callable[[str], None] = lambda _domain: None
+) -> Config:
+    """Check the flags of a member without data, and return them with all members in ``--initial-cluster``.
 
-    Raises:
-        JoinError: the members differ.
-    """
-    if len(local) != len(existing):
-        raise JoinError("member count is unequal")
-    addresses = [await _addresses(member.peer_urls) for member in local]
-    matched: list[MemberInfo] = []
-    for member in existing:
-        wanted = await _addresses(member.peer_urls)
-        for candidate, its in zip(local, addresses, strict=True):
-            if its == wanted:
-                matched.append(replace(candidate, id=member.id, is_learner=member.is_learner))
-                break
-        else:
-            urls = " ".join(member.peer_urls)
-            raise JoinError(
-                f"PeerURLs: no match found for existing member ({hex_id(member.id)}, [{urls}]),"
-                " last resolver error (<nil>)"
-            )
-    if len({member.name for member in matched}) != len(local):
-        raise JoinError("two members of the cluster have the same peer URLs")
-    return matched
-
-
-async def _addresses(urls: Iterable[str]) -> list[str]:
-    """Return URLs with resolved hosts, so that different names of one address are equal."""
-    return sorted([await _resolved(url) for url in urls])
-
-
-async def _resolved(text: str) -> str:
-    try:
-        url = parse_url(text)
-        return str(url if url.is_unix else await advertised_urls.resolve(url))
-    except (ValueError, OSError):  # a name that doesn't resolve is only equal to itself
-        return text
-
-
-async def find_cluster(
-    config: Config,
-    tls: ClientTls,
-    log: Logger,
-    local_host: str = "",
-    refusing_peers: Callable[[], AbstractContextManager[None]] = nullcontext,
-) -> tuple[Config, JoinedCluster | None]:
-    """Find the cluster of a member without data.
-
-    ``local_host`` is as in `HttpClient`, and ``refusing_peers`` as in `Ports`.
-
-    Returns:
-        The configuration with all members, and the running cluster to join, or None for a new cluster.
+    ``trust_domain`` is called if the peers' certificates must name a domain.
 
     Raises:
         ConfigError: the flags contradict each other.
-        BootstrapError: the cluster refuses this member, or the member has started before.
         DiscoveryError: the other members were not found.
     """
     config = await resolve_cluster.prepare_initial_cluster(config, log)
     if config.discovery_srv and "https://" in config.initial_cluster and not config.peer_trusted_ca_file:
-        tls.domain = config.discovery_srv  # a forged record could name any host with a public certificate
-    existing = config.initial_cluster_state == "existing"
-    if existing:
+        trust_domain(config.discovery_srv)  # a forged record could name any host with a public certificate
+    if config.initial_cluster_state == "existing":
         config.verify_join_existing()
-    else:
-        config = await advertised_urls.match_initial_cluster(config, log)
-        config.verify_bootstrap()
-    client = HttpClient(tls=tls, keep_alive=False, local_host=local_host)
+        return config
+    config = await advertised_urls.match_initial_cluster(config, log)
+    config.verify_bootstrap()
+    return await resolve_cluster.wait_for_members(config, derived_ids(config)[0], log)
+
+
+async def fetch_cluster(url: str, client: PeerHttpClient, timeout_seconds: float) -> RemoteCluster:
+    """Return a member's description of its cluster. Raises OSError or ValueError."""
+    answer = await client.get(url, MEMBERS_PATH, timeout_seconds=timeout_seconds)
     try:
-        members = initial_members(config.initial_members(), config.initial_cluster_token)
-        if existing:
-            remote, local = await join_cluster(members, config.name, client, log)
-            if sum(member.is_learner for member in remote.members) > config.max_learners:
-                raise JoinError("membership: too many learner members in cluster: raise --max-learners")
-            others = tuple(member for member in remote.members if member.id != local.id)
-            return config, JoinedCluster(remote.id, local, others)
-        local = next(member for member in members if member.name == config.name)
-        with refusing_peers():  # founders that start together would wait for each other's responses
-            if len(members) > 1 and await is_bootstrapped(members, local, client, PEER_BOOTSTRAPPED_SECONDS):
-                raise BootstrapError(f"member {local.id:x} has already been bootstrapped")
-        return await resolve_cluster.wait_for_members(config, local.id, log), None
-    except JoinError as error:
-        raise (BootstrapError if existing else ConfigError)(str(error)) from None
-    finally:
-        client.close()
+        members = [MemberInfo.from_fields(fields) for fields in read_response(answer.body)]
+    except TypeError as error:
+        raise ValueError(f"not a list of members: {error}") from None
+    cluster_id = int(answer.header(CLUSTER_ID_HEADER), 16)
+    if not members or not 0 <= cluster_id < 1 << 64 or not all(0 < one.id < 1 << 64 for one in members):
+        raise ValueError("an ID is missing or out of range")
+    return RemoteCluster(cluster_id, tuple(sorted(members, key=lambda member: member.id)))
+
+
+async def check_compatible(
+    config: Config, members: Sequence[MemberInfo], local_id: int, client: PeerHttpClient, log: Logger
+) -> None:
+    """Check that this member can follow a running cluster. Raises BootstrapError or UndecidedError."""
+    others = [member for member in members if member.id != local_id]
+    said = await versions.ask_versions(others, client, log)
+    if not any(one and one.cluster != "not_decided" for one in said.values()):
+        raise UndecidedError("no member that responds knows the cluster's version yet, which needs a leader")
+    if not versions.is_compatible(said, local_id, log):
+        raise BootstrapError("incompatible with current running cluster")
+    if sum(member.is_learner for member in members) > config.max_learners:
+        raise BootstrapError("membership: too many learner members in cluster: raise --max-learners")

@@ -1,8 +1,9 @@
-"""Opens a member's files: by its flags and discovery as in etcd, or as ``self_repair/`` decides."""
+"""Opens a member's files once the checks of ``integrity/`` allow that."""
 
 import asyncio
 import secrets
 from collections.abc import Callable
+from functools import partial
 from typing import Final, final
 
 from kvorum.cluster.discovery import resolve_cluster
@@ -15,7 +16,7 @@ from kvorum.member.integrity.waiting import Waiting
 from kvorum.member.migrate import import_etcd_member
 from kvorum.member.start.bootstrap import Bootstrap, JoinedCluster, MemberParts
 from kvorum.member.start.files import make_private
-from kvorum.member.start.joining import find_cluster
+from kvorum.member.start.joining import find_members
 from kvorum.member.start.leftovers import check_leftovers
 from kvorum.member.start.starting_member import StartingMember
 from kvorum.net.http1.client import HttpClient
@@ -47,16 +48,17 @@ class Opening:
         host = ChecksHost(
             client=self._client,
             files=FileSystem(OsDisk(synced=not config.unsafe_no_fsync)),
+            find_members=partial(find_members, log=log, trust_domain=partial(setattr, tls, "domain")),
             new_id=lambda: 1 + secrets.randbits(63),
             beside_loop=lambda call: in_own_thread(call, "kvorum-peers", daemon=True),
             archive_obstacle=self._archive_obstacle,
             fail=fail,
             stop_serving=self._stop_serving,
             stay_out=stay_out,
-            open_files=self._convert_and_begin,
+            open_files=self._open_files,
         )
-        self.repair: Final = IntegrityChecks(config, host, log)
-        self.report: Final = RepairReporter(config, self.repair)
+        self.checks: Final = IntegrityChecks(config, host, log)
+        self.report: Final = RepairReporter(config, self.checks)
         security = starting.security
         self.expiry: Final = ExpiryMonitor(
             {CLIENT_PORT: (security.clients, security.scrapers), "peer port": (security.peers,)},
@@ -68,39 +70,21 @@ class Opening:
         self.bootstrap: Bootstrap
 
     async def open(self) -> MemberParts:
-        """Return the opened files. With self-repair, that may have to wait for other members."""
-        config, ports, tls = self._config, self.starting.ports, self.starting.security.to_peers
+        """Return the opened files. That may have to wait for other members, or for an operator."""
+        config, ports = self._config, self.starting.ports
         self.expiry.start()
-        if config.manages_membership:
-            self.begin_waiting()
-        if self.repair.decides_start:
-            # A disk that cannot be written must end the start before the cluster changes its members for it.
-            make_private(config.data_dir, Logger(()), synced=not config.unsafe_no_fsync)
-            ports.serve_peers()
-            ports.serve_metrics()
-            return await self.repair.enter(ports.peer_http)
-        await self._convert()
-        joined = None
-        if not self.repair.records.has_log:
-            config, joined = await find_cluster(
-                config, tls, self._log, self.starting.local_host, ports.refusing_peers
-            )
-        parts = self._begin(config, joined)
-        self.repair.adopt(ports.peer_http, parts)
-        return parts
+        self._waiting = Waiting(ports, self.report, self.expiry)
+        # A disk that cannot be written must end the start before the cluster changes its members for it.
+        make_private(config.data_dir, Logger(()), synced=not config.unsafe_no_fsync)
+        ports.serve_peers()
+        ports.serve_metrics()
+        return await self.checks.enter(ports.peer_http)
 
-    async def _convert_and_begin(self, config: Config, joined: JoinedCluster | None) -> MemberParts:
-        await self._convert()
-        return self._begin(config, joined)
-
-    async def _convert(self) -> None:
-        config = self._config
+    async def _open_files(self, config: Config, joined: JoinedCluster | None) -> MemberParts:
         check_leftovers(config)
         await asyncio.to_thread(
             import_etcd_member.convert_if_needed, config.data_dir, config.wal_dir, self._log
         )
-
-    def _begin(self, config: Config, joined: JoinedCluster | None) -> MemberParts:
         clock, memory = asyncio.get_running_loop().time, self.starting.ports.grpc.memory
         self.bootstrap = Bootstrap(config, self._log, clock=clock, memory=memory)
         self.had_data = self.bootstrap.has_data
@@ -117,11 +101,6 @@ class Opening:
         self.end_waiting()
         self._tasks.spawn(self.starting.ports.shutdown_clients(0))
 
-    def begin_waiting(self) -> None:
-        """Answer probes and ``doctor`` although the member serves no clients yet."""
-        if self._waiting is None:
-            self._waiting = Waiting(self.starting.ports, self.report, self.expiry)
-
     def end_waiting(self) -> None:
         """Stop answering as a member that waits, because it serves clients now or stops."""
         if self._waiting is not None:
@@ -131,5 +110,5 @@ class Opening:
         """End all questions to other members."""
         self.end_waiting()
         self.expiry.stop()
-        self.repair.stop()
+        self.checks.stop()
         self._client.close()

@@ -386,19 +386,29 @@ class HttpClient:
         return None
 
     async def _continue_dialing(self, key: Url) -> ClientConnection:
-        """Take over the attempt of an earlier request or begin one, and leave it to the next if cancelled."""
-        attempt = self._dialing.pop(key, None)
-        if attempt is None or (attempt.done() and (attempt.exception() or attempt.result().failure)):
-            attempt = asyncio.create_task(self._connect(key))
-            attempt.add_done_callback(lambda done: done.cancelled() or done.exception())  # none may read it
+        """Race a new attempt against that of an earlier request, and leave the older one to the next request.
+
+        The earlier one may hang, because a proxy can accept a connection before its server listens.
+        """
+        earlier = self._dialing.pop(key, None)
+        if earlier is not None and earlier.done() and not (earlier.exception() or earlier.result().failure):
+            return earlier.result()
+        attempts = [] if earlier is None or earlier.done() else [earlier]
+        attempts.append(asyncio.create_task(self._connect(key)))
+        attempts[-1].add_done_callback(lambda done: done.cancelled() or done.exception())  # none may read it
         try:
-            await asyncio.wait((attempt,))
+            await asyncio.wait(attempts, return_when=asyncio.FIRST_COMPLETED)
+            first = next(attempt for attempt in attempts if attempt.done())
+            attempts.remove(first)
+            return first.result()
         except asyncio.CancelledError:
-            is_surplus = self._dialing.setdefault(key, attempt) is not attempt
-            if is_surplus and not attempt.cancel() and attempt.exception() is None:
-                self._drop(attempt.result())
+            if self._dialing.setdefault(key, attempts[0]) is attempts[0]:
+                del attempts[0]
             raise
-        return attempt.result()
+        finally:
+            for surplus in attempts:
+                if not surplus.cancel() and surplus.exception() is None:
+                    self._drop(surplus.result())
 
     async def _connect(self, key: Url) -> ClientConnection:
         try:

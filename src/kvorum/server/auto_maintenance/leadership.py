@@ -83,7 +83,7 @@ class TakeLeadership(MaintenanceTask):
 
     async def _is_healthy(self) -> bool:
         node = self._node
-        if self._position.has_wrong_data:
+        if not self._position.integrity.may_keep_leading:
             return False
         if node.cluster.is_learner or self._has_alarm(self._id) or node.timers.time() < self._unfit_until:
             return False

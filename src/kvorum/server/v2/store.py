@@ -25,7 +25,7 @@ from kvorum.cluster.v2 import V2Members, is_rebuilt
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, UNAVAILABLE, EtcdError
 from kvorum.runtime import garbage
 from kvorum.runtime.memory import Pool
-from kvorum.server.position import WRONG_DATA
+from kvorum.server.integrity import WRONG_DATA
 from kvorum.server.proposer import Proposer
 from kvorum.server.reads.reader import Reader
 from kvorum.server.timed_out import TimedOutProposals, is_timeout
@@ -145,7 +145,9 @@ class V2Server:
 
     def check_complete(self) -> None:
         """Raise V2Error, RAFT_INTERNAL, unless the tree is complete and the member's data is right."""
-        if self._position.has_wrong_data or self.differs:
+        if not self._position.integrity.may_read:
+            raise V2Error(RAFT_INTERNAL, self._position.integrity.refusal().message)
+        if self.differs:
             raise V2Error(RAFT_INTERNAL, WRONG_DATA)
         if self.store.lacks_after is not None:
             raise V2Error(RAFT_INTERNAL, LACKS_WRITES)
@@ -219,7 +221,9 @@ class V2Server:
 
     def _refusal(self, request: V2Request, growth: int) -> V2Error | EtcdError | None:
         """Return why a request that adds ``growth`` bytes to the tree must not enter the log, or None."""
-        if self._position.has_wrong_data or self.differs:
+        if not self._position.integrity.may_read:
+            return V2Error(RAFT_INTERNAL, self._position.integrity.refusal().message)
+        if self.differs:
             return V2Error(RAFT_INTERNAL, WRONG_DATA)
         if self.store.lacks_after is not None:
             return V2Error(RAFT_INTERNAL, LACKS_WRITES)

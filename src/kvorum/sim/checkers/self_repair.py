@@ -114,7 +114,7 @@ class RepairChecker:
         for member in self._cluster.members:
             if member.self_repair is None or member.id in excused:
                 continue
-            if member.integrity.shell.state in _DOUBTING and member.id in self._cluster.raft_checker.held:
+            if member.self_repair.shell.state in _DOUBTING and member.id in self._cluster.raft_checker.held:
                 raise ViolationError(
                     "keeps-id", f"{member.name} gives up its ID, although its disk is intact"
                 )

@@ -16,7 +16,7 @@ from google.protobuf.message import Message as ProtobufMessage
 from kvorum import errors
 from kvorum.proto.rpc_pb2 import AuthenticateRequest, AuthenticateResponse
 from kvorum.runtime.callbacks import ERR_CALLBACK_FAILED
-from kvorum.server.position import WRONG_DATA
+from kvorum.server.integrity import WRONG_DATA
 from kvorum.sim.checkers.model_auth import OLD_REVISION, USER_EMPTY
 from kvorum.sim.checkers.responses import Operation
 from kvorum.sim.clients.workload import Workload
@@ -145,7 +145,7 @@ class Connection:
             def answer(error: str, response: bytes) -> None:
                 if running.process.alive:
                     self.on_answer(running)
-                    may_refuse = running.node.damage.cause or running.node.position.has_wrong_data
+                    may_refuse = running.node.damage.cause or not running.node.position.integrity.may_read
                     is_open = error in UNDECIDED or (error in DAMAGED and may_refuse)
                     answered(UNKNOWN if is_open else Outcome(True, body=response, error=error))
 

@@ -343,7 +343,7 @@ class RepairFaults:
     def _replace_disks(self) -> None:
         """Empty the directory of each member that an operator has removed, or that asks for it."""
         for member in self._members:
-            repair = None if member.self_repair is None else member.integrity.shell
+            repair = None if member.self_repair is None else member.self_repair.shell
             problems = member.running.node.problems if member.running else repair and repair.problems
             has_alert = bool(problems and any(one.kind == REPAIR_LIMIT for one in problems.current()))
             advice = [member.exit_advice, *(one.advice for one in (problems.current() if problems else ()))]

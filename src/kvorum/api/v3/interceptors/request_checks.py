@@ -27,14 +27,13 @@ from kvorum.api.gate import (
 from kvorum.api.v3.blocking_calls import without_code
 from kvorum.api.v3.kv_requests import RANGE, KvRequests
 from kvorum.api.v3.long_lived_streams import requires_leader
-from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.cluster.membership import Cluster
-from kvorum.errors import DATA_LOSS, ERR_NO_LEADER, ERR_NOT_SUPPORTED_FOR_LEARNER, UNAVAILABLE, EtcdError
+from kvorum.errors import ERR_NO_LEADER, ERR_NOT_SUPPORTED_FOR_LEARNER, EtcdError
 from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.connection import CallPlan
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto.parsed_request import ParsedRequest
-from kvorum.server.position import WRONG_DATA, MemberPosition
+from kvorum.server.position import MemberPosition
 
 STATUS: Final = "/etcdserverpb.Maintenance/Status"
 SNAPSHOT: Final = "/etcdserverpb.Maintenance/Snapshot"
@@ -51,6 +50,7 @@ class RequestChecks(Interceptor):
 
     def __init__(self, member: MemberPosition, cluster: Cluster, gate: Gate, rule: str = ROOT) -> None:
         self._member: Final = member
+        self._integrity: Final = member.integrity
         self._cluster: Final = cluster
         self._gate: Final = gate
         self._users: Final = gate.users
@@ -69,10 +69,10 @@ class RequestChecks(Interceptor):
             call.start(self._run_stream)
             return False
         assert isinstance(call, UnaryCall), "routes have no such checks"
-        if self._member.has_wrong_data and needs_right_data(call.method, self._member.has_wrong_users):
-            raise EtcdError(DATA_LOSS, WRONG_DATA)
-        if self._member.has_deleted_files and not self._member.is_leader and _is_linearizable(call, message):
-            raise EtcdError(UNAVAILABLE, FILES_ARE_DELETED)  # a follower that writes nothing falls behind
+        if not self._integrity.may_read_linearizably:
+            self._check_reading(call.method)
+            if not self._member.is_leader and _is_linearizable(call, message):
+                raise self._integrity.refusal()  # a follower that writes nothing falls behind
         if self._cluster.is_learner and not _is_for_learners(call, message):
             raise ERR_NOT_SUPPORTED_FOR_LEARNER
         if not self._member.leader and requires_leader(call):
@@ -88,6 +88,10 @@ class RequestChecks(Interceptor):
                 return False
         return True
 
+    def _check_reading(self, method: str) -> None:
+        if not self._integrity.may_read and needs_right_data(method, self._integrity.may_authenticate):
+            raise self._integrity.refusal()
+
     def _check_again(self, call: UnaryCall, message: bytes) -> None:
         self._check(call, True)
         call.request.plan.unary_handler(call, message)
@@ -99,8 +103,7 @@ class RequestChecks(Interceptor):
             raise (without_code(refused) if self._rule == INNER_KEYS else refused) from None
 
     def _run_stream(self, call: StreamCall) -> Coroutine[Any, Any, None] | None:
-        if self._member.has_wrong_data and needs_right_data(call.method, self._member.has_wrong_users):
-            raise EtcdError(DATA_LOSS, WRONG_DATA)
+        self._check_reading(call.method)
         if self._cluster.is_learner and call.method != SNAPSHOT and not call.method.startswith(OWN_SERVICES):
             raise ERR_NOT_SUPPORTED_FOR_LEARNER
         if not self._member.leader and requires_leader(call):

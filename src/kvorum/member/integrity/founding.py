@@ -1,0 +1,179 @@
+"""The rule by which an empty member takes an ID: its own in a new cluster, or one from ``member add``.
+
+A member that has lost its disk must not vote under its ID again, but it sees what a new member sees. Two
+emptied members of three even see exactly what two founders see while the third is silent. No timeout can tell
+them apart, so an empty member takes an ID only if:
+
+1. no member that has responded has seen that ID serve; and
+2. a majority of the other voters responds with data, or each of them has responded once to this process.
+
+A member serves only after a quorum has committed its client URLs, and every such quorum overlaps with a
+majority of the other voters. ``--bootstrap-with-majority`` makes do with a majority of any responses.
+
+Only first-hand responses from the same cluster count. A name or a URL is never a reason to refuse, because
+hosts are reused, and ``member add`` gives an old address a new ID.
+"""
+
+from collections.abc import Sequence
+
+from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.member.integrity import advice
+from kvorum.member.integrity.advice import Explanation
+from kvorum.member.integrity.evidence import Evidence, best_informed
+from kvorum.member.integrity.history import FIRST_TERM
+from kvorum.member.integrity.states import (
+    DataState,
+    Decision,
+    Found,
+    Observation,
+    ReadArchive,
+    TakeId,
+    Wait,
+    become,
+)
+from kvorum.member.integrity.status import FOREIGN, FileState, PeerStatus
+from kvorum.raft.quorum import majority
+from kvorum.telemetry.logging import hex_id
+
+
+def decide(seen: Observation, evidence: Evidence) -> Decision:
+    """Return whether an empty member founds its cluster, takes an ID in it, or waits."""
+    responses = [*seen.peers, *seen.callers, *seen.earlier]
+    cluster = _own_cluster(seen, responses)
+    is_new = all(peer.is_pristine for peer in cluster) and not _has_served(seen.derived_id, cluster)
+    if is_new and not seen.only_joins:
+        return _found(seen, responses, cluster)
+    if not cluster:
+        return _wait(advice.not_listed([peer for peer in responses if peer.members], seen.silent))
+    if several := advice.several_histories(Evidence(seen.own, cluster)):
+        return _wait(several)
+    if announced := _unused_id(seen, cluster):
+        return _take(seen, announced, responses)
+    return _refuse(seen, evidence, cluster)
+
+
+def _wait(why: Explanation) -> Decision:
+    return become(DataState.EMPTY, Wait(why))
+
+
+def _own_entry(seen: Observation, peer: PeerStatus) -> MemberInfo | None:
+    """Return the entry for this member's address in a peer's member list."""
+    urls = {*seen.own.peer_urls, *seen.aliases}
+    return next((entry for entry in peer.members if not urls.isdisjoint(entry.peer_urls)), None)
+
+
+def _own_cluster(seen: Observation, responses: Sequence[PeerStatus]) -> list[PeerStatus]:
+    """Return the members with data of the cluster that the flags describe."""
+    if seen.only_joins:
+        ids = {peer.cluster_id for peer in responses if _own_entry(seen, peer)}
+    else:  # a cluster that has grown, or was founded with ``--auto-join``, has another ID than the flags give
+        ids = {seen.own.founds, *(peer.cluster_id for peer in responses if peer.member(seen.derived_id))}
+    return [peer for peer in responses if peer.cluster_id and peer.cluster_id in ids]
+
+
+def _has_served(member_id: int, cluster: Sequence[PeerStatus]) -> bool:
+    """Return whether a member has seen an ID publish its client URLs, vote, or acknowledge an entry."""
+    for peer in cluster:
+        promise = peer.seen.get(member_id)
+        if peer.has_seen_serve(member_id) or (promise and promise.term > FIRST_TERM):
+            return True
+    return False
+
+
+def _at(urls: Sequence[str], responses: Sequence[PeerStatus]) -> PeerStatus | None:
+    return next((peer for peer in responses if peer.is_at(MemberInfo(0, tuple(urls)))), None)
+
+
+def _are_enough(seen: Observation, *, responded: int, listed: int) -> bool:
+    """Return whether all other members have responded, or as many as the operator has asked for."""
+    if seen.with_majority and not seen.only_joins:
+        return responded + 1 >= majority(listed + 1)
+    return responded == listed
+
+
+# --- no member has data -------------------------------------------------------------------------------------
+
+
+def _found(seen: Observation, responses: Sequence[PeerStatus], pristine: Sequence[PeerStatus]) -> Decision:
+    if seen.own.files is not FileState.BLANK:
+        return _wait(advice.SET_ASIDE_ONLY)
+    obstacles = {urls: _obstacle(seen, urls, _at(urls, responses)) for urls in seen.listed_urls}
+    missing = [obstacle for obstacle in obstacles.values() if obstacle]
+    if not _are_enough(seen, responded=len(obstacles) - len(missing), listed=len(obstacles)):
+        return _wait(advice.founders_missing(missing))
+    if seen.awaits_calls:
+        return become(DataState.EMPTY)
+    return archive_first(seen) or become(
+        DataState.RUNNING, Found(min((peer.cluster_id for peer in pristine), default=seen.own.founds))
+    )
+
+
+def _obstacle(seen: Observation, urls: tuple[str, ...], peer: PeerStatus | None) -> str:
+    """Return why a listed member does not count as a founder, or an empty text."""
+    if peer is None:
+        return _silence(seen, urls)
+    if peer.files is FileState.BLANK or peer.is_pristine:
+        is_same = peer.founds in (0, seen.own.founds)  # 0 is from ``--initial-cluster-state existing``
+        return "" if is_same else advice.other_founders(peer)
+    return _unusable(peer)
+
+
+def _silence(seen: Observation, urls: tuple[str, ...]) -> str:
+    key = tuple(sorted(urls))
+    return advice.silence({key: seen.silent.get(key, "it has not been asked yet")})
+
+
+def _unusable(peer: PeerStatus) -> str:
+    if peer.files is FileState.UNREAD:
+        return f"{peer.name} is still starting"
+    return f"{peer.name} has files of the cluster {hex_id(peer.cluster_id)} that do not list this member"
+
+
+def archive_first(seen: Observation) -> Decision | None:
+    """Keep a founder waiting for the archive. After the loss of all disks, only that shows the cluster."""
+    if seen.archive_obstacle is None:
+        return become(DataState.EMPTY, ReadArchive())
+    if seen.archive_obstacle:
+        return become(DataState.EMPTY, Wait(Explanation(seen.archive_obstacle)), ReadArchive())
+    return None
+
+
+# --- the cluster exists -------------------------------------------------------------------------------------
+
+
+def _unused_id(seen: Observation, cluster: Sequence[PeerStatus]) -> TakeId | None:
+    """Return the ID at this member's address that has not served. An older list may still have another."""
+    newest = best_informed(cluster)
+    for peer in (newest, *(peer for peer in cluster if peer.state == FOREIGN)):  # etcd tells no commit index
+        entry = _own_entry(seen, peer)
+        if entry and not _has_served(entry.id, cluster):
+            return TakeId(peer, entry)
+    return None
+
+
+def _take(seen: Observation, announced: TakeId, responses: Sequence[PeerStatus]) -> Decision:
+    source, own_id = announced.cluster, announced.member.id
+    voters = [entry for entry in source.members if entry.id != own_id and not entry.is_learner]
+    missing, with_data = [], 0
+    for entry in voters:
+        peer = _at(entry.peer_urls, responses)
+        if peer is None:
+            missing.append(_silence(seen, entry.peer_urls))
+        elif peer.has_cluster_of(source) and peer.member(own_id):
+            # Old files may have forgotten the ID, and a member without a log only repeats another one's list.
+            with_data += peer.could_vote and bool(peer.last_index or peer.state == FOREIGN)
+        elif peer.files is not FileState.BLANK:
+            missing.append(_unusable(peer))
+    has_majority = with_data >= majority(len(voters))
+    if has_majority or _are_enough(seen, responded=len(voters) - len(missing), listed=len(voters)):
+        return become(DataState.EMPTY, announced)
+    return _wait(advice.witnesses_missing(own_id, missing))
+
+
+def _refuse(seen: Observation, evidence: Evidence, cluster: Sequence[PeerStatus]) -> Decision:
+    newest = best_informed(cluster)
+    entry = _own_entry(seen, newest) or newest.member(seen.derived_id)
+    if entry is None and newest.members:
+        return _wait(advice.not_listed([newest], {}))
+    member_id = seen.derived_id if entry is None else entry.id
+    return become(DataState.EMPTIED, Wait(advice.emptied(member_id, newest, evidence, seen.silent)))

@@ -1,0 +1,234 @@
+"""The planner by example, for members without the flags of self-repair."""
+
+from dataclasses import replace
+
+import pytest
+
+from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.member.integrity import states
+from kvorum.member.integrity.comparison import may_talk
+from kvorum.member.integrity.history import EMPTY, LogMark
+from kvorum.member.integrity.states import DataState
+from kvorum.member.integrity.status import FOREIGN, FileState, Promise
+from kvorum.server.integrity import TABLE, Cause
+from tests.member.integrity import situations
+from tests.member.integrity.situations import IDS, example, founder, listing, runs, starts, url
+
+CLUSTER = 7
+QUORUM = runs("a", "a"), runs("b", "a")
+ETCD = {"state": FOREIGN, "end": 0, "term": 0, "marks": ()}
+
+
+def decision(own, *peers, **observed):
+    others = [(url(name),) for name in observed.get("listed_names", "abc") if name != own.name]
+    flags = {"auto_join": False, "auto_repair": False, "listed_urls": others, "derived_id": IDS[own.name]}
+    if observed.get("only_joins"):
+        own, flags["derived_id"] = replace(own, founds=0), 0
+    return situations.decision(replace(own, admits=False), *peers, **flags | observed)
+
+
+def empty(name, **fields):
+    return situations.empty(name, **{"founds": CLUSTER, **fields})
+
+
+def pristine(name, **fields):
+    return founder(name, **{"is_pristine": True, "founds": CLUSTER, **fields})
+
+
+def knowing(statuses, members, **fields):
+    return [replace(status, members=members, **fields) for status in statuses]
+
+
+LATE_C = *listing("ab"), MemberInfo(IDS["c"], (url("c"),), "c")
+NEW_C = *listing("ab"), MemberInfo(9, (url("c"),))
+NEW_D = *listing(), MemberInfo(9, (url("d"),))
+A, B = knowing(QUORUM, LATE_C)
+RESTORED = {"is_restored": True, "marks": (LogMark(3, 1, 555),)}
+SAW_MORE_OF_C = runs("a", "a", seen={IDS["c"]: Promise(2, 0, 10, 10)})
+ALONE = {"members": listing("a"), "marks": (LogMark(1, 1, EMPTY), LogMark(3, 2, 111))}
+LED_BY_B = runs("b", "b"), runs("c", "b")
+
+# fmt: off
+EXAMPLES = [
+    # No member has data.
+    example("founders start once all have responded", "RUNNING Found",
+            empty("a"), empty("b"), empty("c"), says="cluster_id=7"),
+    example("two of three wait, and name the third", "EMPTY Wait",
+            empty("a"), empty("b"), silent="c", says="http://c:2380 does not respond"),
+    example("they name the flag", "EMPTY Wait", empty("a"), empty("b"), silent="c", says="-with-majority"),
+    example("with it, they found", "RUNNING Found", empty("a"), empty("b"), silent="c", with_majority=True),
+    example("but one of three does not", "EMPTY Wait", empty("a"), silent="bc", with_majority=True),
+    example("one response of each is enough", "RUNNING Found",
+            empty("a"), empty("b"), earlier=[empty("c")], silent="c"),
+    example("a founder that has started counts", "RUNNING Found", empty("a"), pristine("b"), empty("c")),
+    example("also after lost elections", "RUNNING Found",
+            empty("a"), replace(pristine("b"), term=5), empty("c")),
+    example("so does one that will join", "RUNNING Found", empty("a"), empty("b"), empty("c", founds=0)),
+    example("other flags do not count", "EMPTY Wait",
+            empty("a"), empty("b"), empty("c", founds=8), says="c would not bootstrap the same cluster"),
+    example("nor a member that has not read its files", "EMPTY Wait",
+            empty("a"), empty("b"), replace(empty("c"), files=FileState.UNREAD), says="c is still starting"),
+    example("nor one whose files are unreadable", "EMPTY Wait",
+            empty("a"), empty("b"), starts("c", "damaged", members=(), cluster_id=0)),
+    example("another cluster with its name and URL neither counts nor refuses", "EMPTY Wait", empty("a"),
+            empty("b"), runs("c", cluster_id=8, members=tuple(replace(one, id=9) for one in listing("a"))),
+            says="c has files of the cluster 8"),
+    example("a founder waits a moment for calls", "EMPTY", empty("a"), listed_names="a", awaits_calls=True),
+    example("it reads the archive first", "EMPTY ReadArchive",
+            empty("a"), listed_names="a", archive_obstacle=None),
+    example("and founds nothing beside a timeline", "EMPTY Wait ReadArchive",
+            empty("a"), listed_names="a", archive_obstacle="a timeline", says="a timeline"),
+    example("nor after its files were set aside", "EMPTY Wait",
+            replace(empty("a"), files=FileState.MOVED), listed_names="a", says="set aside"),
+    example("the state existing never founds", "EMPTY Wait",
+            empty("a"), empty("b"), empty("c"), only_joins=True, says="--initial-cluster-state is existing"),
+
+    # The ID has served.
+    *(example(f"an emptied member with the state {state} waits", "EMPTIED Wait",
+              empty("c"), *QUORUM, only_joins=state == "existing", says="replace-member for c")
+      for state in ("new", "existing")),
+    example("one witness is enough", "EMPTIED Wait",
+            empty("c"), A, runs("b"), says="member 3 has already been bootstrapped"),
+    example("also beside another emptied member", "EMPTIED Wait", empty("c"), empty("b"), runs("a")),
+    example("also with the flag", "EMPTIED Wait", empty("c"), empty("b"), runs("a"), with_majority=True),
+    example("also once it is silent again", "EMPTIED Wait",
+            empty("c"), empty("b"), earlier=[runs("a")], silent="a"),
+    example("also if it runs etcd", "EMPTIED Wait", empty("c"), runs("a", **ETCD), silent="b"),
+    example("a vote counts as service", "EMPTIED Wait",
+            empty("c"), replace(A, seen={IDS["c"]: Promise(2, 1)}), B),
+    example("even if only a founder remembers it", "EMPTIED Wait",
+            empty("c"), pristine("a", seen={IDS["c"]: Promise(2, 1)}), empty("b")),
+    example("the first member of a cluster that has grown learns of it from calls", "EMPTIED Wait",
+            empty("a", founds=5), callers=LED_BY_B, listed_names="a"),
+    example("a removed member is not listed", "EMPTY Wait",
+            empty("c"), *knowing(QUORUM, listing("ab")), says="member add"),
+
+    # The ID has not served.
+    example("a late founder takes its ID beside a majority", "EMPTY TakeId", empty("c"), A, B),
+    example("its start alone is no service", "EMPTY TakeId",
+            empty("c"), replace(A, seen={IDS["c"]: Promise(1)}), B),
+    example("not beside one of two", "EMPTY Wait", empty("c"), A, silent="b", says="http://b:2380 does not"),
+    example("unless the other one is empty", "EMPTY TakeId", empty("c"), A, empty("b")),
+    example("or the operator says so", "EMPTY TakeId", empty("c"), A, silent="b", with_majority=True),
+    example("which counts only for a founder", "EMPTY Wait",
+            empty("c"), A, silent="b", with_majority=True, only_joins=True),
+    example("it gets the log of restored members", "EMPTY TakeId",
+            empty("c"), founder("a", **RESTORED), founder("b", **RESTORED)),
+    example("and that of etcd, which may be restored", "EMPTY TakeId",
+            empty("c"), founder("a", **ETCD), empty("b")),
+    example("it does not choose between histories", "EMPTY Wait",
+            empty("c"), A, founder("b", **RESTORED), says="2 histories"),
+    *(example(f"an added member with the state {state} starts at an old address", "EMPTY TakeId",
+              empty("c"), *knowing(QUORUM, NEW_C), only_joins=state == "existing", says="id=9")
+      for state in ("new", "existing")),
+    example("it is found under another spelling of its address", "EMPTY TakeId",
+            empty("c", at="x"), *knowing(QUORUM, NEW_C), only_joins=True, aliases=[url("c")]),
+    example("a second member needs only the first", "EMPTY TakeId",
+            empty("c"), runs("a", members=(NEW_C[0], NEW_C[2])), only_joins=True),
+    example("a fourth needs two of three", "EMPTY TakeId",
+            empty("d"), *knowing(QUORUM, NEW_D), silent="c", only_joins=True),
+    example("an older list with the former ID does not hold it up", "EMPTY TakeId", empty("d"),
+            *knowing(QUORUM, NEW_D), runs("c", end=8, members=listing("abcd")), only_joins=True),
+    example("nor does that of etcd", "EMPTY TakeId", empty("d"), runs("c", members=listing("abcd"), **ETCD),
+            *(runs(name, members=NEW_D, **ETCD) for name in "ab"), only_joins=True),
+    example("a list without the ID is no confirmation", "EMPTY Wait",
+            empty("c"), runs("a", members=NEW_C), runs("b", end=8), only_joins=True),
+    example("nor is a copy", "EMPTY Wait", empty("d"), runs("a", members=NEW_D),
+            starts("b", "copy", members=NEW_D), silent="c", only_joins=True),
+    example("nor the list of a member without a log", "EMPTY Wait", empty("d"), runs("a", members=NEW_D),
+            runs("b", members=NEW_D, end=0, term=0, marks=()), silent="c", only_joins=True),
+    example("nor a learner", "EMPTY Wait", empty("c"), A, runs("d", members=LATE_C), silent="b"),
+
+    # It has files.
+    example("intact files need no peer", "RUNNING Start", starts("c"), silent="ab", age=0),
+    example("a rolled-back member records what a peer has seen", "UNCONFIRMED RecordState",
+            starts("c", end=8), SAW_MORE_OF_C, silent="b"),
+    example("a running one stops for that", "ENDED RecordState Restart", runs("c", end=8), SAW_MORE_OF_C),
+    example("and for a heartbeat that commits lost entries", "ENDED RecordState Restart",
+            runs("c", end=8), has_lost_entries=True, silent="ab"),
+    example("it then waits for its replacement", "UNCONFIRMED Wait",
+            starts("c", "outdated"), *QUORUM, says="replace-member for c"),
+    example("also beside etcd", "UNCONFIRMED Wait",
+            starts("c", "outdated"), runs("a", **ETCD), runs("b", **ETCD), says="replace-member for c"),
+    example("unless all voters respond, and need it", "RECOVERING Start",
+            starts("c", "outdated"), starts("b", "outdated"), runs("a")),
+    example("a copy names the command that confirms it", "UNCONFIRMED Wait",
+            starts("c", "copy"), runs("a"), silent="b", says="rm DATA_DIR/member/identity"),
+    example("the copy of a lone member starts", "RECOVERING Start", starts("a", "copy", **ALONE)),
+    *(example(f"{files} files end the start", "ENDED Exit", starts("c", files), *QUORUM, says="replace-")
+      for files in ("damaged", "given up")),
+    example("a renamed clone waits although its original is down", "CLONE Wait",
+            replace(starts("c", at="d"), name="d"), *QUORUM, silent="c"),
+    example("a new name alone is no clone", "RUNNING Start", replace(starts("c"), name="d"), *QUORUM),
+    example("a member that self-repair has removed stays out", "ENDED StayOut", starts("c"),
+            *knowing(QUORUM, listing("ab"), has_removed_asker=True, returning={IDS["c"]: ()}),
+            says="replace-member for c"),
+    example("a damaged leader hands over", "RUNNING HandOver", runs("a", "a", is_damaged=True), QUORUM[1]),
+    example("a damaged follower asks for nothing", "RUNNING", runs("c", "a", is_damaged=True), *QUORUM),
+
+    # It has always been alone.
+    example("it does not serve beside a listed member with data", "OTHER_HISTORY Wait", starts("a", **ALONE),
+            runs("b", "b", cluster_id=8, members=listing("b")), has_been_alone=True, says="also lists b"),
+    example("but beside empty and silent ones", "RUNNING Start",
+            starts("a", **ALONE), empty("b"), silent="c", has_been_alone=True),
+    example("and after it was restored or forced", "RUNNING Start",
+            starts("a", **ALONE), runs("b", "b", cluster_id=8, members=listing("b"))),
+    example("it stops for the cluster that has grown from it", "ENDED RecordState Restart",
+            runs("a", "a", **ALONE), callers=LED_BY_B, has_been_alone=True),
+    example("and stays stopped", "UNCONFIRMED Wait",
+            starts("a", "outdated", **ALONE), has_been_alone=True, says="choose-history"),
+    example("not for a minority of that", "RUNNING Wait",
+            runs("a", "a", **ALONE), callers=[runs("b")], has_been_alone=True, says="2 histories"),
+    example("nor for a cluster with another ID", "RUNNING", runs("a", "a", cluster_id=8, **ALONE),
+            callers=LED_BY_B, has_been_alone=True),
+]
+# fmt: on
+
+
+@pytest.mark.parametrize(("statuses", "observed", "expected", "says"), EXAMPLES)
+def test_a_default_member_refuses_what_is_shown_to_be_unsafe(statuses, observed, expected, says):
+    outcome, told = decision(*statuses, **observed)
+    assert outcome == expected, told
+    assert says in told
+
+
+@pytest.mark.parametrize("state", set(DataState) - {DataState.ENDED})
+@pytest.mark.parametrize("files", FileState)
+def test_only_a_state_with_raft_has_no_cause_that_forbids_votes(state, files):
+    cause = states.cause_of(state, files)
+    assert (cause is None) == (state in states.WITH_RAFT)
+    assert cause is None or (cause in states.CAUSES and not TABLE[cause].permissions.vote)
+
+
+def test_doubtful_files_are_a_copy_unless_a_loss_is_known():
+    assert states.cause_of(DataState.UNCONFIRMED, FileState.COPY) is Cause.COPY
+    assert states.cause_of(DataState.UNCONFIRMED, FileState.OUTDATED) is Cause.LOST_LOG
+
+
+SERVING_SINCE_RESTORE = runs("a", "a", members=LATE_C, is_restored=True)
+
+
+@pytest.mark.parametrize(
+    ("own", "peer", "expected"),
+    [
+        pytest.param(founder("a", **RESTORED), runs("c", **ETCD), False, id="not restored"),
+        pytest.param(founder("a", **RESTORED), founder("c", **ETCD), True, id="restored, too"),
+        pytest.param(SERVING_SINCE_RESTORE, runs("c", **ETCD), False, id="not restored after an election"),
+        pytest.param(
+            replace(SERVING_SINCE_RESTORE, seen={IDS["c"]: Promise()}),
+            runs("c", **ETCD),
+            True,
+            id="seen",
+        ),
+        pytest.param(SERVING_SINCE_RESTORE, runs("b", **ETCD), True, id="has served since"),
+        pytest.param(SERVING_SINCE_RESTORE, runs("c", end=0, term=0, marks=()), True, id="has no log yet"),
+        pytest.param(
+            replace(SERVING_SINCE_RESTORE, members=NEW_C),
+            runs("c", member_id=9, **ETCD),
+            True,
+            id="added",
+        ),
+    ],
+)
+def test_a_restored_member_ignores_peers_that_remember_it_from_before(own, peer, expected):
+    assert may_talk(own, peer, has_talked=False) is expected
