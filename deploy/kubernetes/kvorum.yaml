@@ -109,7 +109,7 @@ spec:
             - --initial-cluster=kvorum-0=http://kvorum-0.$(PEERS):2380,kvorum-1=http://kvorum-1.$(PEERS):2380,kvorum-2=http://kvorum-2.$(PEERS):2380
             - --initial-cluster-token=kvorum
             - --initial-cluster-state=new
-            # For the probes. The client port does not respond before the member has found a quorum.
+            # For the probes. The client port responds only after a delay while the member starts.
             - --listen-metrics-urls=http://0.0.0.0:2381
           ports:
             - {name: client, containerPort: 2379}

@@ -10,7 +10,7 @@ advertise-client-urls: {{ $client }}://{{ $host }}:2379
 listen-peer-urls: {{ $peer }}://0.0.0.0:2380
 initial-advertise-peer-urls: {{ $peer }}://{{ $host }}:2380
 initial-cluster-token: {{ include "kvorum.domain" . }}
-# The kubelet has no certificate, and the client port does not respond before the member has found a quorum.
+# The kubelet has no certificate, and the client port responds only after a delay while the member starts.
 listen-metrics-urls: http://0.0.0.0:2381
 auto-join: true
 auto-repair: {{ .Values.autoRepair | default false }}
