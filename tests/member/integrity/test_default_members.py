@@ -73,6 +73,8 @@ EXAMPLES = [
     example("another cluster with its name and URL neither counts nor refuses", "EMPTY Wait", empty("a"),
             empty("b"), runs("c", cluster_id=8, members=tuple(replace(one, id=9) for one in listing("a"))),
             says="c has files of the cluster 8"),
+    example("beside a listed cluster with another ID, it is told to join, not to found", "EMPTY Wait",
+            empty("a"), empty("b"), runs("c", "c", cluster_id=8, members=listing("c")), says="member add"),
     example("a founder waits a moment for calls", "EMPTY", empty("a"), listed_names="a", awaits_calls=True),
     example("it reads the archive first", "EMPTY ReadArchive",
             empty("a"), listed_names="a", archive_obstacle=None),

@@ -172,10 +172,12 @@ def other_founders(peer: PeerStatus) -> str:
     )
 
 
-def founders_missing(reasons: Sequence[str]) -> Explanation:
+def founders_missing(reasons: Sequence[str], *, has_cluster: bool) -> Explanation:
     """Explain that a founder waits for the other members of ``--initial-cluster``."""
     cause = "a new cluster needs all members of --initial-cluster, because one of them may have data"
     cause = f"{cause}: {'; '.join(reasons)}"
+    if has_cluster:  # its flags give another ID after a restore with a new token, or a change of address
+        return Explanation(cause, (remedy(RemedyKind.ADD, "this member"),))
     return Explanation(cause, (remedy(RemedyKind.FOUND), remedy(RemedyKind.MAJORITY)))
 
 

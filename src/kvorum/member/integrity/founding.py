@@ -100,7 +100,9 @@ def _found(seen: Observation, responses: Sequence[PeerStatus], pristine: Sequenc
     obstacles = {urls: _obstacle(seen, urls, _at(urls, responses)) for urls in seen.listed_urls}
     missing = [obstacle for obstacle in obstacles.values() if obstacle]
     if not _are_enough(seen, responded=len(obstacles) - len(missing), listed=len(obstacles)):
-        return _wait(advice.founders_missing(missing))
+        listed = filter(None, (_at(urls, responses) for urls in seen.listed_urls))
+        has_cluster = any(peer.members and not peer.is_pristine for peer in listed)
+        return _wait(advice.founders_missing(missing, has_cluster=has_cluster))
     if seen.awaits_calls:
         return become(DataState.EMPTY)
     return archive_first(seen) or become(
