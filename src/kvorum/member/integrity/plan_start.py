@@ -112,7 +112,7 @@ def _is_announced_to_etcd(evidence: Evidence) -> bool:
     """
     own, peers = evidence.own, evidence.same_history
     entries = (peer.member(own.member_id) if peer.state == FOREIGN else None for peer in peers)
-    return all(entry and own.is_at(entry) for entry in entries) and majority_among(peers)
+    return all(map(own.is_at, entries)) and majority_among(peers)
 
 
 def _listed_stranger(seen: Observation) -> PeerStatus | None:

@@ -84,8 +84,6 @@ def _without_unrelated_clusters(seen: Observation) -> Observation:
     """Treat an address as silent if it has been reused for another cluster (rule 4)."""
     unrelated = [peer for peer in seen.peers if _is_unrelated(peer, seen)]
     contacted = len(seen.peers) + len(seen.callers) + len(seen.silent)
-    if not unrelated:
-        return seen
     if seen.only_joins and len(unrelated) == contacted:
         return seen  # the operator has said to join these addresses, and etcd ignores their names, too
     silent = dict(seen.silent)
