@@ -127,6 +127,8 @@ EXAMPLES = [
             empty("c"), founder("a", **ETCD), empty("b")),
     example("it does not choose between histories", "EMPTY Wait",
             empty("c"), A, founder("b", **RESTORED), says="2 histories"),
+    example("and says how to forget one that has gone silent", "EMPTY Wait",
+            empty("c"), founder("b", **RESTORED), earlier=[A], silent="a", says="restart c"),
     *(example(f"an added member with the state {state} starts at an old address", "EMPTY TakeId",
               empty("c"), *knowing(QUORUM, NEW_C), only_joins=state == "existing", says="id=9")
       for state in ("new", "existing")),
@@ -155,7 +157,8 @@ EXAMPLES = [
             says="member add"),
     example("a silent learner holds up nothing", "EMPTY TakeId", empty("c"), silent="b", only_joins=True,
             earlier=[runs("a", members=(NEW_C[0], replace(NEW_C[1], is_learner=True), NEW_C[2]))]),
-    example("a learner is no confirmation", "EMPTY Wait", empty("c"), A, runs("d", members=LATE_C), silent="b"),
+    example("a learner is no confirmation", "EMPTY Wait",
+            empty("c"), A, runs("d", members=LATE_C), silent="b"),
 
     # It has files.
     example("intact files need no peer", "RUNNING Start", starts("c"), silent="ab", age=0),

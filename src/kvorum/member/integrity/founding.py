@@ -46,6 +46,9 @@ def decide(seen: Observation, evidence: Evidence) -> Decision:
     if not cluster:
         return _wait(advice.not_listed([peer for peer in responses if peer.members], seen.silent))
     if several := advice.several_histories(Evidence(seen.own, cluster)):
+        if any(peer in seen.earlier for peer in cluster):  # only a restart forgets a member that is gone
+            restart = advice.remedy(advice.RemedyKind.RESTART, seen.own.name)
+            several = several._replace(remedies=(*several.remedies, restart))
         return _wait(several)
     if announced := _unused_id(seen, cluster):
         return _take(seen, announced, responses)
