@@ -72,6 +72,27 @@ def test_one_event_breaks_nothing_and_the_skipped_state_makes_no_difference() ->
     assert compared == set(members.AFTER_READING)
 
 
+@pytest.mark.parametrize(
+    "kinds",
+    [
+        pytest.param(("down: host 3, and", "unmount: host 1 and host 2 booted"), id="two emptied of three"),
+        pytest.param(("wipe: host 2", "rollback: host 3 to before a write"), id="emptied and rolled back"),
+    ],
+)
+@pytest.mark.long
+def test_default_members_survive_two_accidents(kinds: tuple[str, ...]) -> None:
+    searched(SearchBound(2, with_groups=True, with_idle=False, with_defaults=True, kinds=kinds))
+
+
+def test_a_default_member_that_is_emptied_is_replaced_as_it_advises() -> None:
+    searched(SearchBound(1, with_defaults=True, kinds=("wipe: host 1",)))
+
+
+@pytest.mark.long
+def test_one_event_breaks_nothing_among_default_members() -> None:
+    searched(SearchBound(1, with_groups=True, with_defaults=True))
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_two_events_on_single_hosts_break_nothing() -> None:

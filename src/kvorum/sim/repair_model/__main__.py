@@ -15,6 +15,7 @@ from kvorum.sim.repair_model.bugs import BUGS, planted
 from kvorum.sim.repair_model.search import ModelSearch
 
 _SWITCHES: Final = (
+    ("--defaults", "with_defaults", "give no member a flag of self-repair (default: no)"),
     ("--anytime", "is_anytime", "let the operator act between any two steps (default: for one event)"),
     ("--groups", "with_groups", "let one event concern several volumes (default: up to two events)"),
     ("--reduced", "is_reduced", "leave out some orders of the hosts (default: from three events on)"),
@@ -28,7 +29,7 @@ _SWITCHES: Final = (
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser("python -m kvorum.sim.repair_model", description="Check self-repair.")
+    parser = argparse.ArgumentParser("python -m kvorum.sim.repair_model", description="Check the planner.")
     parser.add_argument("--events", type=int, default=2, metavar="N", help="the most events (default: 2)")
     parser.add_argument(
         "--bug", choices=BUGS, help="plant a bug, and use only the kinds of event that show it"
@@ -46,7 +47,9 @@ def main(arguments: Sequence[str]) -> int:
     options = _parser().parse_args(arguments)
     usual, bug = usual_bound(options.events), BUGS.get(options.bug)
     chosen = {field: value for field, value in vars(options).items() if field != "bug" and value is not None}
-    bound = usual._replace(kinds=bug.bound.kinds if bug else (), **chosen)
+    if bug:
+        usual = usual._replace(kinds=bug.bound.kinds, with_defaults=bug.bound.with_defaults)
+    bound = usual._replace(**chosen)
     began, search = time.process_time(), ModelSearch(bound)
     with planted(bug, bound.members) if bug else nullcontext():
         found = next(search.violations(), None)

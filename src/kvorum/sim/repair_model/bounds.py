@@ -1,5 +1,6 @@
 """What a search covers. These options change the model:
 
+- ``--defaults``: no member has a flag of self-repair, so the operator replaces members as they advise.
 - ``--idle``: elections and outages happen both with and without a client's write.
 - ``--mistakes``: the operator also boots a drill's copy in a member's place, forces a copy as a test cluster,
   reuses a removed host with a new token, moves a member without ``member update``, and mounts an old copy
@@ -33,6 +34,7 @@ class SearchBound(NamedTuple):
     with_links: bool = False
     with_compaction: bool = False
     members: int = 3
+    with_defaults: bool = False
 
 
 def usual_bound(count: int) -> SearchBound:

@@ -11,6 +11,7 @@ from kvorum.member.integrity import (
     advice,
     comparison,
     evidence,
+    founding,
     history,
     plan_empty,
     plan_running,
@@ -49,6 +50,11 @@ def _bug(breaks: str, count: int, kinds: str, *patches: tuple[object, str, objec
         SearchBound(count, with_groups=True, with_idle=count == 1, kinds=tuple(kinds.split(", "))),
         patches,
     )
+
+
+def _default_bug(breaks: str, count: int, kinds: str, *patches: tuple[object, str, object]) -> PlantedBug:
+    bug = _bug(breaks, count, kinds, *patches)
+    return bug._replace(bound=bug.bound._replace(with_defaults=True))
 
 
 def _always(result: object) -> Any:
@@ -137,6 +143,27 @@ BUGS: Final = {
     ),
     "open-gate": _bug("restore", 1, "restore", (comparison, "may_talk", _always(1))),
     "nobody-admits": _bug("strength", 1, "wipe", (plan_empty, "admitting", _always(None))),
+    "two-of-three-found": _default_bug(
+        "founding: a cluster",
+        2,
+        "down: host 3, unmount: host 1 and host 2",
+        (founding, "_are_enough", lambda _seen, *, responded, listed: 2 * responded >= listed),
+    ),
+    "silence-is-consent": _default_bug(
+        "founding: a cluster", 2, "cut: host 3, wipe: host 3", (founding, "_silence", _always(""))
+    ),
+    "witness-is-ignored": _default_bug("founding: an ID", 1, "wipe", (founding, "_has_served", _always(0))),
+    "no-id-is-taken": _default_bug("strength", 1, "wipe", (founding, "_unused_id", _always(None))),
+    "no-advice-to-replace": _default_bug(
+        "strength", 1, "wipe", (advice, "emptied", _always(advice.Explanation("")))
+    ),
+    "loss-is-ignored": _default_bug(
+        "writes",
+        2,
+        "down, rollback",
+        _concludes("loss", _always("")),
+        (comparison, "_must_not_vote", _always(False)),
+    ),
 }
 
 

@@ -232,24 +232,17 @@ def _mistype(world: ModelWorld, host: ModelHost) -> ModelWorld:
 
 def _lose(world: ModelWorld, host: ModelHost) -> ModelWorld:
     world = world._replace(to_do=frozenset(step for step in world.to_do if step.place != host.place))
-    return world.stopped(ModelHost(host.place))
+    return world.stopped(host.vacated())
 
 
 def _replace(world: ModelWorld, host: ModelHost) -> ModelWorld:
-    place = world.spare.place
-    return members.boot(
-        _lose(world, host), ModelHost(place, NAMES[place], only_joins=True, founders=world.founders)
-    )
+    new = world.spare._replace(name=NAMES[world.spare.place], only_joins=True, founders=world.founders)
+    return members.boot(_lose(world, host), new)
 
 
 def _clone(world: ModelWorld, host: ModelHost) -> ModelWorld:
-    clone = ModelHost(
-        world.spare.place,
-        host.name,
-        _copy(host.disk),
-        only_joins=True,
-        founders=world.founders,
-        is_clone=True,
+    clone = world.spare._replace(
+        name=host.name, disk=_copy(host.disk), only_joins=True, founders=world.founders, is_clone=True
     )
     return members.boot(world, clone)
 
@@ -276,13 +269,14 @@ def _boot_drill(world: ModelWorld, host: ModelHost) -> ModelWorld:
     return members.boot(members.adding_to_flags(world._replace(to_do=to_do), host), _drilled(world, host))
 
 
-def _separate(place: int) -> ModelHost:
-    return ModelHost(place, NAMES[place], founders=(place,), token=NAMES[place], is_separate=True)
+def _separate(host: ModelHost) -> ModelHost:
+    name = NAMES[host.place]
+    return host.vacated()._replace(name=name, founders=(host.place,), token=name, is_separate=True)
 
 
 def _force_copy(world: ModelWorld, host: ModelHost) -> ModelWorld:
     """Start a test cluster. The operator gives it up if the start is refused."""
-    forced = members.force(world, _separate(world.spare.place)._replace(disk=_copy(host.disk)))
+    forced = members.force(world, _separate(world.spare)._replace(disk=_copy(host.disk)))
     return forced if forced.spare.is_up else world
 
 
@@ -299,7 +293,7 @@ def _remove_to_add(
 
 
 def _reuse(world: ModelWorld, host: ModelHost) -> ModelWorld:
-    return members.boot(_remove(world, host), _separate(host.place))
+    return members.boot(_remove(world, host), _separate(host))
 
 
 def _restore(world: ModelWorld, log: logs.ModelLog) -> ModelWorld:

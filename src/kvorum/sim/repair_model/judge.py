@@ -14,6 +14,8 @@ planted bug that breaks it.
   A reused host or a test cluster serves, and no join connects it with the old cluster.
 - Rule 5 (``restarts-on-older-files``). A running member whose directory was replaced takes no action. A
   waiting member reads a volume that is mounted late.
+- Founding (``two-of-three-found``). No cluster is founded while a listed host has its data mounted, unless
+  that host had none when it last responded. No empty member takes an ID that a sound voter has seen serve.
 - Writes (``old-copy-is-trusted``). Each leader and each advised survivor has the acknowledged writes that are
   still on some disk, and no member discards one.
 - Histories (``open-gate``). Raft never mixes two logs or overwrites a committed entry, and no member undoes a
@@ -21,15 +23,18 @@ planted bug that breaks it.
 - Advice (``worst-survivor``). The members name the same survivor, which has the most data, and they advise a
   forced start only as the last remedy.
 - Strength (a leader that refuses every join). A healthy majority gets all members back by itself, and there
-  is no cycle of states without an exit.
+  is no cycle of states without an exit. Without the flags, it elects a leader by itself, and the advice gets
+  all members back.
 
 These writes may be lost:
 
 - A member may have older files without knowing it, because a rollback left no trace or the operator has
   confirmed a stale copy. Writes may be lost if it starts while it reaches no peer that remembers a later term
   or commit of it.
-- A leader need not have the writes of another founding, restore or forced start.
-- Nor does it need writes that survive only on a clone, or on a member that the operator has removed.
+- A leader need not have the writes of another founding, restore or forced start. That includes a founding
+  with the same IDs, after each member has responded without its volume.
+- Nor does it need writes that survive only on a clone, on a member that the operator has removed, or on a
+  damaged one that has exited for lack of ``--auto-repair``.
 - Writes to a clone, a test cluster or a reused host are not tracked.
 
 The rules have these exemptions:
@@ -78,6 +83,8 @@ from kvorum.sim.repair_model.world import BrokenRuleError, ModelDisk, ModelHost,
 
 _MAX_ENTRIES: Final = 80
 """No repair needs so many. Endless elections or repairs are no cycle of states, because the log grows."""
+_OWN_REMEDIES: Final = (RemedyKind.OWN_FILES, RemedyKind.REPLACE)
+"""They concern only the member that gives them."""
 
 
 def _forbid(condition: object, text: str) -> None:
@@ -124,6 +131,8 @@ def continuation(world: ModelWorld, host: ModelHost, role: str) -> None:
         return
     disks = world.put(ModelHost(world.spare.place)).disks() if world.spare.is_outside else world.disks()
     disks = [disk for disk in disks if not is_removed_by_hand(world, disk)]
+    exited = [peer.disk for peer in world.hosts if peer.disk.damage and not (peer.is_up or peer.repairs)]
+    disks = [disk for disk in disks if disk not in exited]
     _forbid(_lacking(world, host.disk.log, disks), f"writes: {role} lacks an acknowledged write")
 
 
@@ -160,6 +169,34 @@ def setting_aside(world: ModelWorld, host: ModelHost, leader: ModelHost) -> None
     _forbid(disk.committed.writes - leader.disk.log.writes, "rule 1: a committed write is set aside")
     _replacement(world, disk.log, leader.disk.log, "set aside")
     _forbid(leader.disk.log.returning.get(disk.member_id), "rule 3: a member with a log follows a survivor")
+
+
+def founding(world: ModelWorld, host: ModelHost, new: ModelDisk) -> ModelWorld:
+    """Judge a founder, and give it its files. If it repeats a founding, both of its volumes count as old."""
+    were_empty = {peer.place for peer in host.earlier if not _has_data(peer.disk)}
+    for place in set(host.founders + host.contacts) - were_empty:
+        has_data = _has_data(world.hosts[place].disk)
+        _forbid(has_data, "founding: a cluster is founded while a listed host has its data")
+    logs = [disk.log for disk in world.disks() if _has_data(disk) and disk.log.begins_with(new.log)]
+    lost = frozenset().union(*(log.writes for log in logs))
+    world = world.put(host._replace(disk=new._replace(forgot=frozenset() if logs else None), earlier=()))
+    old = {step for step in world.to_do if step.disk.log in logs}
+    rolled_back = {step._replace(disk=step.disk._replace(forgot=frozenset())) for step in old}
+    return world._replace(to_do=world.to_do - old | rolled_back, acknowledged=world.acknowledged - lost)
+
+
+def _has_data(disk: ModelDisk) -> bool:
+    return disk.log.is_restored or disk.log.end[0] > FIRST_TERM
+
+
+def taking_id(world: ModelWorld, source: ModelHost, member_id: int) -> None:
+    """Judge an empty member that takes an ID from the member list of ``source``."""
+    for disk in (host.disk for host in world.hosts if not host.is_outside):
+        entry = disk.committed.members.get(member_id)
+        is_witness = (
+            disk.is_sound and disk.member_id in disk.log.voters and not have_parted(disk, source.disk)
+        )
+        _forbid(is_witness and entry and entry.client_urls, "founding: an ID that has served is taken again")
 
 
 def removal(world: ModelWorld, leader: ModelHost, member_id: int, request: JoinRequest) -> None:
@@ -223,7 +260,8 @@ def _would_split(world: ModelWorld, host: ModelHost) -> bool:
 def staying_out(world: ModelWorld, host: ModelHost) -> None:
     """Judge a member whose process ends for good."""
     is_removed = is_removed_by_hand(world, host.disk) or _is_removed_by_other_history(world, host.disk)
-    _forbid(not is_removed, "strength: a member that no operator has removed stays out")
+    needs_operator = not host.repairs and host.disk.damage == "found"
+    _forbid(not (is_removed or needs_operator), "strength: a member that no operator has removed stays out")
 
 
 def mounting(decision: Decision) -> None:
@@ -300,7 +338,8 @@ def _advice(world: ModelWorld, waits: Sequence[tuple[ModelHost, Wait]]) -> None:
         wait.why for host, wait in waits if wait.why.survivor and host in reachable and hears_all(world, host)
     ]
     _forbid(len({why.survivor for why in naming}) > 1, "advice: members name different survivors")
-    _forbid(len({why.advice for why in naming}) > 1, "advice: members give different advice")
+    shared = {tuple(one.text for one in why.remedies if one.kind not in _OWN_REMEDIES) for why in naming}
+    _forbid(len(shared) > 1, "advice: members give different advice")
     for why in naming[:1]:
         named = [peer.disk.log for peer in world.hosts if peer.name == why.survivor and peer.disk.commit]
         disks = [peer.disk for peer in reachable]
@@ -314,7 +353,8 @@ def strength(world: ModelWorld, *, has_remedy: bool) -> None:
     hosts = [
         peer
         for peer in world.hosts
-        if peer.is_up and not (peer.is_outside or is_removed_by_hand(world, peer.disk))
+        if (peer.is_up or (peer.name and not peer.repairs))
+        and not (peer.is_outside or is_removed_by_hand(world, peer.disk))
     ]
     if all(map(_has_its_role, hosts)):
         return
@@ -329,8 +369,9 @@ def strength(world: ModelWorld, *, has_remedy: bool) -> None:
             )
             if len(same) == len(world.hosts) and not _may_need_advice(world, hosts):
                 originals = {disk.member_id for disk in sound if disk.files is not FileState.COPY}
-                _forbid(newest.is_majority(originals), "strength: a healthy majority needs an operator")
-                _forbid(newest.voters <= ids, "strength: a move needs an operator")
+                if host.repairs or not any(peer.leads for peer in hosts):  # or it serves meanwhile
+                    _forbid(newest.is_majority(originals), "strength: a healthy majority needs an operator")
+                    _forbid(newest.voters <= ids, "strength: a move needs an operator")
 
 
 def _may_need_advice(world: ModelWorld, hosts: Sequence[ModelHost]) -> bool:

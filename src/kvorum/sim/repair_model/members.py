@@ -79,7 +79,8 @@ def checks(world: ModelWorld, bound: SearchBound, *, is_late: bool) -> Iterator[
                 yield text, partial(_check, world._replace(delayed=None), host, decision, bound)
         elif host.is_up and not (is_late and host.leader):
             decision = observing.decision_of(world, host, is_late=is_late)
-            if (text := _describe(decision)) != decision.state.value or decision.state is not host.state:
+            is_new = decision.state is not host.state or observing.remembered(world, host) != host.earlier
+            if (text := _describe(decision)) != decision.state.value or is_new:
                 yield f"host {host.place + 1} decides: {text}", partial(_check, world, host, decision, bound)
 
 
@@ -108,11 +109,9 @@ def _describe(decision: Decision) -> str:
 
 def _check(world: ModelWorld, host: ModelHost, decision: Decision, bound: SearchBound) -> ModelWorld:
     judge.deciding(world, host, decision)
-    world = world.put(
-        host._replace(
-            state=decision.state, has_waited=host.has_waited and decision.state not in states.WITH_RAFT
-        )
-    )
+    has_waited = host.has_waited and decision.state not in states.WITH_RAFT
+    earlier = observing.remembered(world, host)
+    world = world.put(host._replace(state=decision.state, has_waited=has_waited, earlier=earlier))
     for action in decision.actions:
         world = _perform(world, world.hosts[host.place], action, bound)
     return world
@@ -126,13 +125,16 @@ def _perform(world: ModelWorld, host: ModelHost, action: Action, bound: SearchBo
             world = world.put(host.storing(term=action.term, vote=0)._replace(floor=action.floor))
         case states.Found():
             cluster_id = action.cluster_id or 1 + max(2, *(disk.cluster_id for disk in world.disks()))
-            world = world.put(
-                host._replace(
-                    disk=first_disk(logs.first_log("founding", host.founders, cluster_id), host.place)
-                )
-            )
+            log = logs.first_log("founding", host.founders, cluster_id, host.derived_ids[0] - host.place)
+            world = judge.founding(world, host, first_disk(log, host.place))
         case states.TakeId():
-            world = _create(world, host, _host_of(world, action.cluster), action.member.id)
+            source = next(
+                peer
+                for peer in (*world.reached_by(host), *host.earlier)
+                if URLS[peer.place] == action.cluster.address
+            )
+            judge.taking_id(world, source, action.member.id)
+            world = _create(world, host, source, action.member.id)
         case states.Join():
             world = _join(world, host, action, is_split=bound.with_split_joins)
         case states.Promote():

@@ -36,9 +36,9 @@ def status_of(
         state=states.announced(host.state, disk.files, has_raft=has_raft),
         token=host.token,
         run=host.place + 1,
-        admits=True,
+        admits=host.repairs,
         stays_learner=has_raft and not _wants_vote(disk.member_id),
-        founds=0 if host.only_joins else sum(1 << place for place in host.founders + host.contacts),
+        founds=host.derived_ids[1],
         may_found=host.state is DataState.FOUNDING,
         is_pristine=has_raft and disk.term == FIRST_TERM and not log.is_restored,
         files=disk.files,
@@ -100,11 +100,18 @@ def observe(host: ModelHost, reached: tuple[ModelHost, ...], *, is_late: bool = 
     is_told = host.has_raft and (
         disk.member_id in disk.log.removed or any(peer.has_raft for peer in removers(host, reached))
     )
+    flagged = host.founders + host.contacts
     return Observation(
         own=status_of(host),
         peers=peers,
         callers=callers,
-        listed_names=[host.name, *(NAMES[place] for place in host.founders + host.contacts)],
+        earlier=[response(host, peer) for peer in host.earlier if URLS[peer.place] in known],
+        has_been_alone=len(disk.listing.members) == 1 and not (disk.log.is_restored or disk.log.removed),
+        auto_join=host.repairs,
+        auto_repair=host.repairs,
+        listed_names=[host.name, *(NAMES[place] for place in flagged)],
+        listed_urls=[(URLS[place],) for place in flagged if place != host.place],
+        derived_id=0 if disk.member_id else host.derived_ids[0],
         silent={(url,): "no response" for url in sorted(known)},
         age=age,
         only_joins=host.only_joins,
@@ -113,6 +120,17 @@ def observe(host: ModelHost, reached: tuple[ModelHost, ...], *, is_late: bool = 
         floor=host.floor or (0, 0),
         told_removed=age if is_told else None,
     )
+
+
+def remembered(world: ModelWorld, host: ModelHost) -> tuple[ModelHost, ...]:
+    """Return ``ModelHost.earlier`` after a check."""
+    if host.repairs or host.disk.member_id:
+        return ()
+    reached = world.reached_by(host)
+    known = _known_addresses(host, reached)
+    now = [peer._replace(earlier=(), admitted=0, has_waited=False) for peer in reached]
+    last = {peer.place: peer for peer in (*host.earlier, *now) if URLS[peer.place] in known}
+    return tuple(last[place] for place in sorted(last))
 
 
 def before_reading(world: ModelWorld, host: ModelHost) -> Observation:

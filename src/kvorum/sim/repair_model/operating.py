@@ -11,7 +11,8 @@ includes confirming a stale copy and choosing either history. The model assumes 
 - can tell a clone from a member that has moved, and confirms no copy at another address;
 - runs ``member update`` after forcing a moved member, and adds a moved or forced member to the others'
   ``--initial-cluster``;
-- begins no restore while a disk has the data of an earlier one.
+- without self-repair, removes the member of a lost host, and adds a replacement as a voter at once;
+- begins no restore while a disk has the data of an earlier one, and skips an empty host that has joined it.
 """
 
 from collections.abc import Callable, Iterator
@@ -20,7 +21,7 @@ from functools import partial
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.integrity.advice import Remedy, RemedyKind
-from kvorum.member.integrity.states import DataState, StayOut, Wait
+from kvorum.member.integrity.states import DataState, Exit, StayOut, Wait
 from kvorum.member.integrity.status import FileState
 from kvorum.sim.repair_model import consensus, events, judge, members, observing
 from kvorum.sim.repair_model.logs import URLS
@@ -39,6 +40,8 @@ def manual_steps(world: ModelWorld, *, is_in_order: bool) -> Iterator[Move]:
             yield f"the links of {where} work again", partial(world.put, host._replace(broken_links=0))
         if host.right_name:
             yield f"{where} gets its own name", partial(members.boot, world, _with_own_flags(host))
+        if not (host.name or host.repairs):
+            yield from _removals_of_lost(world, host)
         if host.cover:
             yield f"{where} gets its directory back", partial(world.put, host._replace(cover=None))
     if world.spare in world.leaders():  # the runbook's next step after a forced start at a new address
@@ -50,7 +53,9 @@ def manual_steps(world: ModelWorld, *, is_in_order: bool) -> Iterator[Move]:
             yield text, partial(_mount, rest, host, step)
         elif step.kind == "restore":
             first = [(host.place, "mount"), *((at, "restore") for at in range(host.place) if is_in_order)]
-            if not host.cover and not any(other[:2] in first for other in rest.to_do):
+            if host.disk.member_id == step.disk.member_id and host.disk.listing.is_restored:
+                yield f"host {host.place + 1} needs no restore", partial(rest.put, host)
+            elif not host.cover and not any(other[:2] in first for other in rest.to_do):
                 yield text, partial(members.boot, rest, _with_own_flags(host)._replace(disk=step.disk))
         else:
             for leader in world.leaders():
@@ -58,16 +63,28 @@ def manual_steps(world: ModelWorld, *, is_in_order: bool) -> Iterator[Move]:
                     yield text, partial(_add, rest, host, leader, step)
 
 
+def _removals_of_lost(world: ModelWorld, host: ModelHost) -> Iterator[Move]:
+    """Yield ``member remove`` for the member of a lost host, unless its files have moved."""
+    for leader in world.leaders():
+        if (entry := _entry_at(leader, host)) and entry.id != world.spare.disk.member_id:
+            change = conf_changes.removing(entry.id)
+            yield f"host {host.place + 1} is removed", partial(consensus.reconfigure, world, leader, change)
+
+
+def _entry_at(leader: ModelHost, host: ModelHost) -> MemberInfo | None:
+    return next((one for one in leader.disk.log.members.values() if URLS[host.place] in one.peer_urls), None)
+
+
 def _is_ousted(world: ModelWorld, host: ModelHost) -> bool:
     """Return whether a member has exited because another history has removed it."""
     return host.state is DataState.ENDED and not judge.is_removed_by_hand(world, host.disk)
 
 
-def _last_words(world: ModelWorld, host: ModelHost) -> list[StayOut]:
+def _last_words(world: ModelWorld, host: ModelHost) -> list[StayOut | Exit]:
     """Return with which advice a member would exit again after a restart."""
     world = members.boot(world, host)
     actions = observing.decision_of(world, world.hosts[host.place]).actions
-    return [action for action in actions if isinstance(action, StayOut)]
+    return [action for action in actions if isinstance(action, StayOut | Exit)]
 
 
 def _with_own_flags(host: ModelHost) -> ModelHost:
@@ -115,8 +132,12 @@ def remedies(world: ModelWorld) -> Iterator[Move]:
     """Yield the first remedy that applies of each member's advice, in a state without ``to_do``."""
     moves: dict[str, Callable[[], ModelWorld]] = {}
     for host in filter(partial(_is_ousted, world), world.hosts):
-        for remedy in _last_words(world, host)[0].why.remedies:  # the operator may take either way out
-            moves.update(_ways_to_follow(world, host, remedy))
+        if isinstance(last := _last_words(world, host)[0], StayOut):
+            for remedy in last.why.remedies:  # the operator may take either way out
+                moves.update(_ways_to_follow(world, host, remedy))
+    for host in world.hosts:  # the advice for damage does not come from the planner
+        if host.disk.damage == "found" and not host.repairs:
+            moves.update(_replacements(world, host))
     for host, wait in [] if moves else advice_in(world):
         options = (dict(_ways_to_follow(world, host, remedy)) for remedy in wait.why.remedies)
         moves.update(next(filter(None, options), {}))
@@ -147,6 +168,11 @@ def _ways_to_follow(world: ModelWorld, adviser: ModelHost, remedy: Remedy) -> It
                         f"empty the hosts {[host.place + 1 for host in others]}",
                         partial(_discard, world, others),
                     )
+            is_single = not any(judge.have_parted(host.disk, adviser.disk) for host in world.hosts)
+            if is_single and adviser.disk.log.is_restored and adviser.state is DataState.OTHER_HISTORY:
+                yield text, partial(_discard, world, [adviser])  # it was restored after its ID had served
+        case RemedyKind.REPLACE | RemedyKind.ADD:
+            yield from _replacements(world, adviser)
         case RemedyKind.EMPTY:
             yield text, partial(_discard, world, [adviser])
         case RemedyKind.STOP_FORCED:
@@ -161,6 +187,27 @@ def _ways_to_follow(world: ModelWorld, adviser: ModelHost, remedy: Remedy) -> It
             yield from _updates(world, world.spare)
         case RemedyKind.RESTART:
             yield text, partial(members.boot, world, adviser)
+
+
+def _replacements(world: ModelWorld, host: ModelHost) -> Iterator[Move]:
+    """Yield the beginning of the procedure replace-member, where the others have a quorum without it."""
+    if host.is_outside or any(step.place == host.place for step in world.to_do):
+        return
+    for leader in world.leaders():
+        others = [peer for peer in (leader, *consensus.followers(world, leader)) if peer is not host]
+        ids = {peer.disk.member_id for peer in others if not peer.disk.damage}
+        if leader is not host and leader.disk.log.is_majority(ids):
+            text = f"replace host {host.place + 1} at host {leader.place + 1}"
+            yield text, partial(_replace, world, host, leader)
+
+
+def _replace(world: ModelWorld, host: ModelHost, leader: ModelHost) -> ModelWorld:
+    if not judge.have_parted(host.disk, leader.disk):  # or the operator chooses a history
+        judge.setting_aside(world, host, leader)
+    world = events.wipe(world._replace(to_do=world.to_do | {ManualStep(host.place, "add a voter")}), host)
+    if entry := _entry_at(leader, host):
+        return consensus.reconfigure(world, world.hosts[leader.place], conf_changes.removing(entry.id))
+    return world
 
 
 def _is_surplus(world: ModelWorld, host: ModelHost) -> bool:
@@ -198,7 +245,7 @@ def _force(world: ModelWorld, host: ModelHost) -> ModelWorld:
 def _discard(world: ModelWorld, hosts: list[ModelHost]) -> ModelWorld:
     for host in hosts:
         world = (
-            world.stopped(ModelHost(host.place))
+            world.stopped(host.vacated())
             if _is_surplus(world, host)
             else events.wipe(world, host._replace(is_clone=False))
         )

@@ -32,7 +32,9 @@ class ModelSearch:
 
     def __init__(self, bound: SearchBound) -> None:
         self._bound: Final = bound
-        self.worlds: Final = [events.past(bound.members)[-1]]
+        first = events.past(bound.members)[-1]
+        hosts = tuple(host._replace(repairs=not bound.with_defaults) for host in first.hosts)
+        self.worlds: Final = [first._replace(hosts=hosts)]
         self.transitions = 0
         self.unmatched: Final = set(bound.kinds)
         """The kinds that have selected no event so far."""

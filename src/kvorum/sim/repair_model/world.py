@@ -83,6 +83,24 @@ class ModelHost(NamedTuple):
     """The ID that a leader has added for it, while the response is under way."""
     stays_learner: bool = False
     """The role that it has last asked for."""
+    repairs: bool = True
+    """Whether it has ``--auto-repair``."""
+    earlier: tuple["ModelHost", ...] = ()
+    """While it is empty and lacks that flag, each peer as it was at its last response."""
+
+    @property
+    def derived_ids(self) -> tuple[int, int]:
+        """The IDs of the member and its cluster that follow from its flags. Those of ``past`` do."""
+        if self.only_joins:
+            return 0, 0
+        if self.token or self.contacts:
+            cluster_id = 1000 + sum(1 << place for place in self.founders + self.contacts)
+            return self.place + (14 if self.token else 1), cluster_id
+        return self.place + 1, 1
+
+    def vacated(self) -> "ModelHost":
+        """Return the address without a host."""
+        return ModelHost(self.place, repairs=self.repairs)
 
     @property
     def is_up(self) -> bool:
@@ -195,7 +213,14 @@ class ModelWorld(NamedTuple):
             for peer in self.hosts
         ]
         hosts[host.place] = host._replace(
-            state=state, leader=0, floor=None, admitted=0, has_waited=False, joins_as=0, stays_learner=False
+            state=state,
+            leader=0,
+            floor=None,
+            admitted=0,
+            has_waited=False,
+            joins_as=0,
+            stays_learner=False,
+            earlier=(),
         )
         delayed = None if self.delayed and self.delayed.asker.place == host.place else self.delayed
         return ModelWorld(tuple(hosts), self.to_do, self.acknowledged, delayed)
