@@ -299,15 +299,18 @@ seeds = --seeds $$(($(SEED) + 0))..$$(($(SEED) + $(1) - 1))
 
 sim: sim-seeds sim-model ## sim-seeds and sim-model
 
-sim-seeds: $(VENV)/.run $(VENV)/.dev ## a thousand simulated clusters with faults, and 400 with self-repair
+sim-seeds: $(VENV)/.run $(VENV)/.dev ## a thousand simulated clusters with faults, and 600 with failing disks or an operator
 	$(BIN)/python -m kvorum.sim $(call seeds,1000) --processes 2
 	$(BIN)/python -m kvorum.sim $(call seeds,10) --set link_bytes_per_second=125000 --processes 2
 	$(BIN)/python -m kvorum.sim --repair $(call seeds,200) --processes 2
+	$(BIN)/python -m kvorum.sim --defaults $(call seeds,200) --processes 2
 	$(BIN)/python -m kvorum.sim --operator $(call seeds,100) --processes 2
 	$(BIN)/python -m kvorum.sim --paired $(call seeds,100) --processes 2
 
-sim-model: $(VENV)/.run $(VENV)/.dev ## the model checker of self-repair, with up to three events
+sim-model: $(VENV)/.run $(VENV)/.dev ## the model checker, with up to three events
 	for events in 1 2 3; do $(BIN)/python -m kvorum.sim.repair_model --events $$events || exit; done
+	$(BIN)/python -m kvorum.sim.repair_model --defaults --events 1
+	$(BIN)/python -m kvorum.sim.repair_model --defaults --events 2 --reduced --no-groups --no-idle --no-links --no-compaction
 
 differential: $(VENV)/.run $(VENV)/.dev ## send the same random requests to etcd and Kvorum, and compare the responses; PROGRAMS=20 is a short run
 	$(BIN)/python -m tests.system.search.differential $(subst ..,-,$(call seeds,$(or $(PROGRAMS),400)))

@@ -75,6 +75,34 @@ def test_a_storm(seed: int, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["--repair", "--seed", str(seed)]) == 0, capsys.readouterr().out
 
 
+@pytest.mark.parametrize(
+    ("fault", "says"),
+    [
+        ("wipe", "has already been bootstrapped"),
+        ("old_copy", "must not vote under its ID"),
+        ("volume_snapshot", "is rolled back.*emptied and added"),
+        ("lost_log_write", "is rolled back.*emptied and added"),
+        ("retire", "cannot start: it has found damage"),
+        ("clone", "its files are a clone"),
+    ],
+)
+def test_default_members_refuse_after_an_accident_and_get_their_strength_back(fault: str, says: str) -> None:
+    changes = {"repair_faults": (fault,), "repair_fault_seconds": 1.0, "default_flags": True}
+    trace = _trace(1, replace(CALM, seconds=6.0, **changes))
+    assert re.search(f"(?s){says}.*the cluster has its full strength", trace)
+
+
+def test_two_emptied_default_members_wait_for_a_forced_start_whose_flag_is_then_forgotten() -> None:
+    changes = {"repair_faults": ("wipe",), "repair_fault_seconds": 0.1, "harms_majority": True}
+    trace = _trace(2, replace(CALM, seconds=3.0, default_flags=True, **changes))
+    assert re.search(r"(?s)an operator starts m.*full strength.*ignored --force-new.*full strength", trace)
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (4, 14, 30))])
+def test_a_storm_among_default_members(seed: int, capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.main(["--defaults", "--seed", str(seed)]) == 0, capsys.readouterr().out
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [929294425, 929294515], ids=["a twin joins after a removal", "a member has only .snap files"]

@@ -20,6 +20,7 @@ TAIL_SHOWN: Final = 60
 _DRAW: Final = {
     "": profiles.draw,
     "repair": profiles.draw_repair,
+    "defaults": profiles.draw_defaults,
     "operator": profiles.draw_operator,
     "paired": profiles.draw_paired,
 }
@@ -57,6 +58,7 @@ def _parser() -> argparse.ArgumentParser:
     modes = parser.add_mutually_exclusive_group()
     for mode, text in (
         ("repair", "run storms with failing disks and self-repair"),
+        ("defaults", "run such storms without self-repair, and let an operator follow the advice"),
         ("operator", "let an operator move, restore and force members with self-repair"),
         ("paired", "run an operator's task with and without self-repair, and compare the results"),
     ):

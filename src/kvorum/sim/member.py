@@ -191,7 +191,7 @@ class SimulatedMember:
             self._limit_raft,
             self.machine.database.sync,
         )
-        if self.config.auto_repair:
+        if self.config.auto_repair or cluster.profile.default_flags:
             with process.inside():
                 self.self_repair = SimulatedRepair(cluster, self, process, bootstrap_machine)
                 process.create_task(self.self_repair.enter(partial(self._opened, process)))

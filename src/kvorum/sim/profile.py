@@ -21,7 +21,12 @@ REPAIR_FAULTS: Final = (
     "wipe", "lose_file", "flip_database", "flip_log", "flip_records", "lost_database_write", "old_copy",
     "flip_page", "volume_snapshot", "lost_log_write", "failing_disk", "twin", "operator_removes",
 )  # fmt: skip
-"""Every fault that ``faults/self_repair.py`` can cause."""
+"""The faults of ``faults/self_repair.py`` for members with self-repair."""
+DEFAULT_FAULTS: Final = (
+    "wipe", "lose_file", "flip_log", "flip_records", "old_copy", "volume_snapshot", "lost_log_write",
+    "retire", "clone", "operator_removes",
+)  # fmt: skip
+"""Those for members without it."""
 OPERATOR_TASKS: Final = (
     "move", "old_copy", "roll_back", "roll_back_unseen", "mount_late", "never_mount", "clone", "restore",
     "lose_verdict", "mistype", "remove_and_add", "replace_host", "force", "force_a_copy", "drill",
@@ -127,6 +132,8 @@ class Profile:
     """Whether members keep an archive, while its store fails and their wall clocks step."""
     self_repair: bool = False
     """Whether members have ``--auto-repair`` and a scrubber, for the fields below. It needs ``streams``."""
+    default_flags: bool = False
+    """Whether those members lack ``--auto-repair`` after all. They run the same checks, and give advice."""
     repair_faults: tuple[str, ...] = ()
     repair_fault_seconds: float = 2.0
     """Average time between two of these faults."""
@@ -247,6 +254,13 @@ def draw_repair(seed: int) -> Profile:
         wal_dir=dice.random() < 0.3,
         history=dice.random() < 0.4,
     )
+
+
+def draw_defaults(seed: int) -> Profile:
+    """Return the profile of a seed whose members check their data, but leave repairs to an operator."""
+    dice = random.Random(f"defaults {seed}")
+    faults = tuple(dice.sample(DEFAULT_FAULTS, dice.choice((1, 2, 3, 5))))
+    return replace(draw_repair(seed), default_flags=True, remove_after_seconds=0.0, repair_faults=faults)
 
 
 def draw_operator(seed: int) -> Profile:

@@ -240,6 +240,8 @@ class Run:
         if profile.self_repair:
             cluster.spawn(self._repairs.watch())
             cluster.spawn(self._repairs.cause_faults())
+        if profile.default_flags:
+            cluster.spawn(self._repairs.follow_advice())
         await asyncio.sleep(profile.seconds)
         if profile.self_repair and not await self._repairs.recover():
             linearizability.check(cluster.oracle.operations)

@@ -30,7 +30,8 @@ def check(cluster: "SimulatedCluster", members: Sequence[SimulatedMember], direc
     entries = [Entry(term, index, kind, data) for index, (term, kind, data) in sorted(applied.items())]
     store = Store.open(os.path.join(directory, "replay"), clock=lambda: 0.0)
     try:
-        replica = Replica(store, silent_log(), cluster_id=cluster.id)
+        max_learners = cluster.members[0].config.max_learners
+        replica = Replica(store, silent_log(), cluster_id=cluster.id, max_learners=max_learners)
         replica.apply(entries)
         replica.check_invariants()
         store.compact_now()

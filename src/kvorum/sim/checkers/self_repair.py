@@ -5,7 +5,7 @@
 | ``lost-promise`` | a member that has lost entries or its vote takes part only if nothing relies on them |
 | ``founding`` | blank members found no cluster beside one with data, or beside an archive with history |
 | ``forced-quorum`` | a start is forced once for each decision of an operator, and never otherwise |
-| ``twin`` | a living member is not replaced by a process with its name |
+| ``twin`` | a member is not replaced by a process with its name, or a clone at another address |
 | ``one-at-a-time`` | while one member joins, no other one is added, and no running one is taken out |
 | ``repair-limit`` | a member is repaired only a few times, and then reports that its disk fails |
 | ``etcd-entries`` | a member of etcd could apply each entry (``entries.py``) |
@@ -59,6 +59,7 @@ class RepairChecker:
         """The members that an operator has removed, and whose directories are not emptied yet."""
         self.may_force: SimulatedMember | None = None
         """The member that an operator starts with ``--force-new-cluster``, until that start has succeeded."""
+        self.clones: Final[list[SimulatedMember]] = []
         self.forced_out: Final[set[int]] = set()
         self._out_since: Final[dict[str, float]] = {}
         """When the old ID was removed, for each damaged member that has no new one yet."""
@@ -103,6 +104,8 @@ class RepairChecker:
 
     def started(self, member: "SimulatedMember") -> None:
         """Check a member whose node starts."""
+        if member in self.clones:
+            raise ViolationError("twin", f"{member.name} starts on a copy of {member.config.name}")
         if member is self.may_force:
             self.may_force = None
         if member.volume.repairs > limits.MAX_RECENT_REPAIRS:
@@ -153,6 +156,8 @@ class RepairChecker:
         )
 
     def _check_addition(self, info: MemberInfo) -> None:
+        if self._cluster.profile.default_flags:  # an operator adds it, and without a name
+            return
         self._out_since.pop(info.name, None)
         if info.name in self.barred and not self._is_twin(info):
             raise ViolationError("stays-removed", f"{info.name} returns, although an operator has removed it")
@@ -165,7 +170,7 @@ class RepairChecker:
         if known.id in self.forced_out or member is None or known.id not in cluster.raft_checker.held:
             return
         if not change.may_return:
-            self.barred.add(known.name)
+            self.barred.add(known.name or member.name)
         elif known.id in self.harmed:
             if member.id == known.id and member.running is not None and not member.running.failed.done():
                 self._check_turn(known)

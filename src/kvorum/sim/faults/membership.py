@@ -64,15 +64,15 @@ class MembershipFaults:
         if learners and self._dice.random() < 0.7:
             leader = self._cluster.leader()
             if self._cluster.profile.streams:  # a follower forwards this
-                self._promote(at, learners[0].id)
+                self.promote(at, learners[0].id)
             elif leader is not None:
-                self._promote(leader.require(), learners[0].id)
+                self.promote(leader.require(), learners[0].id)
             return
         newcomer = self._newcomer(at, is_learner=self._dice.random() < 0.6)
         if newcomer is not None:
-            self._propose(at, conf_changes.adding(newcomer))
+            self.propose(at, conf_changes.adding(newcomer))
         elif self._cluster.profile.unusual_requests:  # the leader also logs the promotion of an unknown ID
-            self._promote(at, self._dice.randrange(1, 1 << 63))
+            self.promote(at, self._dice.randrange(1, 1 << 63))
 
     def remove(self) -> None:
         """Propose to remove a member."""
@@ -81,7 +81,7 @@ class MembershipFaults:
             return
         leaving = self._member_to_remove()
         if leaving is not None:
-            self._propose(at, conf_changes.removing(leaving.id))
+            self.propose(at, conf_changes.removing(leaving.id))
 
     def update(self) -> None:
         """Propose twice to update a member with its own addresses. Raft rejects the second change."""
@@ -89,7 +89,7 @@ class MembershipFaults:
         if at is not None and at.node.cluster.members:
             info = self._dice.choice(at.node.cluster.listed())
             for _ in range(2):
-                self._propose(at, conf_changes.updating(info))
+                self.propose(at, conf_changes.updating(info))
 
     def change_jointly(self) -> None:
         """Propose a joint change of several members: one is replaced, or two are removed."""
@@ -150,7 +150,8 @@ class MembershipFaults:
         self._rests_until = cluster.loop.now + REST_SECONDS
         return self._dice.choice(newest.cluster.listed())
 
-    def _propose(self, at: Running, change: Change) -> None:
+    def propose(self, at: Running, change: Change) -> None:
+        """Propose a change at a member, without waiting for the result."""
         self._cluster.trace.note(f"{conf_changes.KIND_NAMES[change.kind]} {change.member_id:x}")
 
         def propose() -> None:
@@ -161,7 +162,8 @@ class MembershipFaults:
 
         at.process.run(lambda: at.node.ready.run_or_stop_member(propose))
 
-    def _promote(self, at: Running, member_id: int) -> None:
+    def promote(self, at: Running, member_id: int) -> None:
+        """Ask a member to promote a learner, without waiting for the result."""
         self._cluster.trace.note(f"promote {member_id:x}")
         self._cluster.oracle.promotions[member_id] += 1
 

@@ -3,6 +3,8 @@
 They begin once the founded cluster has its full strength, and overlap with those of ``nemesis.py``. Unless
 the profile has ``harms_majority``, a disk fails only while the other healthy voters are a majority.
 
+With ``default_flags``, members only refuse and advise, and an operator replaces them (``follow_advice``).
+
 A rollback that leaves no trace in the files can only be noticed by a peer that has seen the
 later state. So ``volume_snapshot`` and ``lost_log_write`` provide one (see ``_with_informed_peer``). All
 other faults happen under any partition.
@@ -25,10 +27,15 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.base.procedures import rejoin_member
+from kvorum.cluster import conf_changes
+from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.errors import EtcdError
+from kvorum.member.integrity.records import MemberRecords
 from kvorum.member.integrity.states import REPAIR_LIMIT
+from kvorum.sim.faults.membership import MembershipFaults
 from kvorum.sim.faults.nemesis import Nemesis
-from kvorum.sim.member import SimulatedMember
+from kvorum.sim.member import Running, SimulatedMember
+from kvorum.sim.parts import DISK_ERRORS
 from kvorum.sim.platform.volume import VolumeCopy
 from kvorum.sim.self_repair import SimulatedRepair
 from kvorum.sim.trace import ViolationError
@@ -47,6 +54,19 @@ EXCHANGE_CHECKS: Final = 2.5
 _CHECK_SECONDS: Final = 0.1
 
 
+def _unless_disk_fails(write: Callable[[], None]) -> None:
+    with suppress(*DISK_ERRORS):
+        write()
+
+
+def _advises_replacement(member: SimulatedMember) -> bool:
+    """Return whether a member's problems or its last exit name the procedure replace-member."""
+    shell = member.self_repair and member.self_repair.shell
+    problems = member.running.node.problems if member.running else shell and shell.problems
+    texts = member.start_error, *(one.advice for one in (problems.current() if problems else ()))
+    return any("Procedure replace-member" in text for text in texts)
+
+
 @final
 class RepairFaults:
     """Harms disks, starts twins, removes members as an operator, and waits for the cluster's recovery."""
@@ -56,6 +76,7 @@ class RepairFaults:
         self._checker: Final = cluster.repair_checker
         self._nemesis: Final = nemesis
         self._dice: Final = dice
+        self._commands: Final = MembershipFaults(cluster, dice)
         self._copies: Final[dict[str, VolumeCopy]] = {}
         self._knows: Final[dict[int, int]] = {}
         """The commit index that each ID has synced."""
@@ -72,6 +93,7 @@ class RepairFaults:
             "flip_records": self._flip_records,
             "lost_database_write": self._lose_database_write,
             "old_copy": self._old_copy,
+            "retire": self._retire,
         }
 
     @property
@@ -115,6 +137,8 @@ class RepairFaults:
     async def _cause(self, name: str, member: SimulatedMember) -> None:
         if name == "twin":
             self._start_twin(member)
+        elif name == "clone":
+            self._start_twin(member, is_clone=True)
         elif name == "operator_removes":
             self._remove(member)
         elif name == "failing_disk":  # always the same one, as soon as it is repaired
@@ -204,7 +228,15 @@ class RepairFaults:
             harm()
 
     def _wipe(self, member: SimulatedMember) -> None:
+        if self._cluster.profile.default_flags:
+            state = self._dice.choice(("new", "existing"))
+            member.config = replace(member.config, initial_cluster_state=state)
         self._when_stopped(member, "gets an empty disk", member.volume.wipe)
+
+    def _retire(self, member: SimulatedMember) -> None:
+        """Leave the record of a repair that has begun while the member still had ``--auto-repair``."""
+        retire = partial(MemberRecords(member.config, member.volume.files).retire, "it has found damage")
+        self._when_stopped(member, "is retired", _unless_disk_fails, retire)
 
     def _lose_file(self, member: SimulatedMember) -> None:
         config = member.config
@@ -305,12 +337,18 @@ class RepairFaults:
 
     # --- operators ------------------------------------------------------------------------------------------
 
-    def _start_twin(self, member: SimulatedMember) -> None:
-        """Start a blank process with a member's name for a while, at the member's address or at its own."""
+    def _start_twin(self, member: SimulatedMember, *, is_clone: bool = False) -> None:
+        """Start a process with a member's name for a while: a blank one, or a clone at its own address."""
         cluster = self._cluster
         if cluster.profile.remove_after_seconds or any(one.process for one in cluster.members if one.removed):
             return
-        twin = cluster.new_twin(member, has_own_address=self._dice.random() < 0.6)
+        if is_clone and self._weakness():
+            return
+        twin = cluster.new_twin(member, has_own_address=is_clone or self._dice.random() < 0.6)
+        if is_clone:
+            twin.volume.mount(member.volume.copy())
+            self._checker.clones.append(twin)
+            self._checker.harmed.add(twin.id)
         self._note(f"{twin.name} starts as {member.name} at {twin.config.advertise_peer_urls[0]}")
         twin.start()
         cluster.loop.call_later(self._dice.uniform(2.0, 8.0), self._end_twin, twin)
@@ -356,6 +394,35 @@ class RepairFaults:
                 self._checker.barred.discard(member.name)
                 self._when_stopped(member, "gets a new disk from an operator", member.volume.wipe)
 
+    async def follow_advice(self) -> None:
+        """Replace each member that advises it, and promote the new ones. Any command may fail."""
+        cluster = self._cluster
+        await self._is_founded.wait()
+        while not cluster.is_closing:
+            await asyncio.sleep(self._dice.uniform(0.2, 1.5))
+            for member in self._members:
+                if (leader := cluster.leader()) is not None and not leader.require().process.paused:
+                    self._look_after(member, leader.require())
+
+    def _look_after(self, member: SimulatedMember, leader: Running) -> None:
+        """Take the next step of the procedure replace-member."""
+        checker, urls = self._checker, tuple(map(str, member.config.advertise_peer_urls))
+        entry = next((one for one in checker.listed.values() if one.peer_urls == urls), None)
+        if entry is None:
+            checker.barred.discard(member.name)
+            member.start_error = ""
+            member.config = replace(member.config, initial_cluster_state="existing")
+            self._when_stopped(member, "is emptied and added by an operator", member.volume.wipe)
+            added = MemberInfo(1 + self._dice.getrandbits(63), urls, is_learner=True)
+            self._commands.propose(leader, conf_changes.adding(added))
+        elif _advises_replacement(member):
+            if not checker.is_harmed(member):
+                raise ViolationError("keeps-id", f"{member.name} is intact, but advises its replacement")
+            if self._has_majority() and not self._leaving - checker.removed:
+                self._commands.propose(leader, conf_changes.removing(entry.id))
+        elif entry.is_learner and member.running and member.running.published.is_set():
+            self._commands.promote(leader, entry.id)
+
     # --- after the storm ------------------------------------------------------------------------------------
 
     async def recover(self) -> bool:
@@ -378,7 +445,8 @@ class RepairFaults:
         scrubs: dict[SimulatedRepair, asyncio.Task[None]] = {}
         while True:
             await asyncio.sleep(5 * _CHECK_SECONDS)
-            self._replace_disks()
+            if not cluster.profile.default_flags:
+                self._replace_disks()
             if weakness := self._weakness():
                 if cluster.loop.now > until:
                     states = "; ".join(f"{one.name} {one.describe()}" for one in self._members)

@@ -3,7 +3,7 @@
 ``python -m kvorum.sim --operator --seed N`` runs a few rounds. Each has one task, often with an accident, and
 ends when all members vote again. Restores and forced starts begin other histories, so this mode has its own
 client and checkers. They know the disks and what the operator has done, and use no evidence of the members.
-``--paired`` runs one task twice instead, with and without self-repair.
+``--paired`` runs one task twice instead: with self-repair, and with members that stand for etcd.
 
 | module | contents |
 |---|---|
@@ -11,7 +11,7 @@ client and checkers. They know the disks and what the operator has done, and use
 | ``tasks.py`` | the operator's work, the mistakes and the accidents |
 | ``commands.py`` | ``member add``, ``member remove`` and ``member update`` |
 | ``comparison.py`` | compares the two runs of a pair, and lists the deliberate exceptions |
-| ``plain_start.py`` | how an empty member without self-repair finds its cluster |
+| ``plain_start.py`` | how an empty member that stands for etcd finds its cluster |
 | ``remedies.py`` | compares the members' advice, and follows it |
 | ``hosts.py`` | the hosts with their supervisors, volumes and links |
 | ``backups.py`` | saves and restores a backup |

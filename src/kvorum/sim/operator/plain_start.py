@@ -1,4 +1,7 @@
-"""The start of an empty member without self-repair: etcd's rules, as in ``member/start/joining.py``."""
+"""The start of an empty member that stands for etcd in a paired run, by etcd's rules.
+
+Kvorum's own members always run the checks of ``member/integrity/``. ``--defaults`` simulates those.
+"""
 
 from typing import TYPE_CHECKING
 
