@@ -88,7 +88,8 @@ def test_a_storm(seed: int, capsys: pytest.CaptureFixture[str]) -> None:
 )
 def test_default_members_refuse_after_an_accident_and_get_their_strength_back(fault: str, says: str) -> None:
     changes = {"repair_faults": (fault,), "repair_fault_seconds": 1.0, "default_flags": True}
-    trace = _trace(1, replace(CALM, seconds=6.0, **changes))
+    seed = 8 if fault == "volume_snapshot" else 1  # a follower must acknowledge a write after the snapshot
+    trace = _trace(seed, replace(CALM, seconds=6.0, **changes))
     assert re.search(f"(?s){says}.*the cluster has its full strength", trace)
 
 

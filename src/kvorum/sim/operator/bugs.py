@@ -10,6 +10,7 @@ Each rule of self-repair has a bug that a checker must find:
 - Rule 5: ``overlook-a-mount``, found by ``older-files``.
 """
 
+import asyncio
 from contextlib import suppress
 from typing import Any, Final
 
@@ -74,7 +75,12 @@ def _forget_fork(original: Function) -> Function:
 
 
 def _only_without_repair(original: Function) -> Function:
-    return lambda callbacks, reporter: None if callbacks._gate.run else original(callbacks, reporter)
+    def removed_from_cluster(callbacks: PeerCallbacks, reporter: int) -> None:
+        process: Any = asyncio.get_running_loop()
+        if process._environment.self_repair is None:
+            original(callbacks, reporter)
+
+    return removed_from_cluster
 
 
 def _none_property(_original: Function) -> Any:
