@@ -13,6 +13,7 @@ from kvorum.raft.types import ConfState, Entry, HardState, Snapshot, SnapshotMet
 from kvorum.storage.check.scrub_log import LogFiles, check_log
 from kvorum.storage.snapshot.snap_file import Snapshotter, snap_name
 from kvorum.storage.wal.errors import SnapshotNotFoundError, TornTailError, WalError, WalExistsError
+from kvorum.storage.wal.expected import SEAL_BYTES
 from kvorum.storage.wal.memdisk import MemoryDisk
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.recovery import read_log, recover, repair, verify
@@ -61,7 +62,7 @@ def test_a_cut_and_a_purge_name_their_segments_and_all_bytes_are_counted(disk, w
     wal.write_unsynced(batch(wal))
     end = wal.close()
     assert end == (b"member", 1, read_log("/wal", disk=disk).offset)
-    assert wal.bytes_written == len(disk.content(FIRST)) + end.offset
+    assert wal.bytes_written == len(disk.content(FIRST)) - SEAL_BYTES + end.offset
     assert purge("/wal", ".wal", 1, disk) == [FIRST]
     assert logged() == [("created a new WAL segment", {"path": SECOND}), ("purged", {"path": FIRST})]
 

@@ -18,6 +18,7 @@ from kvorum.storage.wal.errors import (
     WalLockedError,
     WalNotFoundError,
 )
+from kvorum.storage.wal.expected import SEAL_BYTES
 from kvorum.storage.wal.memdisk import MemoryDisk
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.recovery import recover, valid_snapshots, verify
@@ -79,7 +80,7 @@ def test_segments_are_cut_named_by_first_entry_and_chained(tmp_path: Path) -> No
     for name in names(wal)[:-1]:
         content = (tmp_path / "wal" / name).read_bytes()
         assert content == content.rstrip(b"\0") + bytes(len(content) - len(content.rstrip(b"\0")))
-        assert len(content) - len(content.rstrip(b"\0")) < 8, "a full segment is truncated to its records"
+        assert len(content) == record_ends(content)[-1] + SEAL_BYTES, "a full segment ends with its seal"
     log = recover(str(tmp_path / "wal"), WalSnapshot(), segment_bytes=4096)
     assert log.entries == entries
     assert log.state == HardState(2, VOTE, 39)

@@ -538,13 +538,16 @@ class Bootstrap:
         start = WalSnapshot(snapshot.metadata.index, snapshot.metadata.term)
         database = self._config.database_path
         lacks_database = not database.is_file() or not database.stat().st_size
+        expected = Expected(
+            self._machine.segment_bytes, self._note.end, lacks_database, bool(self._note.place)
+        )
         return snapshot, recover(
             str(self._config.wal_path),
             start,
             disk=self._machine.disk,
             segment_bytes=self._machine.segment_bytes,
             unsafe_no_fsync=self._config.unsafe_no_fsync,
-            expected=Expected(self._machine.segment_bytes, self._note.end, lacks_database),
+            expected=expected,
             kept_bytes=self._memory.raft_log.limit,
         )
 

@@ -91,8 +91,7 @@ def skip_sync_after_restart(_original: Function) -> Function:
 
     def clear_tail(wal: Any, tail: Any, size: int, is_dirty: bool) -> None:
         if is_dirty:
-            wal._disk.truncate(tail.handle, wal._offset)
-            wal._disk.preallocate(tail.handle, size)
+            wal._disk.pwrite(tail.handle, bytes(size - wal._offset), wal._offset)
 
     return clear_tail
 

@@ -9,6 +9,7 @@ Everything that waits to be saved is written and synced together.
 | ``reader.py`` | collects metadata, hard state, entries and markers, and checks their consistency; sans-IO |
 | ``errors.py`` | errors of a log, each with its remedy |
 | ``expected.py`` | what a member knows about the end of its log, which tells a lost end from a torn one |
+| ``tail.py`` | clears the space after the last record, without shortening the segment |
 | ``disk.py`` | the file system interface that the log uses |
 | ``memdisk.py`` | a disk in memory that loses unsynced data, for tests and simulation |
 | ``segments.py`` | names, order and locks of the segment files; purging |

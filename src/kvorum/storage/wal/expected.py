@@ -8,7 +8,9 @@ A member therefore reports damage if:
 - the log ends before its position at the last clean shutdown, or the database has an entry that the log
   lacks;
 - the damage is followed by records that were written after a sync;
-- a record is cut by the end of a segment that is shorter than its preallocated 64 MB; or
+- the last segment is shorter than its preallocated 64 MB, and ends within a record or right after one. No
+  crash leaves such a file (``tail.py``). If zeros follow the last record, only unused space is missing;
+- the last segment has the seal that it got when it had a successor; or
 - the database is missing or empty, and no preallocated space follows the last record.
 """
 
@@ -18,6 +20,10 @@ from kvorum.storage.wal.errors import CorruptWalError
 from kvorum.storage.wal.reader import LogReader
 from kvorum.storage.wal.record import FRAME_BYTES
 from kvorum.storage.wal.segments import Segment
+
+SEAL_BYTES: Final = FRAME_BYTES + 1
+"""The zeros that end a full segment once its successor is durable. Every reader, including etcd's, stops at
+the zero length field. Records are aligned, so no write leaves a file of such a size."""
 
 
 class LogEnd(NamedTuple):
@@ -32,10 +38,10 @@ class LogEnd(NamedTuple):
 def hides_end(size: int, offset: int) -> bool:
     """Return whether a last segment of ``size`` bytes, whose records end at ``offset``, may not be the end.
 
-    Preallocated zeros follow the last record of a log. A file without them was truncated, or is complete and
-    had a successor. A crash during a cut, or during the repair of a torn write, also leaves such a file.
+    Preallocated zeros follow the last record of a log. A file without them was truncated, or is full and had
+    a successor. A crash during a cut also leaves a full one, but without the seal.
     """
-    return size < offset + FRAME_BYTES
+    return size < offset + FRAME_BYTES or size == offset + SEAL_BYTES
 
 
 class Expected(NamedTuple):
@@ -46,6 +52,8 @@ class Expected(NamedTuple):
     end: LogEnd = LogEnd()
     lacks_database: bool = False
     """Whether the database is missing or empty. It would otherwise show that applied entries are lost."""
+    is_preallocated: bool = False
+    """Whether Kvorum has opened the log before. etcd appends to a segment that its repair has truncated."""
 
     def check(self, reader: LogReader, tail: Segment, size: int, is_torn: bool) -> None:
         """Raise CorruptWalError if the log that was read, whose last segment has ``size`` bytes, has less."""
@@ -54,14 +62,23 @@ class Expected(NamedTuple):
         if self.lacks_database and not is_torn and reader.last_index and hides_end(size, reader.offset):
             reason = "the database is missing or empty, and the log is truncated or lacks its next segment"
             raise CorruptWalError(tail.path, reader.offset, reason)
+        if self.is_preallocated and reader.offset == size < self.segment_bytes:
+            reason = "a truncation has removed the preallocated space, and any records, after the last record"
+            raise CorruptWalError(tail.path, reader.offset, reason)
+        if not is_torn and 0 < self.segment_bytes <= reader.offset == size - SEAL_BYTES:
+            raise _missing(tail.sequence + 1, tail, reader.offset)
         if reader.metadata != self.end.metadata:
             return
         if tail.sequence < self.end.sequence:
-            reason = f"the segment {self.end.sequence:016x}-*.wal is missing after the last record"
-            raise CorruptWalError(tail.path, reader.offset, reason)
+            raise _missing(self.end.sequence, tail, reader.offset)
         if tail.sequence == self.end.sequence and reader.offset < self.end.offset:
             reason = f"{self.end.offset - reader.offset} bytes that were synced at the last stop are lost"
             raise CorruptWalError(tail.path, reader.offset, reason)
+
+
+def _missing(sequence: int, tail: Segment, offset: int) -> CorruptWalError:
+    reason = f"the segment {sequence:016x}-*.wal is missing after the last record"
+    return CorruptWalError(tail.path, offset, reason)
 
 
 NOTHING_EXPECTED: Final = Expected()

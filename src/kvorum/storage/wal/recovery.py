@@ -20,6 +20,7 @@ from kvorum.storage.wal.expected import NOTHING_EXPECTED, Expected
 from kvorum.storage.wal.reader import KEPT_BYTES, LogReader
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.segments import Segment
+from kvorum.storage.wal.tail import BROKEN_SUFFIX, clear_after
 from kvorum.storage.wal.wal import Wal, warn_of_cut
 
 _LOGGER: Final = logging.getLogger(__name__)
@@ -69,9 +70,11 @@ def recover(
             wal.close()
             if repaired:
                 raise
-            repair(directory, error, disk=disk)
+            repair(directory, error, disk=disk, segment_bytes=segment_bytes)
             repaired = True
-            expected = expected._replace(lacks_database=False)  # the repair has truncated the segment
+            expected = expected._replace(
+                lacks_database=False
+            )  # the segment may be full without the torn record
             continue
         except BaseException:
             wal.close()
@@ -79,7 +82,9 @@ def recover(
         return Recovered(wal, metadata, state, entries)
 
 
-def repair(directory: str, torn: TornTailError, *, disk: Disk | None = None) -> str:
+def repair(
+    directory: str, torn: TornTailError, *, disk: Disk | None = None, segment_bytes: int = WAL_SEGMENT_BYTES
+) -> str:
     """Cut the torn tail off the last segment; return the path of the original's copy.
 
     Raises:
@@ -95,12 +100,12 @@ def repair(directory: str, torn: TornTailError, *, disk: Disk | None = None) -> 
     warn_of_cut(last.path, torn.offset)
     segment_files.lock_segments(disk, [last])
     try:
-        broken = last.path + ".broken"
+        broken = last.path + BROKEN_SUFFIX
         _copy(disk, last, broken)
         disk.sync_dir(directory)
         if failpoint.enabled:
             failpoint.hit("wal_repair_before_truncate")
-        disk.truncate(last.handle, torn.offset)
+        clear_after(disk, last, torn.offset, segment_bytes)
         if failpoint.enabled:
             failpoint.hit("wal_repair_after_truncate")
         disk.fdatasync(last.handle)

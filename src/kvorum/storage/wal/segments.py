@@ -193,7 +193,7 @@ def open_content(disk: Disk, path: str, locked: int = -1) -> Iterator[SegmentCon
             checksum = crc32c(block)
             if checksums.setdefault(start, checksum) != checksum or len(block) < end - start:
                 raise changed_error(path, start)
-        return block.ljust(end - start, b"\0")  # a running member cuts the zeros off a complete segment
+        return block.ljust(end - start, b"\0")  # a running member may shorten a complete segment
 
     try:
         with reading(path):

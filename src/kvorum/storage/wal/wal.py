@@ -12,7 +12,8 @@ it again. Such a batch has ``must_sync`` False. It stays in memory until the nex
 so there is nothing to flush or to wait for. ``write_commit`` puts it into the file earlier, without a sync.
 
 When a segment is full, the last batch also carries the head of the next segment. ``flush`` writes this head
-into a preallocated file, renames the file and syncs the directory (etcd ``wal.cut``).
+into a preallocated file, renames the file and syncs the directory (etcd ``wal.cut``). Then it seals the full
+segment, so that the loss of its successor shows (``expected.py``).
 
 Invariants (``check_invariants``):
 
@@ -38,10 +39,11 @@ from kvorum.storage.wal import segments as segment_files
 from kvorum.storage.wal.content import SegmentContent
 from kvorum.storage.wal.disk import REWRITE_BYTES, Disk, OsDisk
 from kvorum.storage.wal.errors import SnapshotNotFoundError, TornTailError, WalExistsError, WalFailedError
-from kvorum.storage.wal.expected import NOTHING_EXPECTED, Expected, LogEnd
+from kvorum.storage.wal.expected import NOTHING_EXPECTED, SEAL_BYTES, Expected, LogEnd
 from kvorum.storage.wal.reader import KEPT_BYTES, LogReader
 from kvorum.storage.wal.record import WalSnapshot, encode_batch, encode_head, encode_marker
 from kvorum.storage.wal.segments import Segment, segment_name
+from kvorum.storage.wal.tail import clear_after, was_cut_by_repair
 
 MAX_DEFERRED_WAL_BYTES: Final = 128 * 1024
 """Commit indexes kept in memory until the next batch that must be synced (etcd ``pageWriter``'s buffer)."""
@@ -266,6 +268,8 @@ class Wal:
                     expected.check(reader, tail, content.size, True)
                     if self._writable:
                         raise
+        if reader.offset == content.size and was_cut_by_repair(self._disk, tail, content.size):
+            expected = expected._replace(is_preallocated=False)  # Kvorum 0.3.0 has crashed in that repair
         expected.check(reader, tail, content.size, False)
         reader.finish(tail.path)
         if not reader.matched:
@@ -306,9 +310,9 @@ class Wal:
         """
         if is_dirty:
             warn_of_cut(tail.path, self._offset)
-            self._disk.truncate(tail.handle, self._offset)
-        if is_dirty or size < self._segment_bytes:
-            self._disk.preallocate(tail.handle, max(size, self._segment_bytes))
+            clear_after(self._disk, tail, self._offset, self._segment_bytes)
+        elif size < self._segment_bytes:
+            self._disk.preallocate(tail.handle, self._segment_bytes)
         if not self._unsafe_no_fsync:
             self._disk.fdatasync(tail.handle)
             self._disk.sync_dir(self._directory)
@@ -537,13 +541,14 @@ class Wal:
         failpoint.hit("wal_after_fsync")
 
     def _cut(self, tail: Segment, batch: Batch) -> None:
-        """Start the next segment: write its head, rename it, sync the directory.
+        """Start the next segment: write its head, rename it, sync the directory, seal the full one.
 
         In this order, a crash at any point leaves a valid log.
         """
         disk = self._disk
-        assert self._written == batch.offset + len(batch.data), "a cut removes no record"
-        disk.truncate(tail.handle, batch.offset + len(batch.data))
+        end = batch.offset + len(batch.data)
+        assert self._written == end, "a cut removes no record"
+        disk.truncate(tail.handle, end)
         self.make_next_segment()
         fresh = self._next_segment
         assert fresh is not None
@@ -564,6 +569,8 @@ class Wal:
             failpoint.hit("wal_cut_after_rename")
         if not self._unsafe_no_fsync:
             disk.sync_dir(self._directory)
+            disk.truncate(tail.handle, end + SEAL_BYTES)
+            disk.fdatasync(tail.handle)
         if failpoint.enabled:
             failpoint.hit("wal_cut_after_dir_fsync")
         _LOGGER.info("created a new WAL segment", extra={"path": path})

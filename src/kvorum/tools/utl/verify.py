@@ -148,7 +148,9 @@ def _together(data: DataDir, scan: LogScan) -> Iterator[Finding]:
         start = read_snap_file(str(path)).metadata
     try:
         wal = Wal.open_for_read(str(data.wal), WalSnapshot(start.index, start.term))
-        metadata, _, entries = wal.read_all(Expected(WAL_SEGMENT_BYTES, read_note(str(data.database)).end))
+        note = read_note(str(data.database))
+        expected = Expected(WAL_SEGMENT_BYTES, note.end, is_preallocated=bool(note.place))
+        metadata, _, entries = wal.read_all(expected)
     except CorruptWalError as error:
         yield _in_segment(error)
         return

@@ -74,11 +74,13 @@ def test_the_note_confirms_the_end_of_such_a_log(whole, repair):
     assert repair(whole)["result"] == "complete"
 
 
-def test_such_a_log_is_no_damage_beside_its_database(whole, sample):
+def test_such_a_log_is_damage_beside_its_database_too(whole, repair, kvorumutl):
     os.truncate(log_of(whole), read_note(str(database_of(whole))).end.offset)
     update_note(str(database_of(whole)), end=LogEnd())
-    start(whole)
-    assert contents(whole).keys == sample.contents.keys
+    with pytest.raises(DamageError, match="a truncation has removed"):
+        start(whole)
+    assert "a truncation has removed" in kvorumutl("verify", whole).stdout
+    assert "log entries" in [each["kind"] for each in repair(whole)["losses"]]
 
 
 @pytest.fixture
