@@ -11,14 +11,21 @@ import h2.connection
 import h2.events
 from google.protobuf.message import Message
 
+from kvorum.client.transport.clusters import IMPOSSIBLE_WATCH
+from kvorum.proto import rpc_pb2 as pb
+
 HEADERS: Final = [(":status", "200"), ("content-type", "application/grpc")]
 
 
 @final
 class Served(asyncio.Protocol):
-    """One connection. ``answer`` is called with it, the stream's ID and the path of each call."""
+    """One connection. ``answer`` is called with it, the stream's ID and the path of each call.
 
-    def __init__(self, answer: Callable[["Served", int, str], None]) -> None:
+    With ``names_cluster``, the server itself answers the question for the cluster ID, and does not note it.
+    """
+
+    def __init__(self, answer: Callable[["Served", int, str], None], names_cluster: bool = True) -> None:
+        self._names_cluster: Final = names_cluster
         self._answer: Final = answer
         self._paths: Final[dict[int, str]] = {}
         self.http: Final = h2.connection.H2Connection(h2.config.H2Configuration(client_side=False))
@@ -43,6 +50,9 @@ class Served(asyncio.Protocol):
             if isinstance(event, h2.events.RequestReceived):
                 self._paths[event.stream_id] = dict(event.headers)[b":path"].decode()
             elif isinstance(event, h2.events.DataReceived) and event.stream_id in self._paths:
+                if self._names_cluster and event.data[5:] == IMPOSSIBLE_WATCH:
+                    self.reply(event.stream_id, pb.WatchResponse(header=pb.ResponseHeader(cluster_id=1)))
+                    continue
                 self.requests.append(event.data[5:])
                 self._answer(self, event.stream_id, self._paths.pop(event.stream_id))
             elif isinstance(event, h2.events.StreamReset):
@@ -70,13 +80,13 @@ class Served(asyncio.Protocol):
 
 @asynccontextmanager
 async def serving(
-    answer: Callable[[Served, int, str], None], port: int = 0
+    answer: Callable[[Served, int, str], None], port: int = 0, *, names_cluster: bool = True
 ) -> AsyncIterator[tuple[str, list[Served]]]:
     """Serve on loopback. Yields the endpoint and the list of all connections."""
     connections: list[Served] = []
 
     def accept() -> Served:
-        connections.append(Served(answer))
+        connections.append(Served(answer, names_cluster))
         return connections[-1]
 
     server = await asyncio.get_running_loop().create_server(accept, "127.0.0.1", port)

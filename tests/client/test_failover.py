@@ -500,7 +500,7 @@ def test_renewals_connect_again_to_members_that_have_restarted() -> None:
         endpoints = client._portal.call(lambda: client._inner._session.renewal_channel._endpoints)
         (used,) = wait_until(
             lambda: (
-                [at for at, one in enumerate(endpoints) if one.connection and one.connection.engine.calls]
+                [at for at, one in enumerate(endpoints) if one.connection and one.connection.engine.streams]
                 or None
             ),
             "the stream of renewals",

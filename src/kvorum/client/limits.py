@@ -26,6 +26,11 @@ HEALTH_CHECK_SECONDS: Final = 5.0
 """How long a member may take to pass a health check, including a new connection."""
 HEALTH_CHECK_PAUSE_SECONDS: Final = 1.0
 """The shortest pause after a failed health check, about the time of an election."""
+COMPARISON_SECONDS: Final = 0.25
+"""How long a call waits for the cluster IDs of the other endpoints, once one has answered. It is at most a
+quarter of the call's timeout. While an endpoint hangs, each run of ``kvorumctl`` takes this much longer."""
+CLUSTER_ID_SECONDS: Final = 2.0
+"""How long an endpoint may take to name its cluster. Then its former answer no longer counts."""
 RETRIES: Final = 10
 """How often a call without a deadline is repeated at most. Other calls are repeated until their deadline."""
 CLOSE_SECONDS: Final = 0.5

@@ -35,13 +35,18 @@ class Logins:
 
     def __init__(self, cluster: Arguments) -> None:
         without_user: Arguments = {**cluster, "user": "", "password": "", "token": ""}
-        self._new_client: Final[Callable[..., AsyncClient]] = partial(
+        self._client_with: Final[Callable[..., AsyncClient]] = partial(
             AsyncClient, **without_user, max_message_bytes=limits.RESPONSE_BYTES
         )
         self._anonymous: Final = UserClient("", self._new_client())
         self._users: Final[dict[str, UserClient]] = {}
         """By the ID of the login, oldest first."""
         self._expiries: Final[dict[str, asyncio.Task[None]]] = {}
+
+    def _new_client(self, user: str = "", password: str = "") -> AsyncClient:
+        client = self._client_with(user=user, password=password)
+        client._session.allow_mixed_clusters()  # the console reports endpoints of other clusters by itself
+        return client
 
     def find(self, login_id: str | None) -> UserClient:
         """Return the client of a login, or the one without a user. Raises ConsoleError if it has ended."""

@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 from kvorum.client.address import Address
 from kvorum.client.security import Tls
 from kvorum.client.threads import forks
+from kvorum.client.transport.clusters import MIXED_CLUSTERS
 from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 from kvorum.etcd3 import etcdrpc, exceptions
 from kvorum.etcd3.exceptions import ConnectionFailedError, is_rpc_error, rpc_error
@@ -240,11 +241,13 @@ class Calling:
         kind = _CLASSES.get(error.code().name) if is_rpc_error(error) else None
         if kind is None:
             raise error
-        if kind is not exceptions.PreconditionFailedError:
-            self.endpoint_in_use.fail()
-            self._needs_steering = True
         details = error.details() if isinstance(error, exceptions.RpcError) else ""
         advice = tls_advice(details) if kind is ConnectionFailedError else ""
+        if MIXED_CLUSTERS in details:  # no endpoint has failed, so none must wait for its ``time_retry``
+            advice = details
+        elif kind is not exceptions.PreconditionFailedError:
+            self.endpoint_in_use.fail()
+            self._needs_steering = True
         if also_raw:
             raise rpc_error(error.code().value[0], advice or details, kind) from None
         translated = kind(details)

@@ -28,7 +28,7 @@ class ConnectionFailedError(Etcd3Exception):
     """No member can serve the call. A write may have happened if the connection broke during the call."""
 
     advice = ""
-    """What is wrong with the settings for TLS, if they are the cause."""
+    """What is wrong with the settings for TLS or with the endpoints, if they are the cause."""
 
     def __str__(self) -> str:
         return "etcd connection failed" + (self.advice and f": {self.advice}")

@@ -52,7 +52,7 @@ def shown(name: Text) -> str:
 
 def is_outage(client: "AsyncClient", error: EtcdError) -> bool:
     """Return whether waiting may cure an error."""
-    if client.closed or _has_wrong_tls(client):
+    if client.closed or _has_wrong_tls(client) or client._session.channel.was_always_mixed(error):
         return False
     return is_unavailable(error.code, error.message) or client._session.is_stale_token(error)
 

@@ -10,6 +10,8 @@ no better one. After a timeout all members must, because the fault may be at the
 A lasting error of one member (``member_errors.py``) keeps its code once all endpoints have refused. Until
 then, its code is UNAVAILABLE, so that watches, renewals and recipes continue as they do in an outage.
 
+With ``one_cluster``, a call that names no member goes only to a connection that ``clusters.py`` allows.
+
 A pool for many users keeps to one member instead (``one_member``), so that no read is older than the one
 before. It changes the member only when that one fails.
 """
@@ -28,6 +30,7 @@ from kvorum.client.address import Address, parse_address
 from kvorum.client.errors import EtcdError, RequestTooLargeError, UnavailableError, error_of, is_temporary
 from kvorum.client.hints import hints
 from kvorum.client.transport.calls import ClientStream, SingleCall
+from kvorum.client.transport.clusters import MIXED_CLUSTERS, ClusterCheck
 from kvorum.client.transport.connection import ConnectionOptions, MemberConnection, TlsRequiredError
 from kvorum.client.transport.deadlines import Deadlines, retry_seconds
 from kvorum.client.transport.ends import is_unavailable
@@ -116,6 +119,7 @@ class MemberPool:
         longest_wait_seconds: How long a call waits for a connection, if its own timeout is longer.
         fail_fast: Whether a call fails once each endpoint has refused one connection, as in grpcio.
         credentials: Returns the header field with the token for health checks.
+        one_cluster: Whether calls fail while the endpoints belong to different clusters.
     """
 
     def __init__(
@@ -128,6 +132,7 @@ class MemberPool:
         longest_wait_seconds: float = inf,
         fail_fast: bool = False,
         credentials: Callable[[], bytes] = bytes,
+        one_cluster: bool = False,
     ) -> None:
         self._options: Final = options
         self._max_message_bytes: Final = max_message_bytes
@@ -142,6 +147,8 @@ class MemberPool:
         self._fail_fast: Final = fail_fast
         self._credentials: Final = credentials
         self._checks: Final[dict[_Endpoint, asyncio.Task[None]]] = {}
+        self.one_cluster = one_cluster
+        self._clusters: Final = ClusterCheck(self._connections, self._attempts, self.connect_all)
         self._hold_until = 0.0
         """Until when calls wait for the health checks that follow a timeout."""
         self._deadlines: Final = Deadlines(self.loop, _exceed)
@@ -158,6 +165,7 @@ class MemberPool:
     def begin_close(self) -> list[MemberConnection]:
         """Close all connections without waiting, and return them."""
         self._closed = True
+        self._clusters.close()
         for check in self._checks.values():
             check.cancel()
         connections = [*self._retired]
@@ -236,8 +244,7 @@ class MemberPool:
             if self._checks and endpoint is None:
                 await self._wait_for_checks(deadline)
             while connection is None or not connection.usable or not (repeatable or connection.is_alive()):
-                picked = self._pick() if endpoint is None else None
-                connection = picked or await self._connect(endpoint, deadline)
+                connection = await self._choose(endpoint, deadline)
             call = SingleCall(self.loop.create_future(), self._max_message_bytes)
             call.can_cancel = path != _TXN
             call.is_stream = path in _WAITING
@@ -335,7 +342,8 @@ class MemberPool:
         for connection in silent:
             self.avoid(connection)
         self.connect_all()
-        usable = [endpoint for endpoint in self._endpoints if endpoint.usable() not in (None, *silent)]
+        others = [each for each in self._connections() if each not in silent and self._is_confirmed(each)]
+        usable = [endpoint for endpoint in self._endpoints if endpoint.connection in others]
         if not usable:
             return None
         endpoint = min(usable, key=lambda endpoint: (endpoint.suspect, endpoint.avoid_until))
@@ -377,7 +385,7 @@ class MemberPool:
             EtcdError: No member responds in time.
         """
         deadline = None if timeout_seconds is None else self.loop.time() + timeout_seconds
-        return (self._pick() if endpoint is None else None) or await self._connect(endpoint, deadline)
+        return await self._choose(endpoint, deadline)
 
     def avoid(self, connection: MemberConnection, *, lasting: bool = False) -> None:
         """Prefer other members for some seconds, and then until this one passes a health check."""
@@ -420,6 +428,44 @@ class MemberPool:
     def problems(self) -> str:
         """The reason for each endpoint that cannot be connected: ``host:port: connection refused``."""
         return _problems(self._endpoints)
+
+    # -- the cluster of the endpoints ----------------------------------------------------------------------
+
+    def was_always_mixed(self, error: EtcdError) -> bool:
+        """Return whether an error says that the endpoints differ, as they have from the beginning."""
+        return MIXED_CLUSTERS in error.message and not self._clusters.has_agreed
+
+    @property
+    def _compares(self) -> bool:
+        return self.one_cluster and len(self._endpoints) > 1
+
+    def _connections(self) -> list[MemberConnection]:
+        return [connection for endpoint in self._endpoints if (connection := endpoint.usable())]
+
+    def _attempts(self) -> list[asyncio.Task[None]]:
+        return [endpoint.connecting for endpoint in self._endpoints if endpoint.connecting is not None]
+
+    def _is_confirmed(self, connection: MemberConnection) -> bool:
+        return self._clusters.allows(connection) or not self._compares
+
+    async def _confirmed(self, connection: MemberConnection, deadline: float | None) -> MemberConnection:
+        """Return this connection once its cluster is confirmed, or another one if it is silent.
+
+        Raises:
+            EtcdError: The endpoints belong to different clusters, or no member responds in time.
+        """
+        latest = inf if deadline is None else deadline
+        patience_seconds = min(limits.COMPARISON_SECONDS, (latest - self.loop.time()) / 4)
+        while not self._is_confirmed(connection):
+            if not await self._clusters.confirm(connection, patience_seconds, latest):
+                self.avoid(connection)
+                self.connect_all()
+            elif connection.usable:
+                break
+            if self.loop.time() >= latest:
+                raise self.no_answer()
+            connection = await self._connect(None, deadline)
+        return connection
 
     # -- health checks -------------------------------------------------------------------------------------
 
@@ -472,6 +518,13 @@ class MemberPool:
             now = self.loop.time()
 
     # -- the choice ----------------------------------------------------------------------------------------
+
+    async def _choose(self, name: str | None, deadline: float | None) -> MemberConnection:
+        """Return the connection for a call. Raises as ``_connect`` and ``_confirmed``."""
+        if name is not None:
+            return await self._connect(name, deadline)
+        connection = self._pick() or await self._connect(None, deadline)
+        return connection if self._is_confirmed(connection) else await self._confirmed(connection, deadline)
 
     def _pick(self) -> MemberConnection | None:
         """Return the next usable connection, or None. Endpoints without one are connected meanwhile."""
@@ -570,6 +623,8 @@ class MemberPool:
             if former is not None:  # it is full or silent, or the member stops. Its watches continue.
                 former.retire()
                 self._keep(former)
+            if self._compares and endpoint in self._endpoints:
+                self._clusters.ask(endpoint.connection)
             endpoint.opened_at = self.loop.time()
             endpoint.failures = 0
             endpoint.problem = ""

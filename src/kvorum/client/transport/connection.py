@@ -70,6 +70,8 @@ class MemberConnection(asyncio.Protocol):
     def __init__(self, address: Address, options: ConnectionOptions) -> None:
         self.address: Final = address
         self.engine: Final = ClientEngine()
+        self.cluster_id: int | None = None
+        """Set by ``clusters.py``: 0 if the other end does not reveal it, and None without an answer."""
         self._options: Final = options
         self._loop: Final = asyncio.get_running_loop()
         self.ready: Final[asyncio.Future[None]] = self._loop.create_future()

@@ -95,6 +95,7 @@ class ClientSession:
         self._loop: asyncio.AbstractEventLoop | None = None
         self.closed = False
         """Whether ``close`` was called."""
+        self._one_cluster = True
         self.revision = 0
         """The newest revision that a write of this client has returned."""
         self._token: bytes | None = None
@@ -160,7 +161,14 @@ class ClientSession:
             one_member=settings.like_grpcio,
             fail_fast=settings.like_grpcio,
             credentials=lambda: (alive._token if (alive := session()) else None) or b"",
+            one_cluster=self._one_cluster,
         )
+
+    def allow_mixed_clusters(self) -> None:
+        """Let the endpoints belong to different clusters from now on, for a tool that diagnoses this."""
+        self._one_cluster = False
+        if self._channel is not None:
+            self._channel.one_cluster = False
 
     async def close(self) -> None:
         """Stop renewing leases, and close the connections."""

@@ -16,6 +16,7 @@ from kvorum.client.errors import EtcdError, UnavailableError
 from kvorum.client.limits import MESSAGE_BYTES
 from kvorum.client.security import Tls, context_of
 from kvorum.client.threads.portal import Portal
+from kvorum.client.transport.clusters import MIXED_CLUSTERS
 from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.client.transport.failover_stream import FailoverStream
 from kvorum.client.transport.session import ClientSession, ClientSettings, decode
@@ -142,6 +143,10 @@ class Client:
         """Close the connections."""
         self._portal.run(self._session.close())
         self._portal.close()
+
+    def allow_mixed_clusters(self) -> None:
+        """Let the endpoints belong to different clusters, for a command that shows it."""
+        self._session.allow_mixed_clusters()
 
     def for_recipes(self) -> "AsyncClient":
         """Log in, and return a client with the same connections. Pass its coroutines to ``run``."""
@@ -285,7 +290,7 @@ def _run(portal: Portal, coroutine: Coroutine[Any, Any, T]) -> T:
 
 def _call_error(error: EtcdError) -> CallError:
     """Return the error of etcd's client, which only waits while no member can be connected."""
-    if isinstance(error, UnavailableError) and error.unprocessed:
+    if isinstance(error, UnavailableError) and error.unprocessed and MIXED_CLUSTERS not in error.message:
         return CallError(DEADLINE_EXCEEDED, "")
     return CallError(error.code, error.message)
 

@@ -84,6 +84,8 @@ class ResponseWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
         return ()
 
     async def _recover(self, error: EtcdError, call: ClientStream | None) -> None:
+        if self._session.channel.was_always_mixed(error):
+            raise error
         if not self._created and may_resume(error.code, error.message):
             if call is None:
                 await asyncio.sleep(_RETRY_SECONDS)

@@ -12,6 +12,7 @@ from typing import Final, TypeVar
 from google.protobuf.message import Message
 
 from kvorum.base.duration import Duration
+from kvorum.client.transport.clusters import MIXED_CLUSTERS
 from kvorum.config.flags import BOOL, INT, Flag
 from kvorum.errors import ERR_PERMISSION_DENIED
 from kvorum.proto import rpc_pb2 as pb
@@ -52,6 +53,27 @@ def cluster_endpoints(session: Session, params: Params) -> Sequence[str]:
     return [url for member in response.members for url in member.clientURLs]
 
 
+def _inspected(session: Session, params: Params) -> Sequence[str]:
+    """Return the same endpoints. If the given ones have different clusters, ``--cluster`` means them all."""
+    try:
+        return cluster_endpoints(session, params)
+    except CtlError as error:
+        if MIXED_CLUSTERS not in error.message:
+            raise
+    finally:
+        session.client.allow_mixed_clusters()
+    return [*dict.fromkeys(url for each in session.settings.endpoints for url in _listed_at(session, each))]
+
+
+def _listed_at(session: Session, endpoint: str) -> list[str]:
+    """Return the client URLs of an endpoint's cluster, or the endpoint itself, to show why it has failed."""
+    try:
+        response = session.call("Cluster/MemberList", pb.MemberListRequest(), pb.MemberListResponse, endpoint)
+    except CallError:
+        return [endpoint]
+    return [url for member in response.members for url in member.clientURLs]
+
+
 def member_list(session: Session, *, linearizable: bool = True) -> pb.MemberListResponse:
     """Return the members."""
     request = pb.MemberListRequest(linearizable=linearizable)
@@ -61,7 +83,7 @@ def member_list(session: Session, *, linearizable: bool = True) -> pb.MemberList
 def run_health(session: Session, words: Words, params: Params) -> None:
     """Check that each endpoint can commit a read and has no alarm."""
     printer = session.printer
-    endpoints = cluster_endpoints(session, params)
+    endpoints = _inspected(session, params)
     with ThreadPoolExecutor(_AT_ONCE) as pool:
         healths = list(pool.map(lambda endpoint: _health(session.settings, endpoint), endpoints))
     printer.health(healths)
@@ -99,7 +121,7 @@ def _alarms(client: Client) -> str:
 def run_status(session: Session, words: Words, params: Params) -> None:
     """Print each endpoint's status."""
     statuses, failed = [], False
-    for endpoint in cluster_endpoints(session, params):
+    for endpoint in _inspected(session, params):
         try:
             status = session.call("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse, endpoint)
             statuses.append((endpoint, status))
@@ -115,7 +137,7 @@ def run_hashkv(session: Session, words: Words, params: Params) -> None:
     """Print the hash of each endpoint's keys."""
     hashes, failure = [], ""
     request = pb.HashKVRequest(revision=params["rev"])
-    for endpoint in cluster_endpoints(session, params):
+    for endpoint in _inspected(session, params):
         try:
             answer = session.call("Maintenance/HashKV", request, pb.HashKVResponse, endpoint)
             hashes.append((endpoint, answer))

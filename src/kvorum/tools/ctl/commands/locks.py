@@ -14,6 +14,7 @@ from typing import Final
 
 from kvorum.client.recipes.election import AsyncLeaders
 from kvorum.client.recipes.line import Place
+from kvorum.client.transport.clusters import MIXED_CLUSTERS
 from kvorum.config.flags import BOOL, INT, Flag
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
@@ -154,5 +155,7 @@ def _observe(session: Session, name: bytes) -> None:
                 found = session.client.run(leaders._next_response())
                 session.printer.answer(pb.RangeResponse(header=found.header, kvs=found.kvs))
                 session.streams.flush()
-        except CallError:
+        except CallError as error:
+            if MIXED_CLUSTERS in error.details:
+                raise
             raise CtlError(EXIT_ERROR, "elect: observer lost") from None

@@ -30,6 +30,7 @@ def run_doctor(session: Session, words: Words, params: Params) -> None:
     if settings.wants_tls and any(address.secured for address in client.addresses):
         verify = not settings.insecure_skip_tls_verify
         tls = Tls(settings.cacert, settings.cert, settings.key, settings.server_name, verify)
+    client.allow_mixed_clusters()
     facts = client.run(gather(client.before_login(), client.addresses, tls))
     report = judge(facts, _shell(settings))
     for line in [json.dumps(report.as_json())] if form == "json" else _lines(report):
