@@ -18,6 +18,7 @@ RETURN_TO_NEWER_FILES: Final = (
     " files of {0} are permanently lost, give up the older ones, so that a survivor can be named."
     f" {rejoin_member('{0}')}"
 )
+MAJORITY_IS_LOST: Final = "Only if a majority of the voters has lost its data permanently"
 
 
 class Survivor(NamedTuple):
@@ -41,10 +42,7 @@ def ranked(survivors: Iterable[Survivor]) -> list[Survivor]:
 def last_resort(survivors: Sequence[Survivor]) -> str:
     """Return how to continue from the first of the ``ranked`` members."""
     name = survivors[0].name
-    choice = (
-        "Only if a majority of the voters has lost its data permanently, continue from the best survivor,"
-        f" which is {name}"
-    )
+    choice = f"{MAJORITY_IS_LOST}, continue from the best survivor, which is {name}"
     if not survivors[0].is_damaged:
         return f"{choice}. {force_new_cluster(name)}"
     intact = [f"force-new-cluster from {one.name}" for one in survivors if not one.is_damaged]

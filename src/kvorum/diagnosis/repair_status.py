@@ -1,8 +1,4 @@
-"""Asks members for ``/self-repair``, which needs no login, and which a member answers while it waits.
-
-Only members with ``--auto-join``, ``--auto-repair`` or ``--auto-remove-after`` have this route, and those
-that cannot finish their start because they have lost a part of their log.
-"""
+"""Asks members for ``/self-repair``, which needs no login, and which a member answers while it waits."""
 
 import asyncio
 from collections.abc import Iterable, Sequence

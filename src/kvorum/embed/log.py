@@ -15,7 +15,10 @@ _LEVELS: Final = {
 }
 _PLACE: Final = frozenset(("level", "ts", "logger", "caller", "msg"))
 _TAIL_LINES: Final = 40
-_WAITS: Final = ("directory", "history", "join", "peers", "quorum", "repair-limit")
+_WAITS: Final = (
+    *("copy", "directory", "duplicate-id", "emptied", "history", "join", "lost-log"),
+    *("peers", "quorum", "repair-limit"),
+)
 """The kinds of problem that keep a member from serving clients."""
 _ENDINGS: Final = ("server error", "failed to verify flags", "panic:", "Fatal Python error")
 """Lines that explain an end without being fatal lines of the log. The first follows a removal."""

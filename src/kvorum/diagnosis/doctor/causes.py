@@ -17,16 +17,18 @@ _FILES: Final = (
 )
 _ABSENT: Final = f"{_SLOW} member cut-off waiting client-urls reach"
 
+OWN_DATA: Final = ("duplicate-id", "emptied", "lost-log", "copy")
+"""The problems of a member that refuses its own files."""
+
 _EXPLAINS: Final = {
     # A wrong step may lose data.
     "split": (f"{_STOPPED} link history members-differ refused-peers", ""),
     "endpoints": ("displaced refused-peers", ""),
-    "history": (f"{_CUT_OFF} link members-differ refused-peers", ""),
+    "history": (f"{_CUT_OFF} link members-differ refused-peers", _ABSENT),
     "last-copy": (f"{_STOPPED} {_FILES} {_ABSENT} quorum link join repair voters", "damage data-access"),
     "deleted-files": (f"{_PEERS} link", f"{_ABSENT} {_FILES} damage data-access repair"),
     "directory": (f"{_STOPPED} {_FILES}", _ABSENT),
-    "lost-log": (f"{_PEERS} snapshot-loop link unrestored-peer", _ABSENT),
-    "unrestored-peer": (f"{_PEERS} link refused-peers", ""),
+    **dict.fromkeys(OWN_DATA, (f"{_PEERS} snapshot-loop link refused-peers", _ABSENT)),
     # The whole cluster may have stopped.
     "expired": (f"{_CUT_OFF} link refusals refused-peers", ""),
     "refused-peers": (f"{_STOPPED} link", ""),

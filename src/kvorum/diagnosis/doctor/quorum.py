@@ -9,7 +9,8 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from kvorum.base.procedures import repair_files
-from kvorum.base.survivors import FIRST_START, RETURN_TO_NEWER_FILES, Survivor, last_resort, ranked
+from kvorum.base.survivors import FIRST_START, MAJORITY_IS_LOST, RETURN_TO_NEWER_FILES, Survivor, last_resort, ranked
+from kvorum.diagnosis.doctor.causes import OWN_DATA
 from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import Trouble, name_of, names_of, observed_at
 from kvorum.diagnosis.doctor.membership import Membership
@@ -120,6 +121,8 @@ def _lost(
 
 def without_own_conclusion(found: Trouble) -> Trouble:
     """Correct a waiting member's report, because to a member that is cut off, the others look lost."""
+    if found.check in OWN_DATA:  # the finding about the quorum has the last resort, if there is one
+        return found._replace(advice=found.advice.partition(MAJORITY_IS_LOST)[0].rstrip())
     is_waiting = found.member and found.check in ("join", "quorum", "repair")
     if not (is_waiting and _CONCLUSIONS.search(f"{found.evidence} {found.advice}")):
         return found._replace(cause="join") if is_waiting else found
@@ -186,7 +189,7 @@ def _best_survivor(facts: Facts, seen: Sequence[RepairStatus]) -> Trouble | None
     if unseen and name == best.name:
         summary += " of the members that respond"
         evidence += f" Not compared: {', '.join(sorted(unseen))}. They may have newer writes."
-    if best.force_new_cluster and best.auto_join:
+    if best.force_new_cluster:
         advice += " Start it once without that flag first, because a second start in a row ignores it."
     return Trouble("action", "survivor", name, f"{name} {summary}", evidence, advice)
 

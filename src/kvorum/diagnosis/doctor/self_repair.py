@@ -9,7 +9,7 @@ from kvorum.base.limits import MAX_RECENT_REPAIRS
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import Level, Trouble, reported_by
-from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting, has_flags
+from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting
 from kvorum.proto.checkup_pb2 import RepairStatus, WaitingMember
 from kvorum.telemetry.problem_kinds import EXPIRY_KINDS
 
@@ -34,7 +34,7 @@ def repair_findings(facts: Facts) -> Iterator[Trouble]:
         yield from _past_repairs(status)
         if status.former_id:
             yield _empty_join(status)
-        if status.force_new_cluster and has_flags(status) and status.leader_id:
+        if status.force_new_cluster and status.leader_id:
             name, evidence = status.name, "The flag is meant for one start."
             advice = "Remove it from the member's settings. The member need not be restarted for that."
             yield Trouble("warning", "flags", name, f"{name} has --force-new-cluster", evidence, advice)

@@ -160,7 +160,7 @@ class RepairReporter:
     def _is_joining(self) -> bool:
         config, node = self._config, self.node
         if node is None:
-            return config.manages_membership
+            return True
         is_new = node.cluster.local is None or (
             node.cluster.is_learner and not self._repair.status().stays_learner
         )
