@@ -5,14 +5,18 @@ The text between the two marks is generated. All other text is written by hand.
 
 from pathlib import Path
 
-from kvorum.server.integrity import TABLE, Cause, Leading, Reading
+from kvorum.server.integrity import TABLE, Cause, LeadLevel, ReadLevel
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "concepts" / "integrity.md"
 BEGIN, END = "<!-- causes: made by scripts/pages/integrity_doc.py -->\n", "<!-- end of causes -->\n"
 COLUMNS = ("the member", "problem", "votes", "acknowledges", "serves reads", "leads", "uploads")
 COLUMNS += ("replaces itself with", "otherwise ends when")
-READS = {Reading.NOTHING: "no", Reading.LOGINS: "only logins", Reading.SERIALIZABLE: "serializable ones"}
-LEADS = {Leading.NEVER: "no", Leading.HANDS_OVER: "hands over"}
+READS = {
+    ReadLevel.NOTHING: "no",
+    ReadLevel.LOGINS: "only logins",
+    ReadLevel.SERIALIZABLE: "serializable ones",
+}
+LEADS = {LeadLevel.NEVER: "no", LeadLevel.HANDS_OVER: "hands over"}
 
 
 def _row(cause: Cause) -> str:

@@ -66,7 +66,7 @@ _CREDENTIALS_REQUEST: Final = re.compile(
 )
 
 
-class Cause(NamedTuple):
+class S3Cause(NamedTuple):
     """Why a request has failed."""
 
     text: str
@@ -82,7 +82,7 @@ class Cause(NamedTuple):
         return self.status in (400, 501) and not is_explained
 
 
-def cause_of(error: str, permission: str) -> Cause:
+def cause_of(error: str, permission: str) -> S3Cause:
     """Return the cause in the text of obstore's error. ``permission`` is the one that the request needs."""
     error = " ".join(error.split())
     said = error.partition(" Debug source")[0]
@@ -90,17 +90,17 @@ def cause_of(error: str, permission: str) -> Cause:
     code = _first(r"<Code>([\w.]{1,60})</Code>", said) or _first(r"\(code: ([\w.]{1,60})\)$", said)
     if _CREDENTIALS_REQUEST.search(said):
         text = f"there are no keys, and the role of the pod or instance gives no credentials; {_KEYS}"
-        return Cause(text, status in _PASSING_STATUSES)
+        return S3Cause(text, status in _PASSING_STATUSES)
     for faults in (_SETUP_FAULTS, {} if status or code else _NETWORK_FAULTS):
         for pattern, text in faults.items():
             if re.search(pattern, error):
-                return Cause(text, faults is _NETWORK_FAULTS)
+                return S3Cause(text, faults is _NETWORK_FAULTS)
     if not status and not code:
-        return Cause(_steady(re.sub(r"Error performing \w+ \S+ in .*? - ", "", said)))
+        return S3Cause(_steady(re.sub(r"Error performing \w+ \S+ in .*? - ", "", said)))
     may_pass = code not in _CODES and (status in _PASSING_STATUSES or code in _PASSING_CODES)
     text = _refusal(status, code, html.unescape(_first("<Message>(.*?)</Message>", said)), permission)
     label = f"HTTP {status} {code}".strip() if status else code
-    return Cause(
+    return S3Cause(
         f"{text or 'the object store is unavailable or overloaded'} ({label})", may_pass, status, code
     )
 

@@ -21,7 +21,7 @@ from urllib.parse import unquote
 
 from kvorum.archive import s3_settings
 from kvorum.archive.errors import ArchiveError, StoreUnavailableError, is_panic
-from kvorum.archive.s3_causes import Cause, cause_of
+from kvorum.archive.s3_causes import S3Cause, cause_of
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
 from kvorum.runtime.backoff import backoff
@@ -249,7 +249,7 @@ class ObjectStore:
         if cause is not None:
             raise self._error(cause)
 
-    def _put(self, name: str, data: bytes, with_checksum: bool) -> Cause | None:
+    def _put(self, name: str, data: bytes, with_checksum: bool) -> S3Cause | None:
         # The read timeout also runs while the body is sent, so it must grow with the size; powers of two keep
         # the clients few. On Linux, obstore's TCP_USER_TIMEOUT ends an upload that stalls for 30 s.
         patience = 1 << (len(data) // limits.ARCHIVE_UPLOAD_BYTES).bit_length()
@@ -298,23 +298,23 @@ class ObjectStore:
         except BaseException as error:
             raise self._error(_cause(error, permission)) from error
 
-    def _error(self, cause: Cause) -> ArchiveError:
+    def _error(self, cause: S3Cause) -> ArchiveError:
         return (StoreUnavailableError if cause.may_pass else ArchiveError)(
             f"cannot use {self.url}: {cause.text}"
         )
 
 
-def _cause(error: BaseException, permission: str) -> Cause:
+def _cause(error: BaseException, permission: str) -> S3Cause:
     """Return the cause of whatever obstore has raised, or raise an interruption again.
 
     ``permission`` is the one that the request needs, and is empty for the creation of a client.
     """
     if is_panic(error):
-        return Cause(f"the library obstore has panicked: {cause_of(str(error), permission).text}")
+        return S3Cause(f"the library obstore has panicked: {cause_of(str(error), permission).text}")
     if not isinstance(error, Exception):
         raise error
     if not permission and (refusal := s3_settings.refusal_of(str(error))):
-        return Cause(refusal)
+        return S3Cause(refusal)
     return cause_of(str(error) or repr(error), permission)
 
 

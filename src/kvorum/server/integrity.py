@@ -42,7 +42,7 @@ class Cause(Enum):
     REPLACED_DIRECTORY = "runs on files that a mount or a move hides"
 
 
-class Reading(IntEnum):
+class ReadLevel(IntEnum):
     """Which reads a member serves. Each level includes those before it."""
 
     NOTHING = 0
@@ -52,7 +52,7 @@ class Reading(IntEnum):
     ALL = 3
 
 
-class Leading(IntEnum):
+class LeadLevel(IntEnum):
     """Whether a member leads."""
 
     NEVER = 0
@@ -61,28 +61,28 @@ class Leading(IntEnum):
     FREELY = 2
 
 
-class Permissions(NamedTuple):
+class DataPermissions(NamedTuple):
     """The columns of the table."""
 
     vote: bool
     acknowledge: bool
-    read: Reading
-    lead: Leading
+    read: ReadLevel
+    lead: LeadLevel
     upload: bool
 
 
 class Rule(NamedTuple):
     """A row of the table. ``problem`` is the name under which the log, probes and metrics show the cause."""
 
-    permissions: Permissions
+    permissions: DataPermissions
     problem: str
     repaired_by: str
     """The flag with which the member replaces itself, if there is one."""
     ends_when: str
 
 
-EVERYTHING: Final = Permissions(True, True, Reading.ALL, Leading.FREELY, True)
-_NOTHING: Final = Permissions(False, False, Reading.NOTHING, Leading.NEVER, False)
+EVERYTHING: Final = DataPermissions(True, True, ReadLevel.ALL, LeadLevel.FREELY, True)
+_NOTHING: Final = DataPermissions(False, False, ReadLevel.NOTHING, LeadLevel.NEVER, False)
 _JOIN: Final = "--auto-join"
 _REPAIR: Final = "--auto-repair"
 _REPLACED: Final = "it is replaced"
@@ -98,19 +98,22 @@ TABLE: Final[Mapping[Cause, Rule]] = {
     Cause.OTHER_HISTORY: Rule(_NOTHING, "history", "", "its own history has a quorum, or you choose one"),
     Cause.RETIRED: Rule(_NOTHING, "join", _REPAIR, f"{_REPLACED}; without the flag, it exits"),
     Cause.CATCHING_UP: Rule(
-        Permissions(True, True, Reading.NOTHING, Leading.FREELY, False), "", "", "it has caught up"
+        DataPermissions(True, True, ReadLevel.NOTHING, LeadLevel.FREELY, False), "", "", "it has caught up"
     ),
     Cause.DAMAGED: Rule(
-        Permissions(True, True, Reading.ALL, Leading.HANDS_OVER, True), "damage", _REPAIR, _REPLACED
+        DataPermissions(True, True, ReadLevel.ALL, LeadLevel.HANDS_OVER, True), "damage", _REPAIR, _REPLACED
     ),
     Cause.WRONG_DATA: Rule(
-        Permissions(True, True, Reading.LOGINS, Leading.HANDS_OVER, False), "damage", _REPAIR, _AGREES
+        DataPermissions(True, True, ReadLevel.LOGINS, LeadLevel.HANDS_OVER, False), "damage", _REPAIR, _AGREES
     ),
     Cause.WRONG_USERS: Rule(
-        Permissions(True, True, Reading.NOTHING, Leading.HANDS_OVER, False), "damage", _REPAIR, _AGREES
+        DataPermissions(True, True, ReadLevel.NOTHING, LeadLevel.HANDS_OVER, False),
+        "damage",
+        _REPAIR,
+        _AGREES,
     ),
     Cause.DELETED_FILES: Rule(
-        Permissions(False, False, Reading.SERIALIZABLE, Leading.NEVER, True),
+        DataPermissions(False, False, ReadLevel.SERIALIZABLE, LeadLevel.NEVER, True),
         "deleted-files",
         _REPAIR,
         "the files return, or it is replaced",
@@ -121,10 +124,10 @@ TABLE: Final[Mapping[Cause, Rule]] = {
 }
 
 
-def permissions_of(causes: Iterable[Cause]) -> Permissions:
+def permissions_of(causes: Iterable[Cause]) -> DataPermissions:
     """Return the strictest permission of each column."""
     rows = [EVERYTHING, *(TABLE[cause].permissions for cause in causes)]
-    return Permissions(
+    return DataPermissions(
         all(row.vote for row in rows),
         all(row.acknowledge for row in rows),
         min(row.read for row in rows),
@@ -138,7 +141,7 @@ class Integrity:
     """The current causes of one member. The permissions are attributes, because each request reads them."""
 
     def __init__(self) -> None:
-        self.causes: Final[set[Cause]] = set()
+        self.causes: Final[dict[Cause, None]] = {}
         self.may_vote = self.may_acknowledge = self.may_upload = True
         self.may_authenticate = self.may_read = self.may_read_linearizably = True
         self.may_campaign = self.may_keep_leading = True
@@ -146,15 +149,15 @@ class Integrity:
     def update(self, cause: Cause, *, holds: bool) -> None:
         """Record that a check has found a cause, or that it has ended."""
         if holds:
-            self.causes.add(cause)
+            self.causes[cause] = None
         else:
-            self.causes.discard(cause)
+            self.causes.pop(cause, None)
         self.may_vote, self.may_acknowledge, read, lead, self.may_upload = permissions_of(self.causes)
-        self.may_authenticate = read >= Reading.LOGINS
-        self.may_read = read >= Reading.SERIALIZABLE
-        self.may_read_linearizably = read >= Reading.ALL
-        self.may_campaign = lead >= Leading.HANDS_OVER
-        self.may_keep_leading = lead >= Leading.FREELY
+        self.may_authenticate = read >= ReadLevel.LOGINS
+        self.may_read = read >= ReadLevel.SERIALIZABLE
+        self.may_read_linearizably = read >= ReadLevel.ALL
+        self.may_campaign = lead >= LeadLevel.HANDS_OVER
+        self.may_keep_leading = lead >= LeadLevel.FREELY
 
     def refusal(self) -> EtcdError:
         """Return the error for a request that lacks a permission. Clients try another member after it."""

@@ -9,7 +9,14 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from kvorum.base.procedures import repair_files
-from kvorum.base.survivors import FIRST_START, MAJORITY_IS_LOST, RETURN_TO_NEWER_FILES, Survivor, last_resort, ranked
+from kvorum.base.survivors import (
+    FIRST_START,
+    MAJORITY_IS_LOST,
+    RETURN_TO_NEWER_FILES,
+    Survivor,
+    last_resort,
+    ranked,
+)
 from kvorum.diagnosis.doctor.causes import OWN_DATA
 from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import Trouble, name_of, names_of, observed_at

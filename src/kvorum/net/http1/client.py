@@ -398,9 +398,7 @@ class HttpClient:
         attempts[-1].add_done_callback(lambda done: done.cancelled() or done.exception())  # none may read it
         try:
             await asyncio.wait(attempts, return_when=asyncio.FIRST_COMPLETED)
-            first = next(attempt for attempt in attempts if attempt.done())
-            attempts.remove(first)
-            return first.result()
+            return attempts.pop(0 if attempts[0].done() else 1).result()
         except asyncio.CancelledError:
             if self._dialing.setdefault(key, attempts[0]) is attempts[0]:
                 del attempts[0]
