@@ -198,7 +198,7 @@ class HttpClient:
         keeps_dialing: bool = False,
     ) -> None:
         self._keeps_dialing: Final = keeps_dialing
-        self._dialing: Final[dict[Url, asyncio.Task[ClientConnection]]] = {}
+        self._dialing: Final[dict[Url, asyncio.Task[ClientConnection | str]]] = {}
         """For each address, an attempt whose request has ended."""
         self._connect_tcp: Final = connect
         self._tls: Final = ClientTls.of(tls) if isinstance(tls, ssl.SSLContext) else tls
@@ -391,22 +391,32 @@ class HttpClient:
         The earlier one may hang, because a proxy can accept a connection before its server listens.
         """
         earlier = self._dialing.pop(key, None)
-        if earlier is not None and earlier.done() and not (earlier.exception() or earlier.result().failure):
-            return earlier.result()
-        attempts = [] if earlier is None or earlier.done() else [earlier]
-        attempts.append(asyncio.create_task(self._connect(key)))
-        attempts[-1].add_done_callback(lambda done: done.cancelled() or done.exception())  # none may read it
+        if earlier is not None and earlier.done():
+            if not isinstance(result := earlier.result(), str) and not result.failure:
+                return result
+            earlier = None
+        attempts = [*([earlier] if earlier else []), asyncio.create_task(self._attempt(key))]
         try:
             await asyncio.wait(attempts, return_when=asyncio.FIRST_COMPLETED)
-            return attempts.pop(0 if attempts[0].done() else 1).result()
+            result = attempts.pop(0 if attempts[0].done() else 1).result()
         except asyncio.CancelledError:
             if self._dialing.setdefault(key, attempts[0]) is attempts[0]:
                 del attempts[0]
             raise
         finally:
             for surplus in attempts:
-                if not surplus.cancel() and surplus.exception() is None:
-                    self._drop(surplus.result())
+                if not surplus.cancel() and not isinstance(unused := surplus.result(), str):
+                    self._drop(unused)
+        if isinstance(result, str):
+            raise NotSentError(result)
+        return result
+
+    async def _attempt(self, key: Url) -> ClientConnection | str:
+        """Return a connection, or why it has failed. A task and its error would form a reference cycle."""
+        try:
+            return await self._connect(key)
+        except OSError as error:
+            return str(error)
 
     async def _connect(self, key: Url) -> ClientConnection:
         try:
