@@ -45,7 +45,10 @@ def known_condition(config: Config, records: MemberRecords) -> FileCondition | N
         last = segments.list_segments(records.disk, str(config.wal_path))[-1:]
         segments.lock_segments(records.disk, last)
         records.disk.close(last[0].handle)
-        fault = f"{config.wal_dir} has a log, but {config.snap_path} is missing: check --data-dir"
+        fault = (
+            f"{config.wal_dir} has a log, but {config.snap_path} is missing: check --data-dir, or remove the"
+            " log's files too, for an empty member; keep a copy, because the writes in them are then lost"
+        )
         return FileCondition(FileState.DAMAGED, fault)
     if records.has_data:  # the database knows whether --wal-dir is wrong
         return None

@@ -98,7 +98,7 @@ async def find_members(
     ``trust_domain`` is called if the peers' certificates must name a domain.
 
     Raises:
-        ConfigError: the flags contradict each other.
+        ConfigError, BootstrapError: the flags contradict each other.
         DiscoveryError: the other members were not found.
     """
     config = await resolve_cluster.prepare_initial_cluster(config, log)
@@ -106,6 +106,11 @@ async def find_members(
         trust_domain(config.discovery_srv)  # a forged record could name any host with a public certificate
     if config.initial_cluster_state == "existing":
         config.verify_join_existing()
+        if len(config.initial_members()) == 1 and not config.manages_membership:  # etcd's words
+            raise BootstrapError(
+                "cannot fetch cluster info from peer urls:"
+                " could not retrieve cluster information from the given URLs"
+            )
         return config
     config = await advertised_urls.match_initial_cluster(config, log)
     config.verify_bootstrap()
