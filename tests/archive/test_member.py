@@ -143,6 +143,12 @@ def test_a_cluster_with_another_past_begins_its_own_timeline(
         (tmp_path / "copy").rename(member.data_dir)
     elif successor == "a restored member":
         restore_member(kvorumutl, folder, member, "--to-revision", "2")
+    if successor == "an empty member":  # it founds no cluster beside the archive, but gets that flag later
+        member.start(wait=False).wait_log("no member has data, but the archive")
+        member.stop()
+        flags, member.flags = member.flags, []
+        member.start().stop()
+        member.flags = flags
     if successor.endswith("gone on"):  # its log no longer has the index at which the archive ends
         member.flags = ["--snapshot-count=5", "--force-new-cluster"]
         member.start()

@@ -37,12 +37,15 @@ def test_killed_during_bootstrap(tmp_path: Path, step: str, seed: int) -> None:
         member.close()
 
 
-@pytest.mark.parametrize("others", ["", ",other=http://127.0.0.1:1"])
-def test_a_first_start_is_repeated_on_other_ports(tmp_path: Path, others: str) -> None:
+@pytest.mark.parametrize("others", [False, True])
+def test_a_first_start_is_repeated_on_other_ports(tmp_path: Path, others: bool) -> None:
     """The ports of an embedded member change with each start. Only a lone member can keep its ID then."""
     first, second = (Member(process.kvorum(), tmp_path / name) for name in ("first", "second"))
+    other = Member(process.kvorum(), tmp_path / "other", name="other")
     try:
-        first.initial_cluster += others
+        if others:
+            other.initial_cluster = first.initial_cluster = f"{first.initial_cluster},other={other.peer_url}"
+            other.start(wait=False)
         first.start(failpoints="wal_before_write=kill", wait=False)
         assert first.wait_exit() == -signal.SIGKILL
         os.replace(first.data_dir, second.data_dir)
@@ -54,8 +57,8 @@ def test_a_first_start_is_repeated_on_other_ports(tmp_path: Path, others: str) -
             with Client(second.endpoint) as client:
                 assert client.put(b"k", b"v").header.revision == 2
     finally:
-        first.close()
-        second.close()
+        for member in (first, second, other):
+            member.close()
 
 
 def test_a_member_that_never_committed_its_backend_becomes_leader_again(start_member: StartMember) -> None:

@@ -35,7 +35,8 @@ def test_a_lone_member_killed_after_a_response(tmp_path: Path) -> None:
     with running_inside(tmp_path / "first") as first, Client(first.endpoint) as client:
         client.put(b"last", b"acknowledged")
         index = first.node.position.applied_index
-        first.call(lambda: shutil.copytree(tmp_path / "first", killed))
+        unsaved = shutil.ignore_patterns("history.tmp", "peers.tmp")  # a thread may be renaming them
+        first.call(lambda: shutil.copytree(tmp_path / "first", killed, ignore=unsaved))
     state = read_log(str(killed / "member" / "wal")).state
     assert state.commit >= index, "etcd's tools discard what the log does not call committed"
     with running_inside(killed, ["--force-new-cluster"]) as alone, Client(alone.endpoint) as client:

@@ -29,18 +29,18 @@ def test_a_member_that_waits_for_a_quorum_is_alive_but_not_ready(program, tmp_pa
     second = Member(program(), tmp_path / "b", name="b")
     first.initial_cluster = second.initial_cluster = f"a={first.peer_url},b={second.peer_url}"
     with first.start(wait=False):
-        first.wait_log("added member")
         first.wait_log("serving metrics")
-        for path, (expected, text) in WITHOUT_A_QUORUM.items():
-            status, body, _ = ask(url + path, timeout=60)
-            assert (status, text in body) == (expected, True), (path, body)
+        assert ask(f"{url}/livez", timeout=60)[0] == 200
         with second:
             first.wait_ready()
             assert ask(f"{url}/readyz", timeout=60)[0] == 200
             first.kill()
             second.kill()
-        first.start(wait=False).wait_log("serving metrics")
-        assert ask(f"{url}/livez", timeout=60)[0] == 200
+        first.start(wait=False).wait_log("became pre-candidate")
+        first.wait_log("serving metrics")
+        for path, (expected, text) in WITHOUT_A_QUORUM.items():
+            status, body, _ = ask(url + path, timeout=60)
+            assert (status, text in body) == (expected, True), (path, body)
         first.kill()
 
 

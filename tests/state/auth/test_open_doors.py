@@ -15,7 +15,7 @@ from tests.support.inside import running_inside
 SECRET = "classified"
 PUBLIC = re.compile(
     r"""
-    \w+\ /(health|livez|readyz|stopz|version|metrics|debug/vars|openapi\.json)\b.*
+    \w+\ /(health|livez|readyz|stopz|self-repair|version|metrics|debug/vars|openapi\.json)\b.*
     | GET\ /v2/(members/?|machines|stats/\w+|auth/enable)
     | POST\ /v3\w*/auth/status
     | GET\ /console/?

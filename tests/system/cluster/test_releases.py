@@ -177,6 +177,8 @@ def test_members_of_etcd_3_4_get_no_empty_password_in_a_new_cluster(tmp_path: Pa
     for member in members:
         member.initial_cluster = ",".join(f"{each.name}={each.peer_url}" for each in members)
     late = members[0 if is_late else 2]
+    for member in members[1:]:
+        member.flags += ("--bootstrap-with-majority",)
     with (
         process.serving([member for member in members if member is not late]),
         closing(Users(members[1].endpoint)) as new,
@@ -359,6 +361,7 @@ def test_no_member_differs_while_one_has_never_run(tmp_path: Path) -> None:
         members = [cluster.make(program) for program in (process.etcd(), process.kvorum(), process.kvorum())]
         for member in members:
             member.initial_cluster = ",".join(f"{each.name}={each.peer_url}" for each in members)
+        members[1].flags += ("--bootstrap-with-majority",)
         cluster.members.extend(members[:2])
         cluster.restart_all()
         wait_version(cluster, "3.0.0")

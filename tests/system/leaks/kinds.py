@@ -218,7 +218,7 @@ def metrics(caller):
 
 
 def pages(caller):
-    _expect(caller, 200, "GET /openapi.json", "GET /debug/vars")
+    _expect(caller, 200, "GET /openapi.json", "GET /debug/vars", "GET /self-repair")
     _expect(caller, 200, *(f"GET /debug/pprof/{name}" for name in ("", "cmdline", "goroutine")))
     _expect(caller, 200, "GET /debug/pprof/profile?seconds=0.001")
     _expect(caller, None, "GET /stopz")

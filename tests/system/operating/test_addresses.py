@@ -147,14 +147,13 @@ def test_a_name_matches_its_address(tmp_path: Path) -> None:
 
 
 def test_a_name_that_does_not_resolve_yet(tmp_path: Path) -> None:
-    """The other members serve while a member's name doesn't resolve, and keep trying to connect."""
+    """A founder keeps trying to connect while a member's name doesn't resolve."""
     own = f"http://127.0.0.1:{free_port()}"
     cluster = f"m0={own},m1=http://nobody.invalid:2380"
     member = settled(process.kvorum(), tmp_path, "m0", f"http://127.0.0.1:{free_port()}", own, cluster)
     try:
         member.start(wait=False)
-        member.wait_log("nobody.invalid")
-        member.wait_log("became pre-candidate")
+        member.wait_log("http://nobody.invalid:2380 does not respond")
         assert member.running
     finally:
         member.kill()

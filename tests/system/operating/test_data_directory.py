@@ -178,8 +178,8 @@ def test_etcd_can_continue_until_the_last_step_of_a_takeover(action, tmp_path):
                 member.stop()
             member.program = process.kvorum()
             assert read(member.start()) == (b"between" if outcomes[-1] else b"first")
-            times = {"revision-clock", "revision-times"}
-            assert names(member.data_dir / "member") - times == {"etcd-original", "lock", "snap"}
+            later = {"history", "history.tmp", "peers", "peers.tmp", "revision-clock", "revision-times"}
+            assert names(member.data_dir / "member") - later == {"etcd-original", "identity", "lock", "snap"}
     assert outcomes == [True] * 4 + [False]
 
 

@@ -211,7 +211,7 @@ def test_a_directory_from_before_v3(start_member: StartMember, tmp_path: Path) -
 
 
 def test_a_member_with_old_data_gives_no_votes(tmp_path: Path) -> None:
-    """A follower that lost acknowledged entries logs what to do, and gets them from the next leader.
+    """A follower that lost acknowledged entries waits, and logs what to do.
 
     A member of etcd ends instead, at every start.
     """
@@ -228,11 +228,10 @@ def test_a_member_with_old_data_gives_no_votes(tmp_path: Path) -> None:
         shutil.rmtree(follower.data_dir)
         shutil.copytree(tmp_path / "old.etcd", follower.data_dir)
         follower.start(wait=False)
-        follower.wait_log("was the log corrupted, truncated, or lost?")
+        assert "Procedure replace-member" in follower.wait_log('"problem":"lost-log"')
         cluster.client(leader).put(b"the others", b"go on")
-        cluster.client(leader).move_leader(cluster.id_of(other))
-        cluster.wait_level()
-        assert cluster.client(follower).get(b"the others") == b"go on"
+        assert cluster.client(other).get(b"the others") == b"go on"
+        assert cluster.status(follower) is None
 
 
 def made(directory: Path, name: str) -> Path:

@@ -89,7 +89,10 @@ def test_a_survivor_without_self_repair_stops_a_quorum_that_has_it(form, program
         with cluster.fresh_client(member, 60) as client, pytest.raises(grpc.RpcError):
             client.put(b"branch", b"removed")
     for member in others:
-        assert "the cluster of m1 has removed it" in wait_removed(member)
+        cause = (
+            "m1 was started with --force" if program is process.kvorum else "the cluster of m1 has removed"
+        )
+        assert cause in wait_removed(member)
     wait_removed(others[0].start(wait=False))
     assert list(wait_voters(cluster, survivor, 1)) == ["m1"]
 

@@ -161,25 +161,15 @@ def test_after_the_loss_of_a_majority_one_forced_start_is_enough(form):
     assert wait_voters(cluster, survivor, 3) == after
 
 
-def test_a_first_start_beside_etcd_works_as_the_waiting_members_advise(unformed):
+def test_a_first_start_beside_etcd_works(unformed):
     waiting = [unformed.make(process.kvorum(), ["--auto-repair"]) for _ in range(2)]
     etcd = unformed.make(process.etcd37())
     etcd.flags = FAST
     unformed.members += [*waiting, etcd]
     for member in unformed.members:
         member.initial_cluster = listing(unformed.members)
-        member.start(wait=False)
-    for member in waiting:
-        line = member.wait_log("start them once without --auto-join and --auto-repair")
-        assert "--force-new-cluster" not in line
-        assert "restore a backup" not in line
-
-    for flags in (FAST, REPAIR):
-        for member in waiting:
-            member.stop()
-            member.flags = flags
-        unformed.restart_all()
-        wait_voters(unformed, etcd, 3)
+    unformed.restart_all()
+    wait_voters(unformed, etcd, 3)
 
 
 def test_a_volume_from_before_a_new_founding_stops_no_member(unformed):

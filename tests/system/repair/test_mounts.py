@@ -22,6 +22,7 @@ from tests.tools.ctl.conftest import kvorumctl as kvorumctl
 pytestmark = pytest.mark.long
 
 PROBLEM = "was replaced while the member ran"
+SUMMARY = "The member's directory was replaced while it ran"
 WAITS = "waits until its own directory is back"
 SNAPSHOTS = ("--snapshot-count=20", "--snapshot-catchup-entries=1", "--max-snapshots=1", "--max-wals=1")
 
@@ -98,7 +99,7 @@ def test_a_member_that_cannot_continue_waits_for_its_own_directory(form, doctor)
     key = write_until_refused(cluster, member)
     member.wait_log(WAITS)
     assert probe(member, "/livez")[0] == 200
-    assert probe(member, "/readyz") == (503, "The member's directory was replaced while it ran\n")
+    assert probe(member, "/readyz") == (503, f"{SUMMARY} (problem directory)\n")
     assert 'kvorum_problem{kind="directory"} 1' in probe(member, "/metrics")[1]
     assert re.search(r"open files have revision \d+ and [1-9]", member.wait_log('"problem":"directory"'))
     assert set(findings(doctor, member)) == {"quorum", "directory"}
@@ -173,15 +174,14 @@ def test_no_segment_is_created_in_a_wal_dir_that_was_replaced(form, tmp_path):
     assert read(cluster, member.start(), key) == value
 
 
-def test_without_self_repair_the_member_exits_before_it_writes_a_snapshot(form):
+def test_without_self_repair_the_member_also_waits_before_it_writes_a_snapshot(form):
     cluster, _ = started(form, 1, (*FAST, *SNAPSHOTS))
     (member,) = cluster.members
     replaced = Replaced(member)
     key = write_until_refused(cluster, member)
-    assert PROBLEM in member.wait_log("the member's directory was replaced; stopping")
-    assert member.wait_exit(60) == 1
+    member.wait_log(WAITS)
     replaced.undo()
-    assert read(cluster, member.start(), key) == b"newer"
+    assert read(cluster, member, key) == b"newer"
 
 
 @pytest.mark.slow

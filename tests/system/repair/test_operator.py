@@ -55,7 +55,7 @@ def test_a_member_that_waits_answers_probes_and_tells_systemd(tmp_path, doctor):
         first.start(wait=False)
         while f"{second.peer_url} does not respond" not in (told := manager.recv(4096).decode()):
             assert told.startswith("STATUS=")
-        assert told.startswith("STATUS=The member waits to join its cluster: ")
+        assert told.startswith("STATUS=The member waits to join its cluster (problem join): ")
         for url in (first.url, scraped):
             paths = (
                 "/livez",
@@ -67,7 +67,7 @@ def test_a_member_that_waits_answers_probes_and_tells_systemd(tmp_path, doctor):
                 "/v2/keys",
             )
             assert [get(url + path)[0] for path in paths] == [200] * 4 + [503] * 3
-            assert json.loads(get(url + "/health")[1])["reason"] == "The member waits to join its cluster"
+            assert json.loads(get(url + "/health")[1])["reason"].endswith("its cluster (problem join)")
             _, page, kind = get(url + "/metrics")
             assert kind.startswith("text/plain; version=0.0.4")
             lines = {'kvorum_problem{kind="join"} 1', "kvorum_member_joining 1", "etcd_server_has_leader 0"}

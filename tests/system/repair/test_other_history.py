@@ -18,7 +18,8 @@ from tests.tools.ctl.conftest import kvorumctl as kvorumctl
 
 pytestmark = pytest.mark.long
 slow = pytest.mark.slow
-LOST = "has lost a part of its log"
+LOST = '"problem":"lost-log"'
+APART = '"problem":"history"'
 STEADY = (*LOOSE, "--election-timeout=2000")
 
 
@@ -45,15 +46,10 @@ def restore(member, backup):
     subprocess.run(command, check=True, capture_output=True)
 
 
-def refuses(cluster, member, cause):
+def refuses(cluster, member, problem, cause):
     """Check that a member reports the cause and serves nothing. Returns the end of its log."""
-
-    def reported():
-        status = json.loads(probe(member, "/self-repair")[1])
-        return status if any(cause in one["cause"] for one in status.get("problems", ())) else None
-
-    member.wait_log(LOST)
-    status = wait_until(reported, cause)
+    wait_until(lambda: any(problem in line and cause in line for line in member.log_tail(500).splitlines()))
+    status = json.loads(wait_until(lambda: probe(member, "/self-repair"))[1])
     with cluster.fresh_client(member, 5) as client, pytest.raises(grpc.RpcError):
         client.get(b"account", serializable=True)
     assert probe(member, "/v2/keys/")[0] == 503
@@ -102,9 +98,9 @@ def test_a_member_that_is_restored_alone_stays_out_until_it_is_replaced(form, ba
     cluster.lead(member if has_led else others[0])
     restore(member, back_up(cluster))
     for _ in range(2):
-        member.start(wait=False).wait_log(LOST)
+        member.start(wait=False).wait_log(APART)
         elect_another(cluster, others)
-        assert refuses(cluster, member, "restored from a backup") == (1, 3)
+        assert refuses(cluster, member, APART, "restored from a backup") == (1, 3)
         member.kill()
     replace_as_advised(cluster, member)
     assert read(cluster, member, b"account") == b"amount=5"
@@ -119,7 +115,7 @@ def test_the_archive_has_the_data_of_the_peers_after_one_member_was_restored(for
     )
     member, others = cluster.wait_leader(), cluster.followers()
     restore(member, back_up(cluster))
-    member.start(wait=False).wait_log("histories exist" if flags else LOST)
+    member.start(wait=False).wait_log(APART)
     elect_another(cluster, others)
     assert probe(member, "/health")[0] == 503
     for one in (member, *others):
@@ -137,7 +133,7 @@ def test_members_that_are_restored_one_by_one_form_the_restored_cluster(form, ba
     cluster, _ = started(form, [process.kvorum(), process.kvorum(), last()], FAST)
     backup, (first, second, third) = back_up(cluster), cluster.members
     restore(first, backup)
-    refuses(cluster, first.start(wait=False), "restored from a backup")
+    refuses(cluster, first.start(wait=False), APART, "restored from a backup")
     restore(second, backup)
     second.start()
     assert read(cluster, first, b"account") == b"amount=1000"
@@ -145,13 +141,13 @@ def test_members_that_are_restored_one_by_one_form_the_restored_cluster(form, ba
     restore(third, backup)
     third.program = process.kvorum()
     assert read(cluster, third.start(), b"account") == b"amount=1000"
-    assert 'kvorum_problem{kind="lost-log"} 1' not in probe(first, "/metrics")[1]
+    wait_until(lambda: not reports_unrestored_peer(first), "the problem has ended")
     elect_another(cluster, [first, second])
     cluster.check_equal()
 
 
 def reports_unrestored_peer(member):
-    return 'kvorum_problem{kind="unrestored-peer"} 1' in probe(member, "/metrics")[1]
+    return 'kvorum_problem{kind="history"} 1' in probe(member, "/metrics")[1]
 
 
 @pytest.mark.parametrize(
@@ -176,7 +172,7 @@ def test_restored_members_keep_an_unrestored_one_out_after_a_restart(form, back_
     if was_down:
         old.start(wait=False)
     for member in restored:  # at first, only the old member could give it a quorum
-        member.start(wait=False).wait_log("ignoring a member that has another history")
+        member.start(wait=False).wait_log("histories exist")
     assert [read(cluster, one, b"account") for one in restored] == [b"amount=1000"] * 2
     wait_until(lambda: all(map(reports_unrestored_peer, restored)), "the problem is reported")
     old.program = process.kvorum()
@@ -187,7 +183,6 @@ def test_restored_members_keep_an_unrestored_one_out_after_a_restart(form, back_
         old.start()
     assert read(cluster, old, b"account") == b"amount=1000"
     wait_until(lambda: not any(map(reports_unrestored_peer, restored)), "the problem has ended")
-    assert not any((one.data_dir / "member" / "restored-peers").exists() for one in restored)
 
 
 @slow
@@ -211,7 +206,7 @@ def test_a_restored_member_follows_a_peer_that_has_joined_in_its_absence(form, b
 
 
 @slow
-def test_a_member_that_a_restore_has_left_empty_stays_out_until_it_is_restored(form, back_up):
+def test_a_member_that_a_restore_has_left_empty_gets_the_restored_data(form, back_up):
     cluster, _ = started(form, 3, FAST)
     backup, (empty, *others) = back_up(cluster), cluster.members
     cluster.kill_all()
@@ -221,8 +216,6 @@ def test_a_member_that_a_restore_has_left_empty_stays_out_until_it_is_restored(f
     for member in others:
         member.start(wait=False)
     leader_among(cluster, others)
-    refuses(cluster, empty.start(wait=False), "has started without data")
-    restore(empty, backup)
     assert read(cluster, empty.start(), b"account") == b"amount=1000"
 
 
@@ -232,7 +225,7 @@ def test_a_forced_start_decides_between_two_members(form, back_up, keeps_restore
     cluster, _ = started(form, 2, FAST)
     restored, other = cluster.members
     restore(restored, back_up(cluster))
-    refuses(cluster, restored.start(wait=False), "restored from a backup")
+    refuses(cluster, restored.start(wait=False), APART, "restored from a backup")
     cluster.kill_all()
     kept = force(restored if keeps_restore else other)
     assert read(cluster, kept, b"account") == (b"amount=1000" if keeps_restore else b"amount=5")
@@ -253,52 +246,29 @@ def roll_back(cluster, member, lagging=None):
 
 
 @slow
-@pytest.mark.parametrize("ending", ["leader returns", "self-repair", "forced", "file is deleted"])
+@pytest.mark.parametrize("ending", ["leader returns", "forced", "file is deleted"])
 def test_a_member_remembers_its_loss_after_a_restart(form, ending):
     """Otherwise it would form a quorum with a member that lacks the write as well."""
     cluster, _ = started(form, 3, STEADY)
-    leader, (member, lagging) = cluster.wait_leader(), cluster.followers()
-    record = member.data_dir / "member" / "lost-log"
+    member, lagging = cluster.followers()
     roll_back(cluster, member, lagging).wait_log(LOST)
     cluster.kill_all()
     member.start(wait=False)
-    lagging.start(wait=False).wait_log("MsgPreVoteResp rejection")
-    refuses(cluster, member, "it has acknowledged entry")
+    lagging.start(wait=False).wait_log("became pre-candidate")
+    refuses(cluster, member, LOST, "it had the entry")
     if ending != "leader returns":
         member.kill()
     if ending == "forced":
         lagging.kill()
         force(member)
     elif ending == "file is deleted":
-        record.unlink()
+        (member.data_dir / "member" / "identity").unlink()
         member.start(wait=False)
     else:
-        for one in (leader, member) if ending == "self-repair" else ():
-            one.flags += ("--auto-repair",)
         cluster.restart_all()
+        member = lagging
     is_lost = ending in ("forced", "file is deleted")
     assert read(cluster, member, b"account") == (b"amount=1000" if is_lost else b"amount=5")
-    wait_until(lambda: not record.exists(), "the record is removed")
-
-
-@slow
-@pytest.mark.parametrize("accident", ["rollback", "wipe"])
-def test_a_member_with_a_part_of_the_true_log_returns_after_move_leader(form, accident):
-    cluster, _ = started(form, 3, STEADY)
-    leader, (member, other) = cluster.wait_leader(), cluster.followers()
-    if accident == "rollback":
-        roll_back(cluster, member)
-    else:
-        cluster.client(member).put(b"account", b"amount=5")
-        wipe(member)
-        member.initial_cluster_state = "existing"
-        member.start(wait=False)
-    member.wait_log(LOST)
-    member.kill()
-    assert "move-leader" in member.start(wait=False).wait_log(LOST)
-    elect_another(cluster, [leader, other])
-    assert read(cluster, member, b"account") == b"amount=5"
-    cluster.lead(member)
 
 
 @slow
@@ -317,6 +287,6 @@ def test_files_from_before_a_restore_get_no_entries_of_the_restored_cluster(form
     member.kill()
     shutil.rmtree(member.data_dir)
     mount(member, old[member])
-    member.start(wait=False).wait_log(LOST)
+    member.start(wait=False).wait_log(APART)
     elect_another(cluster, [leader, other])
-    refuses(cluster, member, "another history")
+    refuses(cluster, member, APART, "2 histories exist")

@@ -39,10 +39,13 @@ def check_upgraded(member, value=b"last"):
     assert read(member) == value
     assert names(member.data_dir.parent) <= {"data", "log"}
     assert names(member.data_dir) == {"member"}
-    saving = {"revision-clock.tmp", "revision-times.tmp"}  # the member runs
+    saving = {"history.tmp", "peers.tmp", "revision-clock.tmp", "revision-times.tmp"}  # the member runs
     assert names(member.data_dir / "member") - saving <= {
         "etcd-original",
+        "history",
+        "identity",
         "lock",
+        "peers",
         "revision-clock",
         "revision-times",
         "snap",

@@ -13,7 +13,7 @@ from tests.system.single.faults.test_volumes import fill, run
 
 @dataclass(frozen=True)
 class Refusal:
-    """A deliberate exception: in this step, members serve only without self-repair."""
+    """In this step, members deliberately do not serve, with self-repair or without it."""
 
     step: str
     logged: str
@@ -447,13 +447,7 @@ def form_with_etcd(site):
     return members
 
 
-@scenario(
-    Refusal(
-        "first start",
-        logged="one of the flags --auto-join",
-        reason="Members of etcd cannot confirm that the empty member's ID has never voted.",
-    )
-)
+@scenario()
 def a_cluster_is_bootstrapped_together_with_etcd(site):
     member, *etcd = configure_with_etcd(site)
     site.start(*etcd)

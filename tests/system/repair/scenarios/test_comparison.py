@@ -1,8 +1,4 @@
-"""An operator is no worse off with self-repair than without it, apart from the listed refusals.
-
-A refusal excuses only that a member does not serve. Nothing excuses wrong data, or a member that serves where
-it would have stopped as removed.
-"""
+"""An operator is no worse off with self-repair than without it."""
 
 import sys
 from contextlib import closing
@@ -35,7 +31,7 @@ def faults(scenario, program, directory):
     """Run a scenario twice, and yield what is wrong with the run that has self-repair."""
     refusals = {scenario.refusal.step: scenario.refusal.logged} if scenario.refusal else {}
     repairing = run(scenario, program, directory / "with", REPAIR, refusals)
-    control = run(scenario, program, directory / "without", FAST, {})
+    control = run(scenario, program, directory / "without", FAST, refusals)
     assert repairing.keys() == control.keys()
     assert any(seen.serves for seen in control.values()), "the scenario compares nothing"
     for (step, name), seen in repairing.items():
@@ -45,11 +41,10 @@ def faults(scenario, program, directory):
             yield f"{step}: {name} serves another cluster's {sorted(seen.foreign)}"
         if seen.serves and control[step, name].is_removed:
             yield f"{step}: {name} serves a history that stops without self-repair"
-        is_less_available = control[step, name].serves and not seen.serves
-        if is_less_available and step not in refusals:
+        if control[step, name].serves and not seen.serves:
             yield f"{step}: {name} serves only without self-repair"
-        if step in refusals and not is_less_available:
-            yield f"{step}: the listed exception does not apply to {name}"
+        if step in refusals and (seen.serves or control[step, name].serves):
+            yield f"{step}: {name} does not refuse"
 
 
 @pytest.mark.parametrize("name", [name if row.runs_in_ci else slow(name) for name, row in SCENARIOS.items()])

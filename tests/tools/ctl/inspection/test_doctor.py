@@ -47,7 +47,7 @@ def test_the_advised_commands_free_a_full_quota(release, tmp_path, kvorumctl, do
 
 
 def test_a_voter_that_has_never_started_needs_action(tmp_path, doctor):
-    cluster = Cluster(tmp_path)
+    cluster = Cluster(tmp_path, ["--bootstrap-with-majority"])
     members = [cluster.make(process.kvorum()) for _ in range(3)]
     for member in members:
         member.initial_cluster = ",".join(f"{one.name}={one.peer_url}" for one in members)
