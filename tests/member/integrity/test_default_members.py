@@ -213,7 +213,7 @@ def test_a_default_member_refuses_what_is_shown_to_be_unsafe(statuses, observed,
     assert says in told
 
 
-@pytest.mark.parametrize("state", set(DataState) - {DataState.ENDED})
+@pytest.mark.parametrize("state", [state for state in DataState if state is not DataState.ENDED])
 @pytest.mark.parametrize("files", FileState)
 def test_only_a_state_with_raft_has_no_cause_that_forbids_votes(state, files):
     cause = states.cause_of(state, files)
