@@ -226,6 +226,10 @@ def test_doubtful_files_are_a_copy_unless_a_loss_is_known():
     assert states.cause_of(DataState.UNCONFIRMED, FileState.OUTDATED) is Cause.LOST_LOG
 
 
+def test_no_restart_is_advised_while_both_histories_respond():
+    assert "restart c" not in decision(empty("c"), A, founder("b", **RESTORED))[1]
+
+
 SERVING_SINCE_RESTORE = runs("a", "a", members=LATE_C, is_restored=True)
 
 
