@@ -70,7 +70,7 @@ def test_each_variable_with_a_comment_or_quotes_is_named_even_if_it_is_refused(f
 
 def test_the_flags_of_self_repair_are_explained(tmp_path):
     members = "--initial-cluster=default=http://localhost:2380,b=http://b:2380"
-    done, _ = check(tmp_path, members, "--auto-repair", "--auto-remove-after=1h")
+    done, _ = check(tmp_path, members, "--auto-join", "--auto-repair", "--auto-remove-after=1h")
     *_, joins, repairs, removes, verdict = done.stderr.splitlines()
     assert (done.returncode, verdict) == (0, "the configuration is valid")
     assert "joins the cluster of b." in joins

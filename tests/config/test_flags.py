@@ -112,7 +112,6 @@ READ_THROUGH = {
     "wal_dir": "wal_path",
     "auto_compaction_retention": "compaction_retention",
     "feature_gates": "features",
-    "auto_join": "joins_automatically",
     "initial_cluster": "initial_members",
     "initial_cluster_state": "verify_bootstrap",
     "log_outputs": "open_log",

@@ -31,7 +31,7 @@ def rejoin_member(member: str) -> str:
     """Return how to give a member the cluster's data under a new ID, with self-repair."""
     return (
         f"Procedure rejoin-member for {member}: stop it, move its data directory away and keep it, and start"
-        " it with --auto-join. Writes that only this member has are lost."
+        " it once with --auto-join. Writes that only this member has are lost."
     )
 
 

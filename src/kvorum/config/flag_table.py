@@ -276,11 +276,11 @@ def _automation(group: str) -> list[Flag]:
              "Found a new cluster once a majority of --initial-cluster responds, instead of all members. Use "
              "it for the first start only (Kvorum only).", group),
         Flag("auto-join", BOOL, "false",
-             "If the member has no data, join the cluster of --initial-cluster, and replace a dead member "
-             "of the same name (Kvorum only).", group),
+             "If the member has no data, join the cluster of --initial-cluster: as a new member, or in place "
+             "of the one with its name and peer URL (Kvorum only).", group),
         Flag("auto-repair", BOOL, "false",
-             "Set damaged files aside, and get the data from a peer. Implies --auto-join (Kvorum only).",
-             group),
+             "If the files of a listed member are lost, damaged or outdated, set them aside, and get the "
+             "data from a peer (Kvorum only).", group),
         Flag("auto-remove-after", DURATION, "0s",
              "As leader, remove a member that is unreachable for this long, but keep three voters. Five "
              "members then lose their quorum if one is removed and two fail, even if the first returns "

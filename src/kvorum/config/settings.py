@@ -143,7 +143,6 @@ class Config:
     auto_promote_learners: bool
     bootstrap_with_majority: bool
     auto_join: bool
-    """The flag's value; see `joins_automatically`."""
     auto_repair: bool
     auto_remove_after: Duration
     scrub_interval: Duration
@@ -290,14 +289,9 @@ class Config:
         return self.snap_path / layout.DATABASE_FILE
 
     @property
-    def joins_automatically(self) -> bool:
-        """Whether ``--auto-join`` is on, which ``--auto-repair`` implies."""
-        return self.auto_join or self.auto_repair
-
-    @property
     def manages_membership(self) -> bool:
         """Whether the member admits others, and joins anew after it was removed automatically."""
-        return self.joins_automatically or self.auto_remove_after > 0
+        return self.auto_join or self.auto_repair or self.auto_remove_after > 0
 
     @property
     def stays_learner(self) -> bool:
@@ -498,7 +492,7 @@ class Config:
 
     def _validate_self_repair(self) -> None:
         flag = "--auto-repair" if self.auto_repair else "--auto-join"
-        if self.joins_automatically and not self.initial_cluster:
+        if (self.auto_join or self.auto_repair) and not self.initial_cluster:
             raise ConfigError(
                 f"{flag} finds its peers in --initial-cluster, and cannot be used with discovery"
             )

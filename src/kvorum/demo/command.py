@@ -68,7 +68,10 @@ def run(arguments: Sequence[str]) -> int:
 async def _serve(size: int) -> None:
     stop = _stop_at_signals()
     sys.stderr.write(f"Starting a cluster of {size}. Ctrl-C stops it and removes its data.\n")
-    async with Cluster(size, auto_repair=True) as processes, _console(processes.endpoints) as address:
+    async with (
+        Cluster(size, auto_join=True, auto_repair=True) as processes,
+        _console(processes.endpoints) as address,
+    ):
         async with AsyncClient(processes.endpoints) as client:
             await write_samples(client)
         endpoints = ",".join(url.removeprefix("http://") for url in processes.endpoints)

@@ -30,7 +30,9 @@ class Sighting(NamedTuple):
 
 def has_flags(status: RepairStatus | None) -> bool:
     """Return whether a member is known to have one of the three flags."""
-    return status is not None and bool(status.auto_join or status.auto_remove_after_seconds)
+    return status is not None and any(
+        (status.auto_join, status.auto_repair, status.auto_remove_after_seconds)
+    )
 
 
 async def fetch(address: Address, tls: Tls | None) -> RepairStatus | None:

@@ -58,6 +58,7 @@ class PeerList:
         flags = {
             "initial-cluster": ",".join(f"{name}={url}" for name, url in self._urls.items()),
             "initial-advertise-peer-urls": str(self.own),
+            "auto-join": "true",
             "auto-repair": "true",
         }
         if self._chooses_listeners:

@@ -66,7 +66,7 @@ class Archiving:
 
     async def obstacle_to_founding(self) -> str:
         """Return why an empty cluster must not begin beside this archive, or an empty text."""
-        store, is_unattended = self._store, self._config.joins_automatically
+        store, is_unattended = self._store, self._config.auto_join
         try:
             async with asyncio.timeout(None if is_unattended else _LISTING_SECONDS):
                 timelines = await beside_loop(partial(timelines_in, store))

@@ -120,26 +120,26 @@ def _settings(config: Config) -> Iterator[str]:
 
 def _self_repair(config: Config, log: Logger) -> Iterator[str]:
     """Yield what the flags of self-repair will do with these settings, and warn of those that limit them."""
-    if config.joins_automatically:
-        flag = "--auto-repair implies --auto-join" if config.auto_repair else "--auto-join"
+    if config.auto_join:
         peers = ", ".join(name for name in config.initial_members() if name != config.name)
         founding = "It bootstraps a new one only if all of them respond and none has data"
         if config.initial_cluster_state == "existing":
             founding = "It never bootstraps one, because --initial-cluster-state is existing"
         if peers:
-            yield f"{flag}: without data, the member joins the cluster of {peers}. {founding}"
+            yield f"--auto-join: without data, the member joins the cluster of {peers}. {founding}"
         else:
             yield (
-                f"{flag}: --initial-cluster lists no other member, so without data, the member finds a"
+                "--auto-join: --initial-cluster lists no other member, so without data, the member finds a"
                 " cluster only if that contacts it within an election timeout. List the other members once"
                 " there are any"
             )
-        if config.stays_learner:
-            log.warn("with --auto-promote-learners=false, a member that joins or is repaired stays a learner")
+    if config.stays_learner and (config.auto_join or config.auto_repair):
+        log.warn("with --auto-promote-learners=false, a member that joins or is repaired stays a learner")
     if config.auto_repair:
         aside = os.path.join(config.data_dir, layout.SET_ASIDE)
         yield (
-            f"--auto-repair: damaged files go to {aside}, which keeps"
+            "--auto-repair: without data, the member replaces the listed one with its name and peer URL."
+            f" Damaged files go to {aside}, which keeps"
             f" {limits.MAX_SET_ASIDE_COPIES} copies, and the data comes from a peer. After"
             f" {limits.MAX_RECENT_REPAIRS} repairs within a day, the member waits for an operator"
         )
@@ -148,7 +148,7 @@ def _self_repair(config: Config, log: Logger) -> Iterator[str]:
             f"--auto-remove-after: as the leader, the member removes another that has been unreachable for"
             f" {config.auto_remove_after}, but keeps {limits.FEWEST_VOTERS_AFTER_REMOVAL} voters"
         )
-    if config.manages_membership and config.force_new_cluster:
+    if config.force_new_cluster:
         log.warn("--force-new-cluster is meant for one start of one member; remove it afterwards")
 
 

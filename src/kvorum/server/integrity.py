@@ -91,7 +91,7 @@ _AGREES: Final = "a scrub finds the same data on a majority, or it is replaced"
 TABLE: Final[Mapping[Cause, Rule]] = {
     Cause.UNCHECKED: Rule(_NOTHING, "", "", "they have responded, or after an election timeout"),
     Cause.EMPTY: Rule(_NOTHING, "join", _JOIN, "the silent members respond"),
-    Cause.EMPTIED: Rule(_NOTHING, "emptied", _JOIN, "its files return, or it is replaced"),
+    Cause.EMPTIED: Rule(_NOTHING, "emptied", _REPAIR, "its files return, or it is replaced"),
     Cause.COPY: Rule(_NOTHING, "copy", "", "a quorum runs, all voters respond, or you confirm the copy"),
     Cause.LOST_LOG: Rule(_NOTHING, "lost-log", _REPAIR, "all voters respond and need it, or it is replaced"),
     Cause.DUPLICATE_ID: Rule(_NOTHING, "duplicate-id", "", "`member update` names its address"),

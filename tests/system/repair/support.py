@@ -13,7 +13,8 @@ from tests.support.waiting import wait_until
 
 FAST = (*LOOSE, "--heartbeat-interval=30", "--election-timeout=300")
 JOIN = (*FAST, "--auto-join")
-REPAIR = (*FAST, "--auto-repair")
+ONLY_REPAIR = (*FAST, "--auto-repair")
+REPAIR = (*ONLY_REPAIR, "--auto-join")
 
 
 def wipe(member):

@@ -58,6 +58,7 @@ class RemedyKind(Enum):
         " if its newest files return."
     )
     REPLACE = f"Otherwise it needs a new ID. {replace_member('{}')}"
+    LOST_DISK = "Only if its disk is really lost, give it a new ID."
     ADD = (
         "If {} is meant to join that cluster, run `kvorumctl member add` for it, and start it with the"
         " printed settings. Otherwise correct its --initial-cluster."
@@ -203,6 +204,19 @@ def emptied(
     """Explain that an empty member does not vote under its former ID. The first words are etcd's."""
     cause = f"member {hex_id(member_id)} has already been bootstrapped, as {witness.name} knows"
     return _without_its_files(f"{cause}, but its data directory is empty", evidence, silent)
+
+
+def second_without_files(own: PeerStatus, earlier: PeerStatus) -> Explanation:
+    """Explain that self-repair replaces no second member that lacks its files."""
+    cause = f"{earlier.name} has also started without its files within a day, and was replaced"
+    text = (
+        "Two members without their files suggest a wrong --data-dir or --wal-dir, or a missing volume, so"
+        f" restart no further member. Correct that on {own.name} first, which continues with its files. Once"
+        f" it serves, correct it on {earlier.name}, which is then repaired again."
+    )
+    return Explanation(
+        cause, (Remedy(RemedyKind.OWN_FILES, (own.name,), text), with_new_id(RemedyKind.LOST_DISK, own))
+    )
 
 
 def outdated(evidence: Evidence, silent: Mapping[tuple[str, ...], str]) -> Explanation:

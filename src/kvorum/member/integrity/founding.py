@@ -59,7 +59,7 @@ def _wait(why: Explanation) -> Decision:
     return become(DataState.EMPTY, Wait(why))
 
 
-def _own_entry(seen: Observation, peer: PeerStatus) -> MemberInfo | None:
+def own_entry(seen: Observation, peer: PeerStatus) -> MemberInfo | None:
     """Return the entry for this member's address in a peer's member list."""
     urls = {*seen.own.peer_urls, *seen.aliases}
     return next((entry for entry in peer.members if not urls.isdisjoint(entry.peer_urls)), None)
@@ -68,7 +68,7 @@ def _own_entry(seen: Observation, peer: PeerStatus) -> MemberInfo | None:
 def _own_cluster(seen: Observation, responses: Sequence[PeerStatus]) -> list[PeerStatus]:
     """Return the members with data of the cluster that the flags describe."""
     if seen.only_joins:
-        ids = {peer.cluster_id for peer in responses if _own_entry(seen, peer)}
+        ids = {peer.cluster_id for peer in responses if own_entry(seen, peer)}
     else:  # a cluster that has grown, or was founded with ``--auto-join``, has another ID than the flags give
         ids = {seen.own.founds, *(peer.cluster_id for peer in responses if peer.member(seen.derived_id))}
     return [peer for peer in responses if peer.cluster_id and peer.cluster_id in ids]
@@ -150,7 +150,7 @@ def _unused_id(seen: Observation, cluster: Sequence[PeerStatus]) -> TakeId | Non
     """Return the ID at this member's address that has not served. An older list may still have another."""
     newest = best_informed(cluster)
     for peer in (newest, *(peer for peer in cluster if peer.state == FOREIGN)):  # etcd tells no commit index
-        entry = _own_entry(seen, peer)
+        entry = own_entry(seen, peer)
         if entry and not _has_served(entry.id, cluster):
             return TakeId(peer, entry)
     return None
@@ -177,7 +177,7 @@ def _take(seen: Observation, announced: TakeId, responses: Sequence[PeerStatus])
 
 def _refuse(seen: Observation, evidence: Evidence, cluster: Sequence[PeerStatus]) -> Decision:
     newest = best_informed(cluster)
-    entry = _own_entry(seen, newest) or newest.member(seen.derived_id)
+    entry = own_entry(seen, newest) or newest.member(seen.derived_id)
     if entry is None and newest.members:
         return _wait(advice.not_listed([newest], {}))
     member_id = seen.derived_id if entry is None else entry.id

@@ -1,8 +1,13 @@
 """The decisions of ``planner.py`` for a member without data: whether it founds or joins a cluster.
 
-``founding.py`` has the rule for all members. With ``--auto-join``, a member that it refuses asks for a new
-ID, and founders also agree on a random cluster ID. They do not start at the same instant, so one that has no
-entry of a leader still counts as empty.
+``founding.py`` has the rule for all members. The flags add what a member does if that refuses it:
+
+- With ``--auto-repair``, it only replaces the listed member with its name and peer URL, and only if no other
+  member has been replaced for missing files within a day. A wrong directory that is rolled out host by host
+  therefore stops at the second one, while a majority has its files.
+- With ``--auto-join``, the operator says that an empty directory is meant. The member asks for an ID in any
+  case, and founders agree on a random cluster ID. They do not start at the same instant, so one that has no
+  entry of a leader still counts as empty.
 """
 
 from typing import Final
@@ -31,13 +36,12 @@ a second, if it was one of them."""
 def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     """Return the next state and the actions of a member without data."""
     if not seen.auto_join:
-        return founding.decide(seen, evidence)
+        return _only_replace(seen, evidence) if seen.auto_repair else founding.decide(seen, evidence)
     if seen.own.files is FileState.BLANK:
         if all(peer.state == BLANK or peer.is_pristine for peer in evidence.peers):
             return founding.decide(seen, evidence) if seen.with_majority else _found(state, seen, evidence)
-        for action in (decision := founding.decide(seen, evidence)).actions:
-            if isinstance(action, TakeId) and not is_self_chosen(action.member.id):  # or it has asked for it
-                return decision
+        if _takes_id(decision := founding.decide(seen, evidence)):
+            return decision
     # The cluster that lists this member comes first, because its flags may name a reused address (rule 4).
     quorums = evidence.quorums
     if listed_in := {peer.cluster_id for peer in evidence.peers if seen.own.name in peer.names}:
@@ -53,6 +57,50 @@ def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     if head.is_only_voter and not head.is_at_listed_address:  # as a learner, it would dial the wrong address
         return become(DataState.EMPTY, Wait(advice.survivor_at_other_address(head)))
     return become(DataState.EMPTY, join(seen, quorum))
+
+
+def _takes_id(decision: Decision) -> bool:
+    """Return whether the member takes an ID, other than one that it has asked for itself."""
+    taken = [action.member.id for action in decision.actions if isinstance(action, TakeId)]
+    return not all(map(is_self_chosen, taken))
+
+
+def _only_replace(seen: Observation, evidence: Evidence) -> Decision:
+    """Ask for a new ID only in place of a listed member. Otherwise do what a member without flags does."""
+    plain = founding.decide(seen, evidence)
+    related = [peer for peer in evidence.peers if peer.token in ("", seen.own.token) and not peer.is_pristine]
+    listing = [peer for peer in related if _has_place(seen, peer)]
+    if _takes_id(plain) or not listing:
+        return plain
+    quorum = only([quorum for quorum in evidence.quorums if quorum.head.has_cluster_of(listing[0])])
+    if quorum is None:
+        return become(DataState.EMPTY, Wait(explain(evidence, seen.silent)))
+    if obstacle := obstacle_to_repair(seen, quorum):
+        return become(DataState.EMPTIED, Wait(obstacle))
+    return become(DataState.EMPTY, join(seen, quorum))
+
+
+def _has_place(seen: Observation, peer: PeerStatus) -> bool:
+    """Return whether a peer lists this member's address, or has just removed that entry at its request."""
+    return founding.own_entry(seen, peer) is not None or peer.returning.get(seen.replaced_id) == ()
+
+
+def obstacle_to_repair(seen: Observation, quorum: Quorum) -> Explanation | None:
+    """Return why a member without ``--auto-join`` leaves its replacement to an operator, if it does."""
+    head = quorum.head
+    if seen.auto_join:
+        return None
+    if not (seen.own.member_id or _has_place(seen, head)):  # the leader judges an ID that the files name
+        return advice.not_listed([head], {})
+    earlier = next((member for member in quorum.members if member.has_joined_empty), None)
+    if earlier and seen.has_missing_files and head.has_seen_serve(_replaced(seen, head)):
+        return advice.second_without_files(seen.own, earlier)
+    return None
+
+
+def _replaced(seen: Observation, head: PeerStatus) -> int:
+    entry = founding.own_entry(seen, head)
+    return 0 if entry is None else entry.id
 
 
 def _may_be_reused_address(seen: Observation, head: PeerStatus) -> bool:
@@ -115,4 +163,5 @@ def join(seen: Observation, quorum: Quorum, kind: str = "") -> Join | Wait:
         return Wait(NO_FLAGS, kind)
     # ``member add`` announces an address, but no name.
     former = head.named(own.name) or next(filter(own.is_at, head.members), own.entry)
-    return Join(asked, seen.stays_learner if former is None else is_permanent_learner(former))
+    stays_learner = seen.stays_learner if former is None else is_permanent_learner(former)
+    return Join(asked, stays_learner, _replaced(seen, head))

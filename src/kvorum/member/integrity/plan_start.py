@@ -29,7 +29,7 @@ from kvorum.member.integrity import advice
 from kvorum.member.integrity.advice import Explanation, RemedyKind, explain, remedy
 from kvorum.member.integrity.comparison import missing_proof
 from kvorum.member.integrity.evidence import Evidence, best_informed, majority_among
-from kvorum.member.integrity.plan_empty import LISTENING_AGE, join
+from kvorum.member.integrity.plan_empty import LISTENING_AGE, join, obstacle_to_repair
 from kvorum.member.integrity.states import (
     REPAIR_LIMIT,
     DataState,
@@ -232,6 +232,8 @@ def _replace(state: DataState, seen: Observation, evidence: Evidence) -> Decisio
         return become(DataState.ENDED, Exit("; ".join(filter(None, (seen.fault, seen.move_obstacle)))))
     if own.files in _NEED_REPAIR and seen.repair_limit:
         return become(DataState.REPLACING, at_limit(seen))
+    if obstacle := obstacle_to_repair(seen, evidence.quorum):
+        return become(DataState.REPLACING, Wait(obstacle))
     return become(DataState.REPLACING, join(seen, evidence.quorum))
 
 

@@ -101,7 +101,7 @@ class SavedHistory(NamedTuple):
 
 
 class EmptyJoin(NamedTuple):
-    """The repair of a member that had no files at all. It does not count towards the limit of repairs."""
+    """The replacement of a member whose log or database was missing."""
 
     at: float
     former_id: int
@@ -124,14 +124,14 @@ class MemberRecords:
         return segments.exists(str(self._config.wal_path), self.disk)
 
     @property
+    def has_database(self) -> bool:
+        """Whether the directory has a database."""
+        return layout.database_file(self._config.snap_path).exists()
+
+    @property
     def has_data(self) -> bool:
         """Whether the directory has a log, a database or ``.snap`` files."""
-        config = self._config
-        return (
-            self.has_log
-            or layout.database_file(config.snap_path).exists()
-            or has_snapshots(config, self.disk)
-        )
+        return self.has_log or self.has_database or has_snapshots(self._config, self.disk)
 
     @property
     def is_blank(self) -> bool:
@@ -226,9 +226,8 @@ class MemberRecords:
         self.disk.make_dirs(str(self._config.member_path))
         small_files.write(self.disk, self._config.member_path / layout.RETIRED_FILE, [fault, is_damage])
 
-    def save_empty_join(self, former_id: int) -> None:
-        """Record for ``doctor`` that the member has just joined empty, in place of its former ID."""
-        join = EmptyJoin(self._files.wall_clock(), former_id)
+    def save_empty_join(self, join: EmptyJoin) -> None:
+        """Record that the member has just been replaced, because it had started without its files."""
         small_files.write(self.disk, self._config.member_path / layout.REJOINED_FILE, join)
 
     def peers(self) -> tuple[list[tuple[str, ...]], dict[int, Promise]]:

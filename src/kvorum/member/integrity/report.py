@@ -120,7 +120,7 @@ class RepairReporter:
             last_term=own.last_term,
             last_index=own.last_index,
             is_damaged=own.is_damaged,
-            auto_join=config.joins_automatically,
+            auto_join=config.auto_join,
             auto_repair=config.auto_repair,
             auto_remove_after_seconds=config.auto_remove_after.seconds,
             force_new_cluster=config.force_new_cluster,

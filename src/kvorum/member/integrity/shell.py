@@ -20,7 +20,7 @@ from kvorum.member.integrity.exchange import NotAdmittedError, Responses, Status
 from kvorum.member.integrity.history import FIRST_TERM
 from kvorum.member.integrity.monitor import BesideLoop, Monitor
 from kvorum.member.integrity.plan_empty import LISTENING_AGE
-from kvorum.member.integrity.records import FileCondition, FileSystem, LastStart, MemberRecords
+from kvorum.member.integrity.records import EmptyJoin, FileCondition, FileSystem, LastStart, MemberRecords
 from kvorum.member.integrity.states import (
     WITH_RAFT,
     Action,
@@ -120,6 +120,7 @@ class _Reading:
     force: Force = Force.OFF
     """What ``--force-new-cluster`` means for these files, until the member has opened them."""
     derived_id: int = 0
+    has_missing_files: bool = False
     listing: object = None
     changed_at: float | None = None
     """When the listing was last found to be different."""
@@ -156,8 +157,12 @@ class IntegrityChecks:
         self.admission: Admission | None = None
         self._stays_learner = config.stays_learner
         self._joins_as = self._new_id()
-        self._namesake_id = 0
-        """The listed member whose place this one asks for. An attempt that fails may already remove it."""
+        self._replaced_id = self._namesake_id = 0
+        """The last listed member whose place this one has asked for, and the last such one that has served.
+
+        An attempt that fails may already remove it.
+        """
+        self._empty_join: EmptyJoin | None = None
         self._may_force = config.force_new_cluster
         """Whether the flag is still undecided. Once ignored, it must not take effect by itself later."""
         self._read = self._unread()
@@ -335,6 +340,7 @@ class IntegrityChecks:
             may_found=self.state is DataState.FOUNDING,
             files=read.condition.files,
             is_damaged=status.is_damaged or read.condition.files is FileState.DAMAGED,
+            has_joined_empty=self._empty_join is not None and self.set_aside.is_recent(self._empty_join.at),
             has_recovered=bool(self._start.term),
             leader=status.leader if self.state in WITH_RAFT and self._told_removed_at is None else 0,
             seen=dict(read.seen),
@@ -383,7 +389,9 @@ class IntegrityChecks:
             directory=directory,
             fault=self._fault,
             has_been_alone=self._has_been_alone(own),
-            auto_join=config.joins_automatically,
+            has_missing_files=read.has_missing_files,
+            replaced_id=self._replaced_id,
+            auto_join=config.auto_join,
             auto_repair=config.auto_repair,
             listed_names=tuple(listed),
             listed_urls=listed_urls,
@@ -452,6 +460,9 @@ class IntegrityChecks:
         self._close()
         read = self._read = self._unread()
         read.addresses, read.seen = self.records.peers()
+        read.has_missing_files = not (self.records.has_log and self.records.has_database)
+        with suppress(OSError):  # the member starts all the same
+            self._empty_join = self.set_aside.recent_empty_join()
         if not self._may_force:
             return
         if not self.records.has_data:
@@ -659,13 +670,12 @@ class IntegrityChecks:
             self._close()
         if obstacle := self.set_aside.make_room(with_database=is_running):
             raise NotAdmittedError(obstacle)
-        request = replace(
-            self._request(self._joins_as), former_id=self.status().member_id, is_running=is_running
-        )
-        for member in join.asked.members:
-            is_namesake = member.name == request.name or set(member.peer_urls) & set(request.peer_urls)
-            if is_namesake and member.client_urls:  # without them, it has never served
-                self._namesake_id = member.id
+        self._replaced_id = join.replaces or self._replaced_id
+        if join.asked.has_seen_serve(join.replaces):
+            self._namesake_id = join.replaces
+        # The leader refuses a former ID that an operator has removed meanwhile.
+        former_id = self.status().member_id or (0 if self._config.auto_join else self._replaced_id)
+        request = replace(self._request(self._joins_as), former_id=former_id, is_running=is_running)
         admitted = await self._send(request, join.asked)
         if await self._directory() is not Directory.SAME or self.state is DataState.ENDED:
             return
@@ -679,14 +689,16 @@ class IntegrityChecks:
         )
         if failpoint.enabled:
             failpoint.hit("repair_after_admission")
+        had_missing_files = self._read.has_missing_files
         is_repair = self._read.condition.files in (FileState.DAMAGED, FileState.OUTDATED)
         if (folder := self.set_aside.move(self._fault, is_repair=is_repair)) is not None:
             self._log.warn("set the member's old files aside", path=str(folder), reason=self._fault)
         self.set_aside.prune()
         await self._create(admitted.cluster_id, request.member_id, admitted.members)
-        if folder is None and self._namesake_id:
-            with suppress(OSError):  # only doctor reads it
-                self.records.save_empty_join(self._namesake_id)
+        if had_missing_files and self._namesake_id:
+            self._empty_join = EmptyJoin(self._host.files.wall_clock(), self._namesake_id)
+            with suppress(OSError):  # a restart then forgets it
+                self.records.save_empty_join(self._empty_join)
 
     async def _change_role(self, action: states.Promote | states.HandOver) -> None:
         node, began = self._running.node, self._time()

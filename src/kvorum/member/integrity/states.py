@@ -141,6 +141,10 @@ class Observation:
     directory: Directory = Directory.SAME
     fault: str = ""
     """What is wrong with its files."""
+    has_missing_files: bool = False
+    """Whether its log or its database is missing, as with a wrong directory or without a volume."""
+    replaced_id: int = 0
+    """The listed member whose place it has last asked for."""
     has_been_alone: bool = False
     """Whether its cluster was founded by this member alone, and has never had another one."""
 
@@ -223,6 +227,8 @@ class Join:
 
     asked: PeerStatus
     stays_learner: bool
+    replaces: int = 0
+    """The listed member at its address, if there is one."""
 
 
 @dataclass(frozen=True)

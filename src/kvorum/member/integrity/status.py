@@ -110,6 +110,8 @@ class PeerStatus:
     """Whether it has found damage, at its start or since."""
     has_deleted_files: bool = False
     """Whether it runs on files that were deleted. Unlike with other damage, it then helps no quorum."""
+    has_joined_empty: bool = False
+    """Whether self-repair has replaced it within a day, because it had started without its files."""
     has_recovered: bool = False
     """Whether it has started with a floor for its votes (``Start``), which covers all earlier promises."""
     member_id: int = 0

@@ -173,7 +173,6 @@ class Admission:
             removed=cluster.removed,
             heard=set(filter(self._absences.hears, cluster.members)),
             absences={one: self._absences.checks_without(one) for one in cluster.members},
-            election_seconds=self._node.options.election_seconds,
             max_learners=cluster.max_learners,
             reserved_for=self._reserved[0] if now < self._reserved[1] else "",
             expected=self._expected() if request.is_running else "",

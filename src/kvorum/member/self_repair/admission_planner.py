@@ -1,8 +1,7 @@
 """Decides the leader's next step for a request to join: remove an old ID, or add the new one. All is pure.
 
-One member joins at a time, and the others wait until it is a voter. An empty member at the old member's
-address replaces it at once if no member is connected to the old one. At another address, the old one must
-have been unreachable for 30 election timeouts.
+One member joins at a time, and the others wait until it is a voter. A replacement has the name and the peer
+URL of the old member, and takes its place at once if no member is connected to the old one.
 """
 
 from collections.abc import Container, Mapping, Sequence
@@ -13,7 +12,7 @@ from kvorum.base import limits
 from kvorum.base.procedures import rejoin_member
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import Change, MemberInfo
-from kvorum.member.integrity.comparison import differ, missing_proof
+from kvorum.member.integrity.comparison import missing_proof
 from kvorum.member.integrity.status import JoinRequest, PeerStatus, is_permanent_learner
 from kvorum.raft.quorum import majority
 from kvorum.telemetry.logging import hex_id
@@ -42,7 +41,6 @@ class LeaderView:
     """The members to which the leader is connected, and itself."""
     absences: Mapping[int, int] = field(default_factory=dict)
     """For how many election timeouts it has not heard from each member."""
-    election_seconds: float = 1.0
     max_learners: int = 1
     reserved_for: str = ""
     """The member whose old ID this leader has just removed, and which has no new one yet."""
@@ -120,36 +118,27 @@ def _check_turn(request: JoinRequest, view: LeaderView, old: Sequence[MemberInfo
     if joining:
         raise JoinRefusedError(f"members join one at a time, and {joining[0]} is not a voter yet")
     if len(staying) >= view.max_learners:
-        raise JoinRefusedError("--max-learners does not allow another learner")
+        learner = f"{staying[0].name or 'a member that has not started'} ({hex_id(staying[0].id)})"
+        raise JoinRefusedError(
+            f"a new member begins as a learner, but {learner} is one already: promote or remove it, or raise"
+            " --max-learners on all members"
+        )
 
 
 def _check_dead(request: JoinRequest, view: LeaderView, member: MemberInfo) -> None:
-    """Refuse unless a member has left its address or has long been unreachable, and no member hears it."""
-    there = next((one for one in view.peers if one.address in member.peer_urls), None)
-    if member.id == view.own.member_id:
-        there = view.own
-    has_left = set(member.peer_urls) == set(request.peer_urls) or (
-        there and there.joins_as == request.member_id
+    """Refuse unless the new member has the old one's address, and no member hears the old one."""
+    responds_there = any(
+        one.address in member.peer_urls and one.joins_as == request.member_id for one in view.peers
     )
-    if not has_left and there is not None and _is_process_of(member, there, view.own):
-        renamed = "" if there.name == member.name else f", where it was started as {there.name}"
+    if set(member.peer_urls) != set(request.peer_urls) and not responds_there:
         raise JoinRefusedError(
-            f"a member named {member.name} is alive at {member.peer_urls[0]}{renamed}: check --name"
-        )
-    if not has_left and view.absences.get(member.id, 0) < limits.REPLACE_AFTER_CHECKS:
-        seconds = limits.REPLACE_AFTER_CHECKS * view.election_seconds
-        raise JoinRefusedError(
-            f"{member.name} at {member.peer_urls[0]} must first be unreachable for {seconds:g}s"
+            f"the cluster lists {member.name} ({hex_id(member.id)}) at {member.peer_urls[0]}: check --name."
+            " If that member has moved here, run `kvorumctl member update` or `member remove` for it"
         )
     if member.id in view.heard or any(member.id in one.connected for one in view.peers):
         raise JoinRefusedError(
             f"the member {member.name} ({hex_id(member.id)}) is still connected to the cluster"
         )
-
-
-def _is_process_of(member: MemberInfo, process: PeerStatus, leader: PeerStatus) -> bool:
-    """Return whether a process has a member's name, or its files under a name that is not published yet."""
-    return process.name == member.name or (process.member_id == member.id and not differ(leader, process))
 
 
 def _check_spare(view: LeaderView, member: MemberInfo) -> None:

@@ -38,7 +38,7 @@ class SetAside:
     def recent_repairs(self) -> list[float]:
         """Return the times of the repairs within REPAIR_WINDOW_SECONDS, also after the clock was set back."""
         times = small_files.read(self._disk, self.repairs_path) or []
-        return [at for at in times if self._is_recent(at)]
+        return [at for at in times if self.is_recent(at)]
 
     def recent_empty_join(self) -> EmptyJoin | None:
         """Return the last empty join within the same time. A later repair may have set its record aside."""
@@ -46,10 +46,11 @@ class SetAside:
         for folder in (self._config.member_path, *copies):
             if found := small_files.read(self._disk, folder / layout.REJOINED_FILE):
                 join = EmptyJoin(*found)
-                return join if self._is_recent(join.at) else None
+                return join if self.is_recent(join.at) else None
         return None
 
-    def _is_recent(self, at: float) -> bool:
+    def is_recent(self, at: float) -> bool:
+        """Return whether a time is within REPAIR_WINDOW_SECONDS of now."""
         return abs(self._files.wall_clock() - at) < limits.REPAIR_WINDOW_SECONDS
 
     def limit_of_repairs(self) -> str:

@@ -422,7 +422,7 @@ class Bootstrap:
             # A lone member keeps its IDs, as at any restart. Its port may differ each time.
             cluster_id, local = metadata.ClusterID, replace(local, id=metadata.NodeID)
             members = [local]
-        if self._config.joins_automatically:  # its founders have chosen the ID
+        if self._config.auto_join:  # its founders have chosen the ID
             cluster_id = metadata.ClusterID
         if (metadata.NodeID, metadata.ClusterID) != (local.id, cluster_id):
             raise BootstrapError(

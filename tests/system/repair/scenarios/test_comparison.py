@@ -11,7 +11,7 @@ from tests.system.operating.support import slow
 from tests.system.release.upgrades.old_releases import release
 from tests.system.repair.scenarios.site import Site
 from tests.system.repair.scenarios.table import SCENARIOS
-from tests.system.repair.support import FAST, REPAIR
+from tests.system.repair.support import FAST, ONLY_REPAIR
 
 pytestmark = pytest.mark.long
 
@@ -30,7 +30,7 @@ def run(scenario, program, directory, flags, refusals):
 def faults(scenario, program, directory):
     """Run a scenario twice, and yield what is wrong with the run that has self-repair."""
     refusals = {scenario.refusal.step: scenario.refusal.logged} if scenario.refusal else {}
-    repairing = run(scenario, program, directory / "with", REPAIR, refusals)
+    repairing = run(scenario, program, directory / "with", ONLY_REPAIR, refusals)
     control = run(scenario, program, directory / "without", FAST, refusals)
     assert repairing.keys() == control.keys()
     assert any(seen.serves for seen in control.values()), "the scenario compares nothing"
