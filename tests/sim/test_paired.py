@@ -80,7 +80,7 @@ def test_a_host_must_not_serve_while_it_exits_as_removed_in_the_control(outcome:
 
 
 def test_the_manual_lists_each_exemption_with_its_reason() -> None:
-    section = MANUAL.read_text().split("\n## Where self-repair serves less\n")[1].split("\n## ")[0]
+    section = MANUAL.read_text().split("\n## Where a member serves less than etcd\n")[1].split("\n## ")[0]
     _, *rows = (line.strip("| ").split(" | ")[:2] for line in section.splitlines() if line.startswith("| "))
     assert rows == [[row.situation, row.reason] for row in EXEMPTIONS.values()]
 

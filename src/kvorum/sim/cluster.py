@@ -155,6 +155,7 @@ class SimulatedCluster:
             flags |= {"auto-defrag": "true", "auto-promote-learners": "true", "leader-priority": priority}
         if profile.self_repair:
             flags |= {
+                "auto-join": "false" if profile.default_flags else "true",
                 "auto-repair": "false" if profile.default_flags else "true",
                 "auto-remove-after": f"{profile.remove_after_seconds:g}s",
                 "scrub-interval": f"{profile.scrub_seconds:g}s",

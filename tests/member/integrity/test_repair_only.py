@@ -48,6 +48,8 @@ EXAMPLES = [
     example("a replacement continues after the removal of its old ID", "EMPTY Join",
             empty("c"), *REPLACING_C, replaced_id=IDS["c"]),
     example("a namesake at another address stays out", "EMPTIED Wait", empty("c", at="d"), *QUORUM),
+    example("also with --auto-join", "EMPTY Wait",
+            empty("c", at="d"), *QUORUM, auto_join=True, says="lists c (3) at http://c:2380"),
     example("an added member takes its ID", "EMPTY TakeId",
             empty("c"), *knowing(AFTER_B, ADDED_C), only_joins=True, **MISSING),
     example("founders follow the ordinary rule", "RUNNING Found",

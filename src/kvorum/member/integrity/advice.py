@@ -58,6 +58,10 @@ class RemedyKind(Enum):
         " if its newest files return."
     )
     REPLACE = f"Otherwise it needs a new ID. {replace_member('{}')}"
+    TAKE_NAME = (
+        "A replacement needs the peer URL as well as the name. Only if {} is permanently gone from its listed"
+        " address, run `kvorumctl member remove ID` for it. This member then joins."
+    )
     LOST_DISK = "Only if its disk is really lost, give it a new ID."
     ADD = (
         "If {} is meant to join that cluster, run `kvorumctl member add` for it, and start it with the"
@@ -204,6 +208,14 @@ def emptied(
     """Explain that an empty member does not vote under its former ID. The first words are etcd's."""
     cause = f"member {hex_id(member_id)} has already been bootstrapped, as {witness.name} knows"
     return _without_its_files(f"{cause}, but its data directory is empty", evidence, silent)
+
+
+def name_is_listed(namesake: MemberInfo) -> Explanation:
+    """Explain that a member replaces no member at another address, which may only be in maintenance."""
+    cause = (
+        f"the cluster lists {namesake.name} ({hex_id(namesake.id)}) at {namesake.peer_urls[0]}: check --name"
+    )
+    return Explanation(cause, (remedy(RemedyKind.TAKE_NAME, namesake.name),))
 
 
 def second_without_files(own: PeerStatus, earlier: PeerStatus) -> Explanation:

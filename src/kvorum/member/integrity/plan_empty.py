@@ -161,6 +161,8 @@ def join(seen: Observation, quorum: Quorum, kind: str = "") -> Join | Wait:
     own, head, asked = seen.own, quorum.head, admitting(quorum)
     if asked is None:
         return Wait(NO_FLAGS, kind)
+    if (namesake := head.named(own.name)) and namesake.id not in (own.member_id, _replaced(seen, head)):
+        return Wait(advice.name_is_listed(namesake), kind)
     # ``member add`` announces an address, but no name.
     former = head.named(own.name) or next(filter(own.is_at, head.members), own.entry)
     stays_learner = seen.stays_learner if former is None else is_permanent_learner(former)

@@ -132,8 +132,7 @@ def _check_dead(request: JoinRequest, view: LeaderView, member: MemberInfo) -> N
     )
     if set(member.peer_urls) != set(request.peer_urls) and not responds_there:
         raise JoinRefusedError(
-            f"the cluster lists {member.name} ({hex_id(member.id)}) at {member.peer_urls[0]}: check --name."
-            " If that member has moved here, run `kvorumctl member update` or `member remove` for it"
+            f"the cluster lists {member.name} ({hex_id(member.id)}) at {member.peer_urls[0]}: check --name"
         )
     if member.id in view.heard or any(member.id in one.connected for one in view.peers):
         raise JoinRefusedError(

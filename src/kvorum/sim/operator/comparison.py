@@ -113,7 +113,7 @@ class Exemption(NamedTuple):
 EXEMPTIONS: Final = {
     "wrong-answers": Exemption(
         lambda _sample, control: control.service is not Service.CORRECT,
-        "Without self-repair, the member lacks acknowledged writes or serves another cluster's data.",
+        "With etcd, the member lacks acknowledged writes or serves another cluster's data.",
         "An error is better than a wrong answer.",
     ),
     "force-refused": Exemption(

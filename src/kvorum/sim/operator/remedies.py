@@ -7,7 +7,7 @@ from typing import Final, final
 from kvorum.base.procedures import rejoin_member
 from kvorum.member.integrity.advice import Explanation, Remedy, RemedyKind
 from kvorum.sim.member import SimulatedMember
-from kvorum.sim.operator.commands import member_update
+from kvorum.sim.operator.commands import member_remove, member_update
 from kvorum.sim.operator.hosts import Hosts
 from kvorum.sim.operator.writes import WriteChecker
 from kvorum.sim.trace import ViolationError
@@ -17,6 +17,7 @@ from kvorum.telemetry.problems import Problem
 READING_SECONDS: Final = 5.0
 """For so long, neither the hosts nor the advice must change before the operator acts."""
 _ABOUT_ITSELF: Final = (
+    RemedyKind.TAKE_NAME,
     RemedyKind.RESTART,
     RemedyKind.EMPTY,
     RemedyKind.STOP_CLONE,
@@ -124,6 +125,8 @@ class Remedies:
                 self._empty(self._forced_by_mistake(host, why) or [host], cause)
             case RemedyKind.UPDATE_MEMBER if hosts.cluster.leader() is not None:
                 hosts.cluster.spawn(member_update(hosts, (named or [host])[0]))
+            case RemedyKind.TAKE_NAME:
+                hosts.cluster.spawn(member_remove(hosts, host))
             case RemedyKind.RESTART:
                 hosts.stop(host)
                 hosts.start(host)

@@ -62,7 +62,7 @@ class Rounds:
         cluster, hosts, writes = self._cluster, self._hosts, self._writes
         for host in hosts.dice.sample(hosts.members, cluster.profile.etcd_members):
             hosts.note(f"{host.name} behaves as etcd")
-            host.config = replace(host.config, auto_repair=False)
+            host.config = replace(host.config, auto_join=False, auto_repair=False)
         self._found()
         await self._elect(hosts.members[0])
         cluster.spawn(writes.keep_writing())

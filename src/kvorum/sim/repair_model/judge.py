@@ -54,6 +54,7 @@ Even a healthy majority may need the operator to follow advice, in these cases:
 
 - There is another history, or a restored directory that never had a leader.
 - A directory is at an address that it does not list.
+- An empty host has the name of a member at another address.
 - The majority depends on copies, while another voter has lost data.
 - A member waits for its own history, and a host is lost.
 - A member has learned that a forced start has removed it.
@@ -78,7 +79,7 @@ from kvorum.member.integrity.states import (
     Wait,
 )
 from kvorum.member.integrity.status import FileState, JoinRequest
-from kvorum.sim.repair_model.logs import NO_LOG, URLS, ModelLog
+from kvorum.sim.repair_model.logs import NAMES, NO_LOG, URLS, ModelLog
 from kvorum.sim.repair_model.world import BrokenRuleError, ModelDisk, ModelHost, ModelWorld, Writes
 
 _MAX_ENTRIES: Final = 80
@@ -383,7 +384,8 @@ def _may_need_advice(world: ModelWorld, hosts: Sequence[ModelHost]) -> bool:
     is_proof_forgotten = any(0 < host.disk.commit < first_mark for host in hosts)
     spare = world.spare
     has_old_address = bool(spare.disk.commit) and URLS[spare.place] not in spare.disk.log.addresses
-    if any(host.state is DataState.REMOVED for host in hosts):
+    is_namesake = spare.name in NAMES[: spare.place] and not spare.disk.commit
+    if is_namesake or any(host.state is DataState.REMOVED for host in hosts):
         return True
     return has_old_address or is_restoring or waits_for_lost_host or is_proof_forgotten
 

@@ -185,6 +185,17 @@ def _ways_to_follow(world: ModelWorld, adviser: ModelHost, remedy: Remedy) -> It
             yield text, partial(_discard, world, [adviser])
         case RemedyKind.UPDATE_MEMBER if world.spare in named:
             yield from _updates(world, world.spare)
+        case RemedyKind.TAKE_NAME:
+            for leader in world.leaders():
+                for entry in leader.disk.log.members.values():
+                    is_gone = all(
+                        not host.name or URLS[host.place] not in entry.peer_urls for host in world.hosts
+                    )
+                    if entry.name in remedy.names and is_gone:
+                        yield (
+                            text,
+                            partial(consensus.reconfigure, world, leader, conf_changes.removing(entry.id)),
+                        )
         case RemedyKind.RESTART:
             yield text, partial(members.boot, world, adviser)
 
