@@ -46,6 +46,7 @@ A, B = knowing(QUORUM, LATE_C)
 RESTORED = {"is_restored": True, "marks": (LogMark(3, 1, 555),)}
 SAW_MORE_OF_C = runs("a", "a", seen={IDS["c"]: Promise(2, 0, 10, 10)})
 ALONE = {"members": listing("a"), "marks": (LogMark(1, 1, EMPTY), LogMark(3, 2, 111))}
+OTHER_IDS = {"cluster_id": 8, "members": tuple(replace(one, id=10 + one.id) for one in listing())}
 LED_BY_B = runs("b", "b"), runs("c", "b")
 
 # fmt: off
@@ -71,11 +72,14 @@ EXAMPLES = [
             empty("a"), empty("b"), replace(empty("c"), files=FileState.UNREAD), says="c is still starting"),
     example("nor one whose files are unreadable", "EMPTY Wait",
             empty("a"), empty("b"), starts("c", "damaged", members=(), cluster_id=0)),
-    example("another cluster with its name and URL neither counts nor refuses", "EMPTY Wait", empty("a"),
-            empty("b"), runs("c", cluster_id=8, members=tuple(replace(one, id=9) for one in listing("a"))),
-            says="c has files of the cluster 8"),
-    example("beside a listed cluster with another ID, it is told to join, not to found", "EMPTY Wait",
-            empty("a"), empty("b"), runs("c", "c", cluster_id=8, members=listing("c")), says="member add"),
+    example("a member of another cluster does not count", "EMPTY Wait",
+            empty("a"), empty("b"), runs("c", cluster_id=8, members=listing("c")), says="of the cluster 8"),
+    example("its name and URL in that cluster keep no majority from founding", "RUNNING Found",
+            empty("a"), empty("b"), runs("c", **OTHER_IDS), with_majority=True),
+    example("nor do callers from another cluster", "RUNNING Found",
+            empty("a", founds=5), callers=LED_BY_B, listed_names="a"),
+    example("a founder with other flags is named", "EMPTY Wait",
+            empty("a"), empty("b"), pristine("c", founds=8, **OTHER_IDS), says="c would not bootstrap"),
     example("a founder waits a moment for calls", "EMPTY", empty("a"), listed_names="a", awaits_calls=True),
     example("it reads the archive first", "EMPTY ReadArchive",
             empty("a"), listed_names="a", archive_obstacle=None),
@@ -102,7 +106,11 @@ EXAMPLES = [
     example("even if only a founder remembers it", "EMPTIED Wait",
             empty("c"), pristine("a", seen={IDS["c"]: Promise(2, 1)}), empty("b")),
     example("the first member of a cluster that has grown learns of it from calls", "EMPTIED Wait",
-            empty("a", founds=5), callers=LED_BY_B, listed_names="a"),
+            empty("a"), callers=LED_BY_B, listed_names="a"),
+    example("a listed member knows its ID in a cluster that has grown", "EMPTIED Wait",
+            empty("a", founds=5), empty("b", founds=5), runs("c"), with_majority=True),
+    example("or its address, after a restore with a new token", "EMPTIED Wait",
+            empty("a"), runs("c", **OTHER_IDS), silent="b", says="replace-member for a"),
     example("its ID counts also at another address", "EMPTIED Wait", empty("c", at="x"), *QUORUM),
     example("a witness needs no readable member list", "EMPTIED Wait",
             empty("c"), starts("a", "damaged", members=()), silent="b", says="member 3 has"),
@@ -175,6 +183,10 @@ EXAMPLES = [
             starts("c", "outdated"), starts("b", "outdated"), runs("a")),
     example("a copy names the command that confirms it", "UNCONFIRMED Wait",
             starts("c", "copy"), runs("a"), silent="b", says="rm DATA_DIR/member/identity"),
+    example("a copy does not vote beside the unknown logs of etcd", "UNCONFIRMED Wait",
+            starts("c", "copy"), runs("a", **ETCD), runs("b", **ETCD), says="rm DATA_DIR/member/identity"),
+    example("it starts once they have a quorum", "RUNNING Start",
+            starts("c", "copy"), runs("a", **ETCD), runs("b", has_quorum=True, **ETCD)),
     example("the copy of a lone member starts", "RECOVERING Start", starts("a", "copy", **ALONE)),
     *(example(f"{files} files end the start", "ENDED Exit", starts("c", files), *QUORUM, says="replace-")
       for files in ("damaged", "given up")),
@@ -196,6 +208,10 @@ EXAMPLES = [
             starts("a", **ALONE), runs("b", "b", cluster_id=8, members=listing("b"))),
     example("it stops for the cluster that has grown from it", "ENDED RecordState Restart",
             runs("a", "a", **ALONE), callers=LED_BY_B, has_been_alone=True),
+    example("also if that runs etcd", "ENDED RecordState Restart",
+            runs("a", "a", **ALONE), callers=[runs(name, **ETCD) for name in "bc"], has_been_alone=True),
+    example("but not for one member of etcd", "RUNNING",
+            runs("a", "a", **ALONE), callers=[runs("b", **ETCD)], has_been_alone=True),
     example("and stays stopped", "UNCONFIRMED Wait",
             starts("a", "outdated", **ALONE), has_been_alone=True, says="choose-history"),
     example("not for a minority of that", "RUNNING Wait",

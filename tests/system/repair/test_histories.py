@@ -59,7 +59,7 @@ def test_a_restore_host_by_host_with_the_old_token_works_also_twice(form, kvorum
         assert read(cluster, third, b"account") is None
         restore(second)
         assert read(cluster, first, b"account") == b"amount=1000"
-        third.wait_log("The member waits to join its cluster")
+        third.wait_log('"problem":"history"')
         restore(third)
         assert read(cluster, third, b"account") == b"amount=1000"
         assert wait_voters(cluster, first, 3) == before

@@ -84,21 +84,20 @@ def test_a_cluster_grows_and_its_first_member_founds_no_second_one(unformed):
 
 
 @pytest.mark.slow
-def test_a_twin_does_not_replace_a_living_member_but_a_dead_one(form):
+def test_a_twin_takes_the_place_of_a_member_only_after_its_removal(form):
     cluster, before = started(form, flags=JOIN)
     first, second, original = cluster.members
     twin = cluster.make(process.kvorum(), ["--name=m3"])
     cluster.gone.append(twin)
     twin.initial_cluster = f"{listing([first, second])},m3={twin.peer_url}"
     twin.start(wait=False)
-    twin.wait_log("a member named m3 is alive at")
+    assert "member remove" in twin.wait_log("the cluster lists m3")
     assert voters(cluster, first) == before
 
-    original.kill()
+    cluster.remove(original, through=first)
     wait_voters(cluster, first, 3, without=[before["m3"]])
     assert read(cluster, twin, b"account") == b"amount=1000"
-    original.start(wait=False)
-    original.wait_log("a member named m3 is alive at")
+    assert original.wait_exit(60) == 0
     assert (original.data_dir / "member" / "snap" / "db").exists()
 
 

@@ -61,7 +61,8 @@ def test_a_wrong_data_directory_stops_at_the_second_host(cluster, tmp_path, has_
     cluster.client(third).put(b"meanwhile", b"written")
 
     roll_out(second, right[second]).wait_ready()
-    after = wait_replaced(cluster, roll_out(first, right[first]), replaced)
+    roll_out(first, right[first]).wait_ready()
+    after = wait_voters(cluster, third, 3)
     assert after[second.name] == before[second.name]
     assert {read(cluster, member, b"meanwhile") for member in cluster.members} == {b"written"}
 

@@ -194,7 +194,7 @@ def test_the_snapshot_of_the_leader_is_refused_until_the_directory_is_back(form)
         cluster.client(others[0]).put(b"later", b"write")
     for other in others:
         other.stop()
-    member.start(wait=False).wait_log("serving peer traffic")
+    member.start(wait=False).wait_log("starting etcd server")
     replaced = Replaced(member)
     for other in others:
         other.start(wait=False)

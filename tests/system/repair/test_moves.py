@@ -44,7 +44,7 @@ def test_two_moved_members_keep_the_writes_that_the_third_lacks(form, remedy):
         member.start(wait=False)
     for member in moved:
         line = member.wait_log("If the files of m1, m2 were copied")
-        assert line.index("bring back m3") < line.index("member/identity in") < line.index("--force-new")
+        assert line.index("bring back m3") < line.index("rm DATA_DIR") < line.index("--force-new")
         assert "which is m3" not in line
     if remedy == "start the third":
         stale.start()

@@ -12,7 +12,7 @@ import pytest
 from tests.support import process
 from tests.support.cluster import LOOSE
 from tests.support.waiting import wait_until
-from tests.system.repair.support import FAST, copy_of, force, mount, read, started, wipe
+from tests.system.repair.support import FAST, copy_of, doubt, force, mount, read, started, wipe
 from tests.system.repair.test_mounts import probe
 from tests.tools.ctl.conftest import kvorumctl as kvorumctl
 
@@ -137,7 +137,10 @@ def test_members_that_are_restored_one_by_one_form_the_restored_cluster(form, ba
     restore(second, backup)
     second.start()
     assert read(cluster, first, b"account") == b"amount=1000"
-    assert cluster.client(third).get(b"account", serializable=True) == b"amount=5"
+    if last is process.kvorum:
+        refuses(cluster, third, APART, "restored from a backup")
+    else:
+        assert cluster.client(third).get(b"account", serializable=True) == b"amount=5"
     restore(third, backup)
     third.program = process.kvorum()
     assert read(cluster, third.start(), b"account") == b"amount=1000"
@@ -225,7 +228,7 @@ def test_a_forced_start_decides_between_two_members(form, back_up, keeps_restore
     cluster, _ = started(form, 2, FAST)
     restored, other = cluster.members
     restore(restored, back_up(cluster))
-    refuses(cluster, restored.start(wait=False), APART, "restored from a backup")
+    refuses(cluster, restored.start(wait=False), "2 histories exist", "restored from a backup")
     cluster.kill_all()
     kept = force(restored if keeps_restore else other)
     assert read(cluster, kept, b"account") == (b"amount=1000" if keeps_restore else b"amount=5")
@@ -287,6 +290,39 @@ def test_files_from_before_a_restore_get_no_entries_of_the_restored_cluster(form
     member.kill()
     shutil.rmtree(member.data_dir)
     mount(member, old[member])
-    member.start(wait=False).wait_log(APART)
+    member.start(wait=False).wait_log("2 histories exist")
     elect_another(cluster, [leader, other])
-    refuses(cluster, member, APART, "2 histories exist")
+    refuses(cluster, member, "2 histories exist", "restored from a backup")
+
+
+@slow
+def test_an_old_copy_beside_etcd_waits_until_that_has_a_quorum(form):
+    cluster, _ = started(form, [process.kvorum(), process.etcd37(), process.etcd37()], FAST)
+    member, complete, lagging = cluster.members
+    member.stop()
+    old = copy_of(member)
+    member.start()
+    lagging.kill()
+    wait_until(lambda: cluster.leader() in (member, complete), "a leader")
+    cluster.client(complete).put(b"account", b"amount=5")
+    cluster.kill_all()
+    mount(member, old)
+    doubt(member)
+    lagging.start(wait=False)
+    member.start(wait=False).wait_log('"problem":"copy"')
+    complete.start(wait=False)
+    assert {read(cluster, one, b"account") for one in cluster.members} == {b"amount=5"}
+
+
+@slow
+def test_an_emptied_first_member_stops_when_its_peers_of_etcd_return(form):
+    cluster, _ = started(form, 1, FAST)
+    first, peers = cluster.members[0], [cluster.join(process.etcd37()) for _ in range(2)]
+    cluster.kill_all()
+    wipe(first)
+    cluster.client(first.start()).put(b"only here", b"1")
+    for peer in peers:
+        peer.start(wait=False)
+    refuses(cluster, first, LOST, "runs as a cluster of its own")
+    assert read(cluster, peers[0], b"account") == b"amount=1000"
+    assert read(cluster, peers[0], b"only here") is None

@@ -131,13 +131,12 @@ def test_the_leader_notices_a_rolled_back_volume(form, tmp_path):
 
 
 @pytest.mark.slow
-def test_without_auto_repair_an_old_copy_ends_with_the_remedy(form, tmp_path):
+def test_without_auto_repair_an_old_copy_waits_with_the_remedy(form, tmp_path):
     cluster, before = started(form, flags=JOIN)
     member = cluster.followers()[0]
     old_copy(cluster, member, tmp_path)
-    assert member.start(wait=False).wait_exit(60) == 1
-    assert "--auto-repair" in member.wait_log("failed to start")
-    assert voters(cluster, cluster.wait_leader()) == before
+    assert "replace-member" in member.start(wait=False).wait_log('"problem":"lost-log"')
+    assert voters(cluster, next(one for one in cluster.members if one is not member)) == before
 
 
 @pytest.mark.slow

@@ -125,10 +125,16 @@ class Evidence:
         return is_same_member and not differ(own, peer)
 
     @property
+    def has_quorum(self) -> bool:
+        """Whether its own history has a live quorum, which may consist of members of etcd."""
+        return self.quorum is not None or any(peer.has_quorum for peer in self.same_history)
+
+    @property
     def grown_cluster(self) -> PeerStatus | None:
-        """The leader of another quorum with this member's cluster ID, in which its ID and address serve."""
-        own = self.own
-        for head in (quorum.head for quorum in self.quorums if own not in quorum.members):
+        """A member of another quorum with this member's cluster ID, in which its ID and address serve."""
+        own, etcd = self.own, [peer for peer in self.peers if peer.state == FOREIGN]
+        heads = [quorum.head for quorum in self.quorums if own not in quorum.members]
+        for head in heads + etcd * majority_among(etcd):  # etcd does not say whom it follows
             is_listed = own.is_at(head.member(own.member_id)) and head.has_seen_serve(own.member_id)
             if is_listed and own.has_cluster_of(head):
                 return head

@@ -22,6 +22,7 @@ from kvorum.member.integrity.status import (
     JOIN_PATH,
     STATUS_PATH,
     Admitted,
+    FileState,
     JoinRequest,
     PeerStatus,
     Promise,
@@ -182,9 +183,14 @@ class StatusExchange:
 
     def refuse_raft(self, request: HttpRequest) -> HttpResponse:
         """Answer any other request while Raft does not run. Its sender shows that a cluster exists."""
+        self.note_sender(request)
+        return error_response(503, "the member has not joined a cluster yet")
+
+    def note_sender(self, request: HttpRequest) -> None:
+        """Ask the sender of a refused request for its status, from the next survey on."""
         if (sender := sender_urls(request)) is not None:
             self._note_caller(tuple(map(str, sender[1])))
-        return error_response(503, "the member has not joined a cluster yet")
+            self._healthy_as = None
 
     def _note_caller(self, urls: Urls) -> None:
         if urls:
@@ -347,7 +353,15 @@ class StatusExchange:
             stays_learner=True,
             members=cluster.members,
             has_removed_asker=all(one.id != own.member_id for one in cluster.members),
+            has_quorum=own.files is FileState.COPY and await self._serves_read(url),
         )
+
+    async def _serves_read(self, url: str) -> bool:
+        """Return whether a member of etcd has a quorum. From 3.5 on, it needs one to answer this request."""
+        with suppress(OSError):
+            answer = await self._client.get(url, "/downgrade/enabled", timeout_seconds=self._timeout_seconds)
+            return answer.status == 200
+        return False
 
     async def request(self, request: JoinRequest, asked: PeerStatus, timeout_seconds: float) -> Admitted:
         """Send a request to join. Raises NotAdmittedError if it is refused, or if the outcome is unknown."""

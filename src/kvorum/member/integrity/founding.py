@@ -69,9 +69,18 @@ def _own_cluster(seen: Observation, responses: Sequence[PeerStatus]) -> list[Pee
     """Return the members with data of the cluster that the flags describe."""
     if seen.only_joins:
         ids = {peer.cluster_id for peer in responses if own_entry(seen, peer)}
-    else:  # a cluster that has grown, or was founded with ``--auto-join``, has another ID than the flags give
-        ids = {seen.own.founds, *(peer.cluster_id for peer in responses if peer.member(seen.derived_id))}
+    else:  # a cluster that has grown, or was restored or founded with other flags, has another ID
+        listed = filter(None, (_at(urls, responses) for urls in seen.listed_urls))
+        ids = {seen.own.founds, *(peer.cluster_id for peer in listed if _expects(seen, peer))}
     return [peer for peer in responses if peer.cluster_id and peer.cluster_id in ids]
+
+
+def _expects(seen: Observation, peer: PeerStatus) -> bool:
+    """Return whether a member of ``--initial-cluster`` has this member in its cluster."""
+    if peer.member(seen.derived_id):
+        return True
+    # Under another ID, it may be an old cluster on reused hosts, beside which a majority may found.
+    return not (seen.with_majority or peer.is_pristine) and own_entry(seen, peer) is not None
 
 
 def _has_served(member_id: int, cluster: Sequence[PeerStatus]) -> bool:

@@ -81,8 +81,10 @@ def _only_replace(seen: Observation, evidence: Evidence) -> Decision:
 
 
 def _has_place(seen: Observation, peer: PeerStatus) -> bool:
-    """Return whether a peer lists this member's address, or has just removed that entry at its request."""
-    return founding.own_entry(seen, peer) is not None or peer.returning.get(seen.replaced_id) == ()
+    """Return whether a peer lists this member's name and address, or has just removed that entry for it."""
+    entry = founding.own_entry(seen, peer)
+    is_listed = entry is not None and entry.name in ("", seen.own.name)  # ``member add`` announces no name
+    return is_listed or peer.returning.get(seen.replaced_id) == ()
 
 
 def obstacle_to_repair(seen: Observation, quorum: Quorum) -> Explanation | None:

@@ -75,7 +75,7 @@ def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
         return become(DataState.UNCONFIRMED, RecordState(FileState.OUTDATED, loss))
     # Beside a quorum, a copy is as good as the original: the leader knows what its followers have
     # acknowledged, and has reported no loss.
-    if own.files is FileState.COPY and evidence.quorum is None:
+    if own.files is FileState.COPY and not evidence.has_quorum:
         return _recover(seen, evidence)
     if seen.age < SUCCESSOR_AGE and evidence.awaits_successor:
         return become(state)
@@ -159,6 +159,9 @@ def _outdated(state: DataState, seen: Observation, evidence: Evidence) -> Decisi
 def _unconfirmed(seen: Observation, evidence: Evidence) -> Decision:
     is_lost = seen.own.files is FileState.OUTDATED and not (seen.auto_repair and len(seen.own.members) > 1)
     why = advice.outdated(evidence, seen.silent) if is_lost else explain(evidence, seen.silent)
+    is_beside_etcd = any(peer.state == FOREIGN for peer in evidence.same_history)
+    if seen.own.files is FileState.COPY and is_beside_etcd and not why.remedies:  # 3.4 proves no quorum
+        why = why._replace(remedies=(remedy(RemedyKind.CONFIRM_COPY, seen.own.name),))
     return become(DataState.UNCONFIRMED, Wait(why))
 
 
@@ -184,13 +187,12 @@ def _most_complete_voter(own: PeerStatus, members: Sequence[PeerStatus]) -> Peer
     if not have_all_responded:
         return None
 
-    # A member of etcd does not describe its log, which may have the entries that this one is known to lack.
-    described = [member for member in members if member.state != FOREIGN]
-    if own.files is FileState.OUTDATED and len(described) < len(members):
+    # A member of etcd does not describe its log, which may have the entries that this one lacks.
+    if any(member.state == FOREIGN for member in members):
         return None
 
     # Intact members elect a leader by themselves, and that one knows exactly what this member must have.
-    intact = [member for member in described if member.can_vote and member.files is FileState.INTACT]
+    intact = [member for member in members if member.can_vote and member.files is FileState.INTACT]
     if majority_among(intact):
         return None
 

@@ -163,7 +163,7 @@ def _check(state: DataState, seen: Observation, evidence: Evidence, decision: De
             case Start() if state is not DataState.UNREAD:
                 assert evidence.original is None, "an ID belongs to one process"
                 assert evidence.remover is None, "a removed member does not serve"
-                trusted = (FileState.INTACT, FileState.COPY) if evidence.quorum else (FileState.INTACT,)
+                trusted = (FileState.INTACT, FileState.COPY) if evidence.has_quorum else (FileState.INTACT,)
                 assert own.files in trusted or action.term > own.term, "a member never votes twice in a term"
             case ReadFiles():
                 assert action.is_forced == (seen.force is Force.ASKED), "a command is not turned into another"

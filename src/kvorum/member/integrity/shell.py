@@ -47,6 +47,7 @@ from kvorum.member.self_repair.set_aside import SetAside
 from kvorum.member.start import joining
 from kvorum.member.start.bootstrap import JoinedCluster, MemberParts
 from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.types import HttpRequest
 from kvorum.runtime import failpoint
 from kvorum.runtime.tasks import Tasks
 from kvorum.server.driver import Driver
@@ -234,6 +235,7 @@ class IntegrityChecks:
             )
             http.route("POST", JOIN_PATH, self.admission.answer)
         own = self.status()
+        parts.peer_gate.is_stranger = self._is_stranger
         parts.peer_gate.ignored.update(unconfirmed_peers(own))  # members of etcd name no run
         for peer in (*self.exchange.last.statuses, *self.exchange.last.callers):
             self._monitor.heard(own, peer)
@@ -358,6 +360,14 @@ class IntegrityChecks:
         return member_id in self._read.removed or (
             monitor is not None and monitor.node.cluster.is_removed(member_id)
         )
+
+    def _is_stranger(self, request: HttpRequest) -> bool:
+        """Return whether this member is a whole cluster, so that any sender has another history."""
+        node = self._running.node
+        is_alone = node.position.is_leader and not node.cluster.others()
+        if is_alone:
+            self.exchange.note_sender(request)
+        return is_alone
 
     def _heard(self, own: PeerStatus, peer: PeerStatus) -> None:
         if self._task is not None and self.state in WITH_RAFT:

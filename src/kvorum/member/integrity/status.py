@@ -143,6 +143,8 @@ class PeerStatus:
     # What the receiver adds.
     address: str = ""
     """The URL at which it has responded."""
+    has_quorum: bool = False
+    """Whether a member of etcd has just served a linearizable read. Only a copy asks for that."""
     is_removed: bool = False
     """Whether the receiver's own data says that it was removed."""
 
@@ -427,7 +429,7 @@ _READERS: Final[Mapping[object, Any]] = {
 """For each type of field, the function that checks and converts its value in JSON."""
 
 
-_NOT_SENT: Final = ("address", "is_removed")
+_NOT_SENT: Final = ("address", "has_quorum", "is_removed")
 _SENT: Final[dict[type, dict[str, Any]]] = {
     kind: {one.name: _READERS[one.type] for one in fields(kind) if one.name not in _NOT_SENT}
     for kind in (PeerStatus, JoinRequest)
