@@ -197,6 +197,10 @@ EXAMPLES = [
             *knowing(QUORUM, listing("ab"), has_removed_asker=True, returning={IDS["c"]: ()}),
             says="replace-member for c"),
     example("a damaged leader hands over", "RUNNING HandOver", runs("a", "a", is_damaged=True), QUORUM[1]),
+    example("a member with deleted files does not restart beside restored ones", "RUNNING Wait",
+            runs("c", has_deleted_files=True), *(founder(name, **RESTORED) for name in "ab")),
+    example("as one with its files does", "ENDED Restart",
+            runs("c"), *(founder(name, **RESTORED) for name in "ab")),
     example("a damaged follower asks for nothing", "RUNNING", runs("c", "a", is_damaged=True), *QUORUM),
 
     # It has always been alone.

@@ -41,6 +41,20 @@ def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     own = seen.own
     if seen.told_removed is not None and not evidence.must_rejoin:  # after a restart, it could serve again
         return become(state, Wait(Explanation("it was removed, and asks its peers whether it may return")))
+    # A restart would destroy deleted files, which may be the last copy. They give no vote anyway (rule 5).
+    may_restart = not own.has_deleted_files or evidence.must_rejoin
+    if may_restart and (transition := _transition(state, seen, evidence)):
+        return transition
+    if not own.leader:
+        return become(state, Wait(explain(evidence, seen.silent)))
+    if histories := histories_beside_leader(evidence):
+        return become(state, Wait(histories, HISTORY), *_requests(seen, evidence))
+    return become(state, *_requests(seen, evidence))
+
+
+def _transition(state: DataState, seen: Observation, evidence: Evidence) -> Decision | None:
+    """Return the decision to restart or to end a recovery, or None if the member continues as it is."""
+    own = seen.own
     if ending := _ending(seen, evidence):
         return become(DataState.ENDED, *ending)
     if state is DataState.RECOVERING:
@@ -54,11 +68,7 @@ def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
             )
     elif evidence.is_left_behind or evidence.is_forced_out:
         return become(DataState.ENDED, Restart(explain(evidence, seen.silent).cause))
-    if not own.leader:
-        return become(state, Wait(explain(evidence, seen.silent)))
-    if histories := histories_beside_leader(evidence):
-        return become(state, Wait(histories, HISTORY), *_requests(seen, evidence))
-    return become(state, *_requests(seen, evidence))
+    return None
 
 
 def _ending(seen: Observation, evidence: Evidence) -> list[Action]:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import Final, final
 
 from kvorum.base.procedures import choose_history
+from kvorum.cluster.membership import Cluster
 from kvorum.config.settings import Config, ConfigError
 from kvorum.errors import EtcdError
 from kvorum.member.integrity.exchange import StatusExchange
@@ -21,6 +22,13 @@ from kvorum.telemetry.problem_kinds import PEERS_WHILE_SERVING
 
 _STEADY_CHECKS: Final = 3
 """Election timeouts for which a difference or the lack of a leader must last before it is reported."""
+
+
+def check_name(name: str, cluster: Cluster) -> None:
+    """Raise ConfigError if a member has the files of another one, instead of letting its program wait."""
+    local, is_taken = cluster.local, any(one.name == name for one in cluster.others())
+    if is_taken and local is not None and local.name not in ("", name):
+        raise ConfigError(f"the data directory belongs to the member {local.name}, not to {name}")
 
 
 @final
@@ -44,11 +52,7 @@ class ListedPeers:
         self._is_settled = False
 
     async def begin(self) -> None:
-        """Begin to report problems. Raises ConfigError if the files belong to another member or cluster."""
-        local = self._node.cluster.local
-        is_taken = any(one.name == self._name for one in self._node.cluster.others())
-        if is_taken and local is not None and local.name not in ("", self._name):
-            raise ConfigError(f"the data directory belongs to the member {local.name}, not to {self._name}")
+        """Begin to report problems. Raises ConfigError if the files belong to another cluster."""
         # Once a lone copy has elected itself, it has a history of its own, and self-repair makes it wait.
         if not self._node.cluster.others() and (strangers := await self._strangers()):
             raise ConfigError(strangers)

@@ -3,6 +3,7 @@
 import asyncio
 import secrets
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
 from typing import Final, final
 
@@ -92,7 +93,15 @@ class Opening:
             resolve_cluster.log_ignored(config, self._log)
         if joined is not None and self._archiving is not None:
             self._archiving.has_joined()
-        return self.bootstrap.begin(joined)
+        parts = self.bootstrap.begin(joined)
+        if config.follows_peers:
+            from kvorum.member.start.listed_peers import check_name  # late, because few members need it
+
+            with ExitStack() as on_failure:
+                on_failure.callback(parts.close)
+                check_name(config.name, parts.cluster)
+                on_failure.pop_all()
+        return parts
 
     async def _archive_obstacle(self) -> str:
         return "" if self._archiving is None else await self._archiving.obstacle_to_founding()
