@@ -229,6 +229,9 @@ class OperatorTasks:
         writes.unwanted.update(writes.acknowledged - writes.restored)
         token = hosts.members[0].config.initial_cluster_token + self._dice.choice(("", "", "+"))
         hosts.round.has_new_ids = True
+        # Under the same IDs, a restored member of etcd follows another one that is not restored yet.
+        has_same_ids = token == hosts.members[0].config.initial_cluster_token
+        hosts.round.is_rollback_hidden = has_same_ids and self._cluster.profile.etcd_members > 1
         hosts.round.is_forked = bool(
             hosts.round.lost
         )  # that host may join the new cluster before its restore
