@@ -24,7 +24,9 @@ def decision(own, *peers, **observed):
     flags = {"auto_join": False, "auto_repair": False, "listed_urls": others, "derived_id": IDS[own.name]}
     if observed.get("only_joins"):
         own, flags["derived_id"] = replace(own, founds=0), 0
-    return situations.decision(replace(own, admits=False), *peers, **flags | observed)
+    return situations.decision(
+        replace(own, admits=observed.pop("repairs", False)), *peers, **flags | observed
+    )
 
 
 def empty(name, **fields):
@@ -142,6 +144,8 @@ EXAMPLES = [
       for state in ("new", "existing")),
     example("it is found under another spelling of its address", "EMPTY TakeId",
             empty("c", at="x"), *knowing(QUORUM, NEW_C), only_joins=True, aliases=[url("c")]),
+    example("its cluster need not be in its flags", "EMPTY TakeId",
+            empty("c"), *knowing(QUORUM, NEW_C), only_joins=True, listed_names="c"),
     example("a second member needs only the first", "EMPTY TakeId",
             empty("c"), runs("a", members=(NEW_C[0], NEW_C[2])), only_joins=True),
     example("a fourth needs two of three", "EMPTY TakeId",
@@ -199,6 +203,8 @@ EXAMPLES = [
     example("a damaged leader hands over", "RUNNING HandOver", runs("a", "a", is_damaged=True), QUORUM[1]),
     example("a member with deleted files does not restart beside restored ones", "RUNNING Wait",
             runs("c", has_deleted_files=True), *(founder(name, **RESTORED) for name in "ab")),
+    example("unless its own cluster has replaced it", "ENDED Restart", runs("c", has_deleted_files=True),
+            *knowing(QUORUM, listing("ab"), has_removed_asker=True, returning={IDS["c"]: ()}), repairs=True),
     example("as one with its files does", "ENDED Restart",
             runs("c"), *(founder(name, **RESTORED) for name in "ab")),
     example("a damaged follower asks for nothing", "RUNNING", runs("c", "a", is_damaged=True), *QUORUM),
@@ -214,6 +220,8 @@ EXAMPLES = [
             runs("a", "a", **ALONE), callers=LED_BY_B, has_been_alone=True),
     example("also if that runs etcd", "ENDED RecordState Restart",
             runs("a", "a", **ALONE), callers=[runs(name, **ETCD) for name in "bc"], has_been_alone=True),
+    example("nor for a majority of Kvorum without a leader", "RUNNING Wait",
+            runs("a", "a", **ALONE), callers=[runs(name) for name in "bc"], has_been_alone=True),
     example("but not for one member of etcd", "RUNNING",
             runs("a", "a", **ALONE), callers=[runs("b", **ETCD)], has_been_alone=True),
     example("and stays stopped", "UNCONFIRMED Wait",
@@ -231,6 +239,24 @@ def test_a_default_member_refuses_what_is_shown_to_be_unsafe(statuses, observed,
     outcome, told = decision(*statuses, **observed)
     assert outcome == expected, told
     assert says in told
+
+
+@pytest.mark.parametrize(
+    ("statuses", "silent", "count"),
+    [
+        pytest.param((starts("c", "copy"), runs("a"), runs("b")), "", 0, id="an election is coming"),
+        pytest.param((starts("c", "copy"), runs("a", **ETCD)), "b", 1, id="etcd has no quorum"),
+    ],
+)
+def test_a_copy_is_to_be_confirmed_only_as_a_late_remedy(statuses, silent, count):
+    _, told = decision(*statuses, silent=silent)
+    assert told.count("rm DATA_DIR") == count
+    assert not count or told.index("First bring back") < told.index("rm DATA_DIR")
+
+
+def test_outdated_files_are_never_to_be_confirmed():
+    own, etcd = starts("c", "outdated"), [runs(name, **ETCD) for name in "ab"]
+    assert "rm DATA_DIR" not in situations.decision(own, *etcd)[1]
 
 
 @pytest.mark.parametrize("state", [state for state in DataState if state is not DataState.ENDED])

@@ -8,7 +8,7 @@ from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.integrity.status import JoinRequest
 from kvorum.member.self_repair.admission_planner import JoinRefusedError, LeaderView, next_change
 from tests.member.integrity import situations
-from tests.member.integrity.situations import IDS, empty, example, listing, runs, starts, url
+from tests.member.integrity.situations import IDS, empty, example, founder, listing, runs, starts, url
 
 QUORUM = runs("a", "a"), runs("b", "a")
 AFTER_B = runs("a", "a"), runs("b", "a", has_joined_empty=True)
@@ -28,6 +28,14 @@ JOINING_C = *listing("ab"), MemberInfo(9, (url("c"),), "c", is_learner=True)
 # fmt: off
 EXAMPLES = [
     example("an empty member replaces the listed one", "EMPTY Join", empty("c"), *QUORUM, says="replaces=3"),
+    example("the first one without its files does", "EMPTY Join", empty("c"), *QUORUM, **MISSING),
+    example("also beside another cluster", "EMPTY Join", empty("c"), *QUORUM,
+            runs("d", "d", cluster_id=8, members=listing("d")), listed_names="abcd"),
+    example("a member with files returns after its automatic removal", "REPLACING Join",
+            starts("c"), *knowing(QUORUM, listing("ab"), **GIVEN_UP)),
+    example("another name at the address replaces no member", "EMPTIED Wait", empty("d", at="c"), *QUORUM),
+    example("a founder beside one that has started replaces none", "RUNNING Found",
+            empty("c", founds=7), founder("a", is_pristine=True, founds=7), empty("b")),
     example("it waits for a quorum", "EMPTY Wait", empty("c"), runs("a"), silent="b", says="no quorum"),
     example("a second one within a day waits", "EMPTIED Wait",
             empty("c"), *AFTER_B, **MISSING, says="b has also started without its files"),

@@ -7,7 +7,7 @@ from kvorum.proto import rpc_pb2 as pb
 from tests.support.clients.load import Load
 from tests.support.process import kvorum
 from tests.system.search.soak.accidents import EVENTS, Round
-from tests.system.search.soak.repairs import FLAGS
+from tests.system.search.soak.repairs import FLAGS, REPAIR
 from tests.system.verdicts.accidents import START, settle
 from tests.system.verdicts.healthy import use_tls
 
@@ -18,7 +18,7 @@ _SEED = 1
 def with_passwords(site, programs=(kvorum,) * 3, *, auto_repair=True):
     """Form a cluster whose operator needs root's password, because their certificate names no user."""
     authority, _, stranger = use_tls(site)
-    members = site.form(programs, [one for one in FLAGS if auto_repair or one != "--auto-repair"])
+    members = site.form(programs, [one for one in FLAGS if auto_repair or one not in REPAIR])
     site.ctl(members[0], "user", "add", f"root:{_PASSWORD}")
     site.ctl(members[0], "auth", "enable")
     site.ctl_flags = (*authority.ctl_flags(stranger), "--user=root")

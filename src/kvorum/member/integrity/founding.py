@@ -80,7 +80,7 @@ def _expects(seen: Observation, peer: PeerStatus) -> bool:
     if peer.member(seen.derived_id):
         return True
     # Under another ID, it may be an old cluster on reused hosts, beside which a majority may found.
-    return not (seen.with_majority or peer.is_pristine) and own_entry(seen, peer) is not None
+    return not seen.with_majority and own_entry(seen, peer) is not None
 
 
 def _has_served(member_id: int, cluster: Sequence[PeerStatus]) -> bool:

@@ -41,8 +41,6 @@ def hosts(tmp_path_factory):
             host.write("/etc/fstab", "host4:/srv /mnt/backup nfs defaults 0 0\n")
             host.run("mkdir /mnt/backup && mount /mnt/backup")
         follow_on({host.name: host for host in hosts}, GUIDE, page(GUIDE), patience=5)
-        for host in hosts[:3]:  # the further step that the guide offers
-            host.run("echo ETCD_AUTO_REPAIR=true >>/etc/kvorum/kvorum.env && systemctl restart kvorum")
         yield hosts
 
 
@@ -105,10 +103,6 @@ def test_systemd_restarts_a_member_after_a_crash(hosts, connect):
 
 
 def test_a_member_with_a_damaged_database_repairs_itself_in_the_sandbox(hosts, connect):
-    """The guide leaves self-repair off. The members keep it for the following tests."""
-    for host in hosts[:3]:
-        host.run("echo ETCD_AUTO_REPAIR=true >>/etc/kvorum/kvorum.env && systemctl restart kvorum")
-        host.until(READY)
     host, before = hosts[1], voters(connect)
     with recording(connect, ENDPOINTS):
         host.run("systemctl stop kvorum")

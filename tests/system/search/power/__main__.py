@@ -37,8 +37,8 @@ SCENARIOS = {
     "three": Scenario(under_load.rounds, 3),
     "migration": Scenario(migration.rounds, 1),
     "auto-repair": Scenario(under_load.rounds, 3, ["--auto-repair"]),
-    "founding": Scenario(founding.rounds, 3, ["--auto-repair"]),
-    "during-repair": Scenario(repair.rounds, 3, ["--auto-repair"]),
+    "founding": Scenario(founding.rounds, 3, ["--auto-repair", "--auto-join"]),
+    "during-repair": Scenario(repair.rounds, 3, ["--auto-repair", "--auto-join"]),
 }
 _CONTROL_CUTS = 60
 """A control ends at its first fault. It may need several cuts, because not all lose pages that matter."""

@@ -15,7 +15,9 @@ from tests.support.cluster import forming
 from tests.system.search.soak.accidents import Round
 from tests.system.search.soak.episodes import PROGRESS
 
-FLAGS = ("--auto-repair", "--snapshot-count=300", "--snapshot-catchup-entries=100", "--bcrypt-cost=4")
+REPAIR = ("--auto-repair", "--auto-join")
+"""An episode empties several members within minutes."""
+FLAGS = (*REPAIR, "--snapshot-count=300", "--snapshot-catchup-entries=100", "--bcrypt-cost=4")
 
 
 def shuffled(events, choose, seconds):
