@@ -12,6 +12,8 @@ COMPARE_SIDES: Final = (
     " and compare their revisions and numbers of keys with `kvorumutl snapshot status FILE` or `kvorumutl"
     " verify DATA_DIR`."
 )
+OR_HAS_MOVED: Final = "or cannot return to its listed addresses"
+"""Continues the condition of a forced start, if members run at other addresses than the listed ones."""
 _ADD: Final = (
     "run `kvorumctl member add NAME --learner --peer-urls URL` (retry while it says 'unhealthy cluster'),"
     " start the member with the printed settings, and run `kvorumctl member promote --wait NEW_ID`."
@@ -48,7 +50,8 @@ def force_new_cluster(survivor: str) -> str:
     return (
         f"Procedure force-new-cluster from {survivor}: stop all members, keep a copy of the survivor's data"
         " directory, and move the others' data directories away. Start the survivor once with"
-        " --force-new-cluster, and give that flag to no other member. Others that have --auto-join, and its"
+        " --force-new-cluster, and give that flag to no other member. If its peer URL has changed, run"
+        " `kvorumctl member update ID --peer-urls URL` for it. Others that have --auto-join, and its"
         f" current address in --initial-cluster, join when you start them. For each of the rest, {_ADD}"
         " Writes that only the other members had are lost."
     )

@@ -155,7 +155,7 @@ class WorkCounts(_message.Message):
     def __init__(self, age_seconds: _Optional[float] = ..., failed: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
 
 class RepairStatus(_message.Message):
-    __slots__ = ("name", "state", "member_id", "cluster_id", "leader_id", "last_term", "last_index", "is_damaged", "members", "auto_join", "auto_repair", "auto_remove_after_seconds", "force_new_cluster", "stays_learner", "recent_repairs", "last_repair_age_seconds", "set_aside_copies", "set_aside_bytes", "set_aside_path", "problems", "waiting", "advice", "survivor", "former_id", "empty_join_age_seconds")
+    __slots__ = ("name", "state", "member_id", "cluster_id", "leader_id", "last_term", "last_index", "is_damaged", "members", "auto_join", "auto_repair", "auto_remove_after_seconds", "force_new_cluster", "stays_learner", "recent_repairs", "last_repair_age_seconds", "set_aside_copies", "set_aside_bytes", "set_aside_path", "problems", "waiting", "advice", "survivor", "former_id", "empty_join_age_seconds", "conclusions")
     NAME_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -181,6 +181,7 @@ class RepairStatus(_message.Message):
     SURVIVOR_FIELD_NUMBER: _ClassVar[int]
     FORMER_ID_FIELD_NUMBER: _ClassVar[int]
     EMPTY_JOIN_AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    CONCLUSIONS_FIELD_NUMBER: _ClassVar[int]
     name: str
     state: str
     member_id: int
@@ -206,7 +207,22 @@ class RepairStatus(_message.Message):
     survivor: str
     former_id: int
     empty_join_age_seconds: float
-    def __init__(self, name: _Optional[str] = ..., state: _Optional[str] = ..., member_id: _Optional[int] = ..., cluster_id: _Optional[int] = ..., leader_id: _Optional[int] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., is_damaged: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[KnownMember, _Mapping]]] = ..., auto_join: _Optional[bool] = ..., auto_repair: _Optional[bool] = ..., auto_remove_after_seconds: _Optional[float] = ..., force_new_cluster: _Optional[bool] = ..., stays_learner: _Optional[bool] = ..., recent_repairs: _Optional[int] = ..., last_repair_age_seconds: _Optional[float] = ..., set_aside_copies: _Optional[int] = ..., set_aside_bytes: _Optional[int] = ..., set_aside_path: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ..., waiting: _Optional[_Iterable[_Union[WaitingMember, _Mapping]]] = ..., advice: _Optional[str] = ..., survivor: _Optional[str] = ..., former_id: _Optional[int] = ..., empty_join_age_seconds: _Optional[float] = ...) -> None: ...
+    conclusions: _containers.RepeatedCompositeFieldContainer[Conclusion]
+    def __init__(self, name: _Optional[str] = ..., state: _Optional[str] = ..., member_id: _Optional[int] = ..., cluster_id: _Optional[int] = ..., leader_id: _Optional[int] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., is_damaged: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[KnownMember, _Mapping]]] = ..., auto_join: _Optional[bool] = ..., auto_repair: _Optional[bool] = ..., auto_remove_after_seconds: _Optional[float] = ..., force_new_cluster: _Optional[bool] = ..., stays_learner: _Optional[bool] = ..., recent_repairs: _Optional[int] = ..., last_repair_age_seconds: _Optional[float] = ..., set_aside_copies: _Optional[int] = ..., set_aside_bytes: _Optional[int] = ..., set_aside_path: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ..., waiting: _Optional[_Iterable[_Union[WaitingMember, _Mapping]]] = ..., advice: _Optional[str] = ..., survivor: _Optional[str] = ..., former_id: _Optional[int] = ..., empty_join_age_seconds: _Optional[float] = ..., conclusions: _Optional[_Iterable[_Union[Conclusion, _Mapping]]] = ...) -> None: ...
+
+class Conclusion(_message.Message):
+    __slots__ = ("kind", "member", "headline", "advice", "cause")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    HEADLINE_FIELD_NUMBER: _ClassVar[int]
+    ADVICE_FIELD_NUMBER: _ClassVar[int]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    member: str
+    headline: str
+    advice: str
+    cause: str
+    def __init__(self, kind: _Optional[str] = ..., member: _Optional[str] = ..., headline: _Optional[str] = ..., advice: _Optional[str] = ..., cause: _Optional[str] = ...) -> None: ...
 
 class WaitingMember(_message.Message):
     __slots__ = ("name", "cause", "age_seconds")

@@ -15,9 +15,12 @@ from pathlib import Path
 from typing import Final, NamedTuple, final
 
 from kvorum.config.settings import Config
+from kvorum.member.integrity import advice
+from kvorum.member.integrity.evidence import Evidence
 from kvorum.member.integrity.records import EmptyJoin
 from kvorum.member.integrity.shell import IntegrityChecks
-from kvorum.member.integrity.states import PROBLEMS
+from kvorum.member.integrity.states import JOIN, PROBLEMS, DataState
+from kvorum.member.integrity.status import PeerStatus
 from kvorum.net.http1.types import HttpRequest, HttpResponse, json_response
 from kvorum.proto import checkup_pb2 as pb
 from kvorum.runtime.system.own_thread import in_own_thread
@@ -29,9 +32,10 @@ from kvorum.telemetry.problems import Problems
 STATUS_PATH: Final = "/self-repair"
 
 _MAX_CHARACTERS: Final = 2000
-_FRESH_CHECKS: Final = 10
+_FRESH_CHECKS: Final = 4
 """Election timeouts after which a silent member no longer counts as waiting."""
 _FILES_WAIT_SECONDS: Final = 0.25
+_OWN_ADDRESS_WAIT_SECONDS: Final = 0.25
 
 
 class _PastRepairs(NamedTuple):
@@ -102,6 +106,9 @@ class RepairReporter:
         is_root = self.node is not None and not self.node.auth.store.enabled
         status = await self.status(is_root=is_root)
         status.problems.extend(problem_messages(self.problems, self.problems.now(), is_root=is_root))
+        for problem in status.problems:  # a wait that has no remedy usually ends by itself
+            if problem.kind == JOIN:
+                problem.is_urgent = problem.advice != advice.RETRIES
         return json_response(MessageToDict(status, preserving_proto_field_name=True))
 
     async def status(self, *, is_root: bool) -> pb.RepairStatus:
@@ -109,6 +116,7 @@ class RepairReporter:
         self._latest_past()
         if self._reading is not None:
             await asyncio.wait([self._reading], timeout=_FILES_WAIT_SECONDS)
+        conclusions = await self._conclusions(is_root=is_root)
         config, own = self._config, self._repair.status()
         repairs, copies, join = self._past
         status = pb.RepairStatus(
@@ -127,6 +135,7 @@ class RepairReporter:
             stays_learner=own.stays_learner
             if self.node is not None and self.node.cluster.is_learner
             else config.stays_learner,
+            conclusions=conclusions,
             recent_repairs=len(repairs),
             last_repair_age_seconds=max(0.0, time.time() - max(repairs)) if repairs else 0.0,
             set_aside_copies=len(copies),
@@ -150,6 +159,26 @@ class RepairReporter:
                     name=name[:_MAX_CHARACTERS], cause=cause[:_MAX_CHARACTERS], age_seconds=now - since
                 )
         return status
+
+    async def _conclusions(self, *, is_root: bool) -> list[pb.Conclusion]:
+        repair = self._repair
+        own, last = repair.status(), repair.exchange.last
+        evidence = Evidence(own, last.statuses, last.callers)
+        waits = [one.why for one in repair.waits]
+        found = list(advice.conclusions(evidence, waits, is_clone=repair.state is DataState.CLONE))
+        listener = advice.listens_elsewhere(own, [str(url) for url in self._config.listen_peer_urls])
+        if listener and not evidence.original and await self._misses_itself(own):
+            found.insert(0, listener)
+        shown = ((one if is_root else one._replace(cause=""))._asdict() for one in found)
+        return [pb.Conclusion(**{name: encodable(text) for name, text in one.items()}) for one in shown]
+
+    async def _misses_itself(self, own: PeerStatus) -> bool:
+        """Return whether a call to its listed address fails or reaches another process, without a timeout."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_OWN_ADDRESS_WAIT_SECONDS):
+                there = await self._repair.exchange.ask(own.entry.peer_urls if own.entry else ())
+                return isinstance(there, str) or there.joins_as != own.joins_as
+        return False
 
     def peers_with_other_token(self) -> list[int]:
         """Return the IDs of the peers with self-repair that would not admit this member."""
