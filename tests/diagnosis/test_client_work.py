@@ -61,10 +61,6 @@ def test_what_two_readings_of_etcds_metrics_prove(method, before, after, finding
     assert (len(list(work_findings(one, Shell()))), not why_unchecked(one)) == (findings, is_checked)
 
 
-def test_an_older_release_is_not_checked():
-    assert "release" in why_unchecked(facts_of(1, is_kvorum=True, report=VitalsResponse(last_field=35)))
-
-
 def send(member, path, body=KEY, *, method="POST", seconds=60):
     """Return the status of an HTTP request, or 0 if the client gives up."""
     connection = http.client.HTTPConnection("127.0.0.1", member.client_port, timeout=seconds)

@@ -7,7 +7,7 @@ import pytest
 
 from kvorum.client import ListedMember, Status
 from kvorum.diagnosis.doctor.checks import judge
-from kvorum.diagnosis.doctor.facts import Facts, MemberFacts, _add_kvorums, add_metrics
+from kvorum.diagnosis.doctor.facts import Facts, MemberFacts, add_metrics
 from kvorum.diagnosis.doctor.observe import AtAddress, Sign
 from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.diagnosis.leases import LeaseSample
@@ -196,13 +196,6 @@ def test_a_standby_learner_takes_the_vote_of_a_lost_member():
     add = "member add m3 --learner --peer-urls=http://m3:2380"
     assert commands(STATUS, {0xA2, 0xA4}) == ["member remove a3", "member promote --wait a4", add]
     assert not any(one == add or "promote" in one for one in commands(None, {0xA2}))
-
-
-@pytest.mark.parametrize("last_field", [0, 24])
-def test_what_an_older_release_does_not_report_is_not_checked(last_field):
-    one = member(1)
-    _add_kvorums(one, STATUS, VitalsResponse(is_root=True, last_field=last_field))
-    assert any("leases" in group.checks for group in report(one).unchecked) == (not last_field)
 
 
 @pytest.mark.parametrize(

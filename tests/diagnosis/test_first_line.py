@@ -229,7 +229,7 @@ def test_a_load_balancer_that_all_members_advertise_needs_no_action():
 
 def test_a_refused_peer_comes_before_the_member_that_it_keeps_out():
     refusal = LastingRefusal(port="peer", summary="keeps refusing peers", is_urgent=True, client="10.0.0.3")
-    waiting = member(3, status=None, seen=AtAddress(Sign.UNJOINED))
+    waiting = member(3, status=None, seen=AtAddress(Sign.ONLY_HTTP, has_leader=False))
     (finding,) = report(member(1, refusals=[refusal]), member(2), waiting).findings
     assert finding.summary == "m1 keeps refusing peers, from 10.0.0.3"
     assert [one.member for one in finding.symptoms] == ["m3"]

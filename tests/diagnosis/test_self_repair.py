@@ -11,7 +11,7 @@ from kvorum.diagnosis.doctor.observe import AtAddress, Sign
 from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.diagnosis.repair_status import Sighting
 from kvorum.diagnosis.shell import Shell
-from kvorum.proto.checkup_pb2 import CurrentProblem, KnownMember, RepairStatus
+from kvorum.proto.checkup_pb2 import Conclusion, CurrentProblem, KnownMember, RepairStatus
 from tests.diagnosis.test_doctor import NOW, STATUS, member
 
 FLAGS = {"auto_join": True, "auto_repair": True}
@@ -100,6 +100,10 @@ def test_no_survivor_is_named(seen):
     assert survivor(*seen) is None
 
 
+def no_force(headline):
+    return [Conclusion(kind="no-force", headline=headline)]
+
+
 FORCE = "Continue from the best survivor with --force-new-cluster."
 FORCING = {"survivor": "m5", "advice": FORCE, "problems": [CurrentProblem(kind="join", advice=FORCE)]}
 AHEAD = replace(STATUS, leader_id=0, raft_index=10)
@@ -111,10 +115,15 @@ AHEAD = replace(STATUS, leader_id=0, raft_index=10)
     [
         (3, None, [with_log(2, 3, 9, leader_id=0xA3)], "m2 still has a leader"),
         (3, STATUS, [], "m2 still has a leader"),
-        (3, None, [with_log(2, 2, 5, member_id=0xB2)], "m2 had newer files"),
+        (
+            3,
+            None,
+            [with_log(2, 2, 5, member_id=0xB2, conclusions=no_force("m2 had newer files"))],
+            "m2 had newer files",
+        ),
         (3, None, [status(2, problems=[CurrentProblem(kind="directory")])], "follow that finding"),
         (3, AHEAD, [], "Keep the data of m2"),
-        (1, None, [], "never had a leader"),
+        (1, None, [with_log(2, 1, 3, conclusions=no_force("never had a leader"))], "never had a leader"),
     ],
 )
 def test_a_better_way_replaces_all_advice_to_force(flags, term, etcd, seen, words):
@@ -123,10 +132,6 @@ def test_a_better_way_replaces_all_advice_to_force(flags, term, etcd, seen, word
     text = str(findings([first, member(2, status=etcd), *(member(n, status=None) for n in (3, 4, 5))], seen))
     assert words in text
     assert not any(advice in text for advice in ("best survivor", "force-new", "Disaster recovery"))
-
-
-def test_the_advice_of_an_older_release_is_replaced_by_the_procedure():
-    assert force_new_cluster("m1") in survivor(with_log(1, 3, 9, survivor="m1", advice=FORCE)).advice
 
 
 @pytest.mark.parametrize("flags", [{}, {"auto_join": False, "auto_repair": False}], ids=["on", "off"])
@@ -161,8 +166,8 @@ def test_a_member_that_returns_by_itself_gets_no_commands():
     copying = member(3, learner=True, status=None)
     copying.member = replace(copying.member, client_urls=())
     assert briefly(findings([*two, copying], connections={0xA1: {0xA3}})) == [("warning", "join", "m3")]
-    for age, level in ((5, "warning"), (61, "action")):
-        waits = blank(3, problems=[CurrentProblem(kind="join", is_urgent=True, age_seconds=age)])
+    for age, has_remedy, level in ((5, False, "warning"), (61, False, "action"), (0, True, "action")):
+        waits = blank(3, problems=[CurrentProblem(kind="join", is_urgent=has_remedy, age_seconds=age)])
         assert briefly(findings(lost, [waits], apart)) == [(level, "join", "m3")]
 
 
@@ -181,5 +186,6 @@ def test_an_automatic_removal_is_announced(voters, words):
 
 
 def test_different_flags_are_a_finding():
-    (found,) = findings([running(1), running(2), running(3, {"auto_join": False, "auto_repair": False})])
-    assert (found.check, found.evidence) == ("flags", "m1, m2: --auto-repair. m3: none.")
+    (found,) = findings([running(1), running(2, {"auto_join": False}), running(3, {"auto_repair": False})])
+    assert found.check == "flags"
+    assert found.evidence == "m1: --auto-join --auto-repair. m2: --auto-repair. m3: --auto-join."

@@ -30,9 +30,7 @@ class Sighting(NamedTuple):
 
 def has_flags(status: RepairStatus | None) -> bool:
     """Return whether a member is known to have one of the three flags."""
-    return status is not None and any(
-        (status.auto_join, status.auto_repair, status.auto_remove_after_seconds)
-    )
+    return bool(status and (status.auto_join or status.auto_repair or status.auto_remove_after_seconds))
 
 
 async def fetch(address: Address, tls: Tls | None) -> RepairStatus | None:
@@ -62,4 +60,4 @@ async def sightings(
         found += await ask(at for one in others for at in usable_addresses(one.client_urls, endpoints, tls))
     once = {(one.status.name, one.status.member_id, one.status.state): one for one in reversed(found)}
     known = {one.member.id for one in located if one.status}
-    return [one for _, one in sorted(once.items()) if one.status.member_id not in known]
+    return [once[key] for key in sorted(once) if key[1] not in known or key[2] == RETIRED]  # or is a clone

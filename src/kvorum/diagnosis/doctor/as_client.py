@@ -45,11 +45,8 @@ async def try_advertised(
     )
     if seen and (seen.member_id not in (0, member.id) or "another member responds" in found.problem):
         seen = AtAddress(Sign.OTHER, "another member responds")
-    elif seen and seen.sign is Sign.SILENT and as_peer and as_peer.sign.shows_process:
-        if as_peer.sign is Sign.EXPIRED:
-            seen = AtAddress(Sign.EXPIRED, f"{seen.detail}, and at its peer URL: {as_peer.detail}")
-        elif as_peer.sign is not Sign.SILENT:  # a TLS error counts, because doctor may lack the peers' CA
-            seen = seen._replace(sign=Sign.UNJOINED)
+    elif seen and seen.sign is Sign.SILENT and as_peer and as_peer.sign is Sign.EXPIRED:
+        seen = AtAddress(Sign.EXPIRED, f"{seen.detail}, and at its peer URL: {as_peer.detail}")
     return seen, as_peer
 
 

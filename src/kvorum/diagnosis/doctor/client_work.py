@@ -11,7 +11,7 @@ from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import MemberFacts
 from kvorum.diagnosis.doctor.findings import Level, Trouble, name_of
 from kvorum.diagnosis.shell import Shell
-from kvorum.proto.checkup_pb2 import FailedWork, VitalsResponse, WorkCounts
+from kvorum.proto.checkup_pb2 import FailedWork, WorkCounts
 from kvorum.telemetry import work_kinds as kinds
 
 _CHECK: Final = "requests"
@@ -39,7 +39,7 @@ _LIMIT_ADVICE: Final = {
 def work_findings(one: MemberFacts, shell: Shell) -> Iterator[Trouble]:
     """Yield a finding for each kind of work of which the member has failed a notable share."""
     yield from _refusals(one)
-    if not _reports_work(one):
+    if not one.is_kvorum:
         yield from _from_metrics(one)
         return
     for work in one.report.failed_work:
@@ -57,10 +57,8 @@ def work_findings(one: MemberFacts, shell: Shell) -> Iterator[Trouble]:
 
 def why_unchecked(one: MemberFacts) -> str:
     """Return why the member's work could not be judged, or "" if it was."""
-    if _reports_work(one) or any(_from_metrics(one)):
+    if one.is_kvorum or any(_from_metrics(one)):
         return ""
-    if one.is_kvorum:
-        return "its release of Kvorum does not report this"
     if one.metrics is None or not one.metrics[1].total("grpc_server_started_total"):
         return "it has not reported the outcomes of its requests"
     before, after = one.metrics
@@ -86,10 +84,6 @@ def _refusals(one: MemberFacts) -> Iterator[Trouble]:
         name, cause = name_of(one), "refused-peers" if found.port == "peer" else ""
         summary = f"{name} {found.summary}" + (f", from {found.client}" if cause and found.client else "")
         yield Trouble(level, "refusals", name, summary, evidence, found.advice, cause=cause)
-
-
-def _reports_work(one: MemberFacts) -> bool:
-    return one.report.last_field >= VitalsResponse.FAILED_WORK_FIELD_NUMBER
 
 
 def _notable_counts(work: FailedWork) -> WorkCounts | None:

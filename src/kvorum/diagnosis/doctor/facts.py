@@ -59,11 +59,6 @@ _FSYNC: Final = "etcd_disk_wal_fsync_duration_seconds"
 _KEYS: Final = "etcd_debugging_mvcc_keys_total"
 _VITALS: Final = ("disk", "elections", "quota", "history", "leases", "certificates", "access", "archive")
 """The checks that need more than a status."""
-_NEWER_VITALS: Final = {
-    VitalsResponse.LAST_FIELD_FIELD_NUMBER: ("leases", "v2 access", "audit-log", "failures of jobs"),
-    VitalsResponse.REFUSALS_FIELD_NUMBER: ("refusals",),
-}
-"""The checks that need a release whose ``last_field`` is at least this."""
 _ONLY_IN_VITALS: Final = ("auth revision", "watches", "lease renewals", "v2 requests", "refusals")
 """The parts of the symptoms that are not judged on etcd."""
 
@@ -105,7 +100,7 @@ class MemberFacts:
     """The compacted revision and the hash of the keys. Only the alarm CORRUPT makes members compute it."""
     certificates: list[CertificateExpiry] = field(default_factory=list)
     repair: RepairStatus | None = None
-    """None for etcd and older releases."""
+    """None for etcd."""
     unchecked: dict[str, str] = field(default_factory=dict)
     """The reasons, by the names of the checks that could not be made."""
     failed: dict[str, str] = field(default_factory=dict)
@@ -151,6 +146,11 @@ class Facts(NamedTuple):
         advertised = [url for one in self.members if not one.status for url in one.member.client_urls]
         healthy = [at for at, seen in self.silent.items() if seen.is_healthy and self.members]
         return [at for at in healthy if not is_among(at, advertised)]
+
+    @property
+    def statuses(self) -> list[RepairStatus]:
+        """What the processes of Kvorum say about themselves, over gRPC or HTTP."""
+        return [*filter(None, (one.repair for one in self.members)), *(one.status for one in self.sightings)]
 
     @property
     def is_behind_proxy(self) -> bool:
@@ -337,7 +337,7 @@ async def _add_lag(client: AsyncClient, facts: MemberFacts, committed: int) -> N
 
 async def _add_vitals(client: AsyncClient, facts: MemberFacts, status: Status, tls: Tls | None) -> None:
     try:
-        _add_kvorums(facts, status, await inspect.vitals(client, facts.endpoint))
+        _add_kvorums(facts, await inspect.vitals(client, facts.endpoint))
     except EtcdError as error:
         # A learner of etcd refuses all streams, also those that it does not know.
         if isinstance(error, inspect.NeedsKvorumError) or status.is_learner:
@@ -347,18 +347,14 @@ async def _add_vitals(client: AsyncClient, facts: MemberFacts, status: Status, t
             facts.repair = await repair_status.fetch(parse_address(facts.endpoint), tls)
 
 
-def _add_kvorums(facts: MemberFacts, status: Status, vitals: VitalsResponse) -> None:
+def _add_kvorums(facts: MemberFacts, vitals: VitalsResponse) -> None:
     facts.is_kvorum, facts.report, facts.release = True, vitals, release_in_vitals(vitals)
-    facts.repair = vitals.repair if vitals.HasField("repair") else None
-    facts.other_data = other_data.in_vitals(vitals)
-    vitals.quota_used_bytes = vitals.quota_used_bytes or status.size_in_use_bytes
+    facts.repair, facts.other_data = vitals.repair, other_data.in_vitals(vitals)
     vitals.compact_revision = max(0, vitals.compact_revision)
     facts.certificates = [
         CertificateExpiry(used.use, used.file, used.subject, used.end_seconds, "", used.begin_seconds)
         for used in vitals.certificates
     ]
-    for checks in (checks for least, checks in _NEWER_VITALS.items() if vitals.last_field < least):
-        facts.unchecked |= dict.fromkeys(checks, "its release of Kvorum does not report this")
     if not vitals.is_root:
         facts.unchecked |= dict.fromkeys(("certificates", "access"), "only root may see this")
 

@@ -12,7 +12,7 @@ from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import CurrentProblem
 
 Level: TypeAlias = Literal["action", "warning"]
-_ONLY_ROOT: Final = "only root may see the cause, which is also in the member's log"
+ONLY_ROOT: Final = "only root may see the cause, which is also in the member's log"
 
 
 @final
@@ -89,7 +89,7 @@ def observed_at(check: str, name: str, address: str, seen: AtAddress) -> Trouble
     return Trouble("action", check, name, words[0].upper() + words[1:], evidence, seen.sign.advice)
 
 
-def reported_by(name: str, problem: CurrentProblem, no_cause: str = _ONLY_ROOT) -> Trouble:
+def reported_by(name: str, problem: CurrentProblem, no_cause: str = ONLY_ROOT) -> Trouble:
     """Return the finding for a lasting failure that a member reports itself."""
     level: Level = "action" if problem.is_urgent else "warning"
     evidence = f"On {name}, for {problem.age_seconds:.0f} s: {(problem.cause or no_cause).rstrip('.')}."

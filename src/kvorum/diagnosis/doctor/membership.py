@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final, final
 
-from kvorum.base.findings import DELETED
 from kvorum.base.limits import FEWEST_VOTERS_AFTER_REMOVAL
 from kvorum.base.procedures import choose_history, rejoin_member, remove_member, repair_files, replace_member
 from kvorum.diagnosis.doctor.as_client import hosts_of, is_local
@@ -26,7 +25,7 @@ from kvorum.diagnosis.doctor.findings import (
     reported_by,
 )
 from kvorum.diagnosis.doctor.observe import START, AtAddress, Sign
-from kvorum.diagnosis.doctor.self_repair import duration_text
+from kvorum.diagnosis.doctor.self_repair import concluded, duration_text
 from kvorum.diagnosis.members import LocatedMember, alarms_of, is_among, is_corrupt, leader_of
 from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting, has_flags
 from kvorum.diagnosis.shell import Shell
@@ -36,9 +35,8 @@ DAMAGE: Final = "damage"
 _AGAIN: Final = "Then run doctor again."
 _BY_ITSELF: Final = "Do not remove or add it by hand."
 _RUNS: Final = "Its process runs, so check its log, its --listen-client-urls, and the network."
-_COPY_FIRST: Final = "Before you stop it, copy the keys out of its open file with `kvorumctl make-mirror`."
 _HOST_ANSWERS: Final = (Sign.REFUSED, Sign.OTHER, Sign.UNTRUSTED, Sign.WRONG_SCHEME)
-_SHOW_FAILURE: Final = (Sign.SILENT, Sign.UNJOINED, Sign.ONLY_HTTP, Sign.FULL, Sign.EXPIRED, Sign.REJECTED)
+_SHOW_FAILURE: Final = (Sign.SILENT, Sign.ONLY_HTTP, Sign.FULL, Sign.EXPIRED, Sign.REJECTED)
 """What the member itself is to blame for, and not its URL."""
 _ADVERTISE: Final = (
     "Clients that ask for the member list, such as Patroni, connect to these URLs. Restart the members one at"
@@ -109,7 +107,8 @@ class Membership:
         """Return the process that has a member's ID, or that waits to take its place."""
         for seen in self._facts.sightings:
             is_heir = seen.status.name == one.member.name and seen.status.state in (BLANK, RETIRED)
-            if seen.status.member_id == one.member.id or (is_heir and not self._is_connected(one)):
+            is_it = seen.status.member_id == one.member.id and not concluded(seen.status, "duplicate-id")
+            if not one.status and (is_it or (is_heir and not self._is_connected(one))):
                 return seen
         return None
 
@@ -143,7 +142,7 @@ class Membership:
         if count % 2 or not count or not self.has_quorum or self._is_corrupt:
             return
         evidence = f"The cluster has {count} voters, and survives no more failures than with {count - 1}."
-        is_expected = any(one.status.state in (BLANK, RETIRED) for one in self._facts.sightings)
+        is_expected = any(at.status.auto_join and not at.status.leader_id for at in self._facts.sightings)
         if any(map(self._is_joining, self._learners)) or (is_expected and self._admits):
             return
         if ready := [one for one in self._learners if one.status or self._is_connected(one)]:
@@ -224,8 +223,8 @@ class Membership:
         elif self._is_connected(one) and not self._is_failing(one):
             yield from self._advertised(one, seen)
         elif self.is_running(one):
-            cause = {Sign.OTHER: "displaced", Sign.UNJOINED: "cut-off"}.get(seen.sign, "")
-            yield found._replace(advice=seen.sign.advice if seen.sign.shows_process else _RUNS, cause=cause)
+            advice = seen.sign.advice if seen.sign.shows_process else _RUNS
+            yield found._replace(advice=advice, cause="displaced" * (seen.sign is Sign.OTHER))
         else:
             advice, commands = self._if_lost(one)
             yield found._replace(advice=f"{START} {advice}".rstrip(), commands=commands)
@@ -240,7 +239,10 @@ class Membership:
         steps, commands = self.replacement(one)
         if sum(self._is_connected(other) is False and not other.status for other in self.voters) > 1:
             steps += "" if self._admits else " If several are lost, remove all before you add the first."
-        return f"Only if its data is lost, replace it. {steps}{self._removal_by_leader(one)}", commands
+        return (
+            f"Only if its data is lost, replace it. {steps}{self._removal_by_leader(one)}",
+            commands,
+        )
 
     def _not_started(self, one: MemberFacts) -> Trouble:
         member, name = one.member, name_of(one)
@@ -270,8 +272,7 @@ class Membership:
         others = [other for other in self.voters if other is not one]
         intact = [other for other in self.following if other is not one and not other.problem_of(DAMAGE)]
         if self.voters == [one]:
-            first = _COPY_FIRST if DELETED in problem.cause else "Check the disk."  # release 0.2 or older
-            yield found._replace(advice=f"{first} It is the only voter. {repair_files(found.member)}")
+            yield found._replace(advice=f"Check the disk. It is the only voter. {repair_files(found.member)}")
         elif self.has_quorum and not self._is_corrupt and len(intact) > len(others) // 2:
             steps, commands = self.replacement(one)
             level: Level = "warning" if self._repairs_itself(one) else "action"
@@ -351,7 +352,7 @@ class Membership:
         return (rejoin_member(name_of(one)), []) if self._admits else self._manual_replacement(one)
 
     def _repairs_itself(self, one: MemberFacts) -> bool:
-        is_stuck = one.problem_of("repair", "repair-limit")
+        is_stuck = one.problem_of("repair", "repair-limit") or concluded(one.repair, "repair")
         return self._admits and one.repair is not None and one.repair.auto_repair and not is_stuck
 
     def _removal(self, one: MemberFacts) -> str:

@@ -17,14 +17,12 @@ RENEW: Final = (
     "Find what has expired or will expire with `kvorumutl cert list DIR`, sign it again with `kvorumutl cert"
     " renew`, and replace the files. Members of Kvorum load them without a restart."
 )
-START: Final = "Check on the host whether it runs. If not, start it; otherwise check the address and network."
+START: Final = (
+    "Check on the host whether it runs. If not, start it; otherwise check the address and network. If it"
+    " exits, its log (`journalctl -u kvorum`) says why, and `kvorumutl verify DATA_DIR` checks its files."
+)
 _CHECK_TLS: Final = "Check --cacert, --cert and --key, the names in the certificates, and the clocks."
-_CHECK_PROCESS: Final = (
-    "The process runs, so check its log, its disk, and whether it is paused or overloaded."
-)
-_CHECK_PEERS: Final = (
-    "The process runs, so check its log, its peer certificate, and the network to its peers."
-)
+_CHECK_PROCESS: Final = "The process runs, so check its state and its log (`journalctl -u kvorum`)."
 
 
 class Sign(Enum):
@@ -35,8 +33,7 @@ class Sign(Enum):
     NO_ROUTE = "connections to {} time out or have no route", START
     CLOSED = "connections to {} are closed without a response, as by a tunnel or a port with TLS", START
     OTHER = "another member responds at the address of {}", START
-    SILENT = "requests to {} time out on open connections, as with a pause or a hung disk", _CHECK_PROCESS
-    UNJOINED = "only the peer port responds at {}, as before a member has reached its peers", _CHECK_PEERS
+    SILENT = "requests to {} time out on open connections, for an unknown reason", _CHECK_PROCESS
     EMPTY = "there is no usable data on {}", "Check that its volume is mounted."
     ONLY_HTTP = "doctor's requests fail at {}, although HTTP works there", _CHECK_PROCESS
     EXPIRED = "a certificate has expired, so TLS fails at {}", RENEW

@@ -8,20 +8,14 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from kvorum.base.procedures import repair_files
-from kvorum.base.survivors import (
-    FIRST_START,
-    MAJORITY_IS_LOST,
-    RETURN_TO_NEWER_FILES,
-    Survivor,
-    last_resort,
-    ranked,
-)
+from kvorum.base.procedures import OR_HAS_MOVED, repair_files
+from kvorum.base.survivors import MAJORITY_IS_LOST, Survivor, last_resort, ranked
 from kvorum.diagnosis.doctor.causes import OWN_DATA
 from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import Trouble, name_of, names_of, observed_at
 from kvorum.diagnosis.doctor.membership import Membership
 from kvorum.diagnosis.doctor.observe import START, AtAddress, Sign
+from kvorum.diagnosis.doctor.self_repair import concluded
 from kvorum.diagnosis.repair_status import BLANK, RETIRED
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import RepairStatus
@@ -36,8 +30,6 @@ _CONCLUSIONS: Final = re.compile(
     "has no quorum|electing a leader|best survivor|force.new.cluster|restore.(a )?backup|repair-files"
 )
 """What a waiting member may conclude about the cluster. It reports this only as text."""
-_FIRST_TERM: Final = 1
-"""The term of a founding or a restore. It has no leader."""
 
 
 def quorum_findings(facts: Facts, membership: Membership, shell: Shell) -> Iterator[Trouble]:
@@ -107,22 +99,23 @@ def _lost(
     facts: Facts, found: Trouble, missing: dict[str, AtAddress], down: list[str], may_be_lost: bool
 ) -> Trouble:
     """Add what was observed of the missing members, and the last resort if a majority may be gone."""
-    signs = dict.fromkeys(seen.sign for seen in missing.values())
+    seen = facts.statuses
+    moved = [one for status in seen if not status.leader_id for one in concluded(status, "address", "swap")]
+    said = moved or [one for status in seen if not facts.members for one in concluded(status, "quorum")][:1]
+    signs = dict.fromkeys(at.sign for at in missing.values() if not moved or at.sign is Sign.REFUSED)
     places = {sign: ", ".join(at for at in missing if missing[at].sign is sign) for sign in signs}
-    words = [sign.words.format(places[sign]) for sign in signs]
-    steps = [f"For {', '.join(down)}: {START}"] * bool(down)
+    words = [*(one.headline for one in said), *(sign.words.format(places[sign]) for sign in signs)]
+    steps = [*dict.fromkeys(one.advice for one in moved), *[f"For {', '.join(down)}: {START}"] * bool(down)]
     steps += [f"For {places[sign]}: {sign.advice}" for sign in signs if sign.shows_process]
-    summary = ": ".join(filter(None, (found.summary, "; ".join(words))))
-    found = found._replace(summary=summary, advice=" ".join(steps) or found.advice)
-    if not may_be_lost:
-        return found if missing or down else found._replace(cause="stopped")
-    seen = [one.repair for one in facts.members if one.status and one.repair is not None]
-    seen += [one.status for one in facts.sightings]
+    summary, cause = ": ".join(filter(None, (found.summary, "; ".join(words)))), "moved" * bool(moved)
+    found = found._replace(summary=summary, advice=" ".join(steps) or found.advice, cause=cause)
+    if not may_be_lost or any(one.kind == "swap" for one in moved):
+        return found if missing or down or moved else found._replace(cause="stopped")
     if not seen or len({one.cluster_id for one in seen} - {0}) > 1:
         return found
     if instead := _better_way(facts, seen):
         return found._replace(advice=f"{instead} {found.advice}")
-    best = _best_survivor(facts, seen)
+    best = _best_survivor(facts, seen, f", {OR_HAS_MOVED}" * bool(moved))
     return found._replace(advice=f"{found.advice} {best.advice}", symptoms=[best]) if best else found
 
 
@@ -150,22 +143,13 @@ def _better_way(facts: Facts, seen: Sequence[RepairStatus]) -> str:
     led = [name_of(one) for one in voters if one.status and one.status.leader_id]
     if led := led + [one.name for one in seen if one.leader_id and _votes(one)]:
         return f"{led[0]} still has a leader, so check the network, and run doctor again."
-    newest = max(seen, key=lambda one: (one.last_term, one.last_index))
-    listed, present = {one.id for one in newest.members}, {one.member_id for one in seen}
-    absent = {one.name for one in newest.members if not one.is_learner and one.id not in present}
-    if outdated := [one for one in seen if one.name in absent and one.member_id not in {0, *listed}]:
-        names = ", ".join(one.name for one in outdated)
-        return f"{names} had newer files, under a later ID. {RETURN_TO_NEWER_FILES.format(names)}"
-    undescribed = [one for one in facts.members if one.repair is None]  # such as etcd
-    if ahead := [one for one in undescribed if one.status and one.status.raft_index > newest.last_index]:
+    _, end = max((one.last_term, one.last_index) for one in seen)
+    if ahead := [at for at in facts.members if not at.repair and at.status and at.status.raft_index > end]:
         return f"Keep the data of {names_of(ahead)}, which is newer, and base any recovery on it."
-    has_served = any(one.is_damaged or any(entry.client_urls for entry in one.members) for one in seen)
-    if newest.last_term == _FIRST_TERM and not has_served:
-        return f"The members that respond have never had a leader. {FIRST_START}"
-    return ""
+    return next((f"{one.headline}. {one.advice}" for at in seen for one in concluded(at, "no-force")), "")
 
 
-def _best_survivor(facts: Facts, seen: Sequence[RepairStatus]) -> Trouble | None:
+def _best_survivor(facts: Facts, seen: Sequence[RepairStatus], or_else: str) -> Trouble | None:
     """Return the member with the most data, unless the members that have data may still form a quorum."""
     logs = {
         Survivor(one.name, one.last_term, one.last_index, one.is_damaged, _votes(one)): one
@@ -183,15 +167,15 @@ def _best_survivor(facts: Facts, seen: Sequence[RepairStatus]) -> Trouble | None
     voters = {one.id for one in best.members if not one.is_learner}
     able = {one.member.id for one in facts.members if one.status}
     able |= {one.member_id for one in seen if one.state not in (BLANK, RETIRED)}
+    able -= {one.member_id for one in seen if concluded(one, "address")}
     if len(able & voters) > len(voters) // 2:
         return None
-    name, summary, advice = best.name, "is the best survivor", last_resort(order)
+    name, summary = best.name, "is the best survivor"
+    advice = last_resort(order).replace(MAJORITY_IS_LOST, MAJORITY_IS_LOST + or_else)
     # Members may reach each other where doctor does not, so their choice stands unless doctor sees more data.
     told = next((one for one in advising if one.survivor == name or one.survivor not in {"", *names}), None)
-    if told is not None:
+    if told is not None and not (or_else and told.survivor == name):
         name, advice = told.survivor, told.advice
-        if "Procedure " not in advice:  # older releases omit steps
-            advice = last_resort(order) if name == best.name else f"Add {name} to --endpoints."
     unseen = [at.name or f"{at.id:x}" for at in best.members if at.id not in ids and at.name not in names]
     if unseen and name == best.name:
         summary += " of the members that respond"
@@ -206,9 +190,7 @@ def _votes(status: RepairStatus) -> bool:
 
 
 def _data_of(status: RepairStatus) -> str:
-    log = f"has a log up to entry {status.last_index} of term {status.last_term}"
-    if status.is_damaged:
-        return f"{log}, but is damaged" if status.last_index else "is damaged"
     if status.last_index:
-        return log
-    return "has no data" if status.state == BLANK else "does not report a log"
+        log = f"has a log up to entry {status.last_index} of term {status.last_term}"
+        return log + ", but is damaged" * status.is_damaged
+    return "is damaged" if status.is_damaged else "has no data" if status.state == BLANK else "has no log"

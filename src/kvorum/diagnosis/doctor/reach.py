@@ -25,7 +25,7 @@ class PeerView(NamedTuple):
 
     connected: frozenset[int]
     broken: Sequence[BrokenLink] | None = None
-    """None for etcd and older releases, which report neither directions nor the links of their peers."""
+    """None for etcd, which reports neither directions nor the links of its peers."""
 
 
 @final
@@ -145,8 +145,7 @@ async def _view_of(client: AsyncClient, endpoint: str, tls: Tls | None) -> PeerV
         if (vitals := await inspect.vitals(client, endpoint)).peers:
             connected = frozenset(peer.id for peer in vitals.peers if peer.is_connected)
             broken = [BrokenLink(link.source, link.target, link.stalls) for link in vitals.broken_links]
-            has_links = vitals.last_field >= vitals.BROKEN_LINKS_FIELD_NUMBER
-            return PeerView(connected, broken if has_links else None)
+            return PeerView(connected, broken)
     with suppress(NoResponseError):
         return PeerView((await metric_lines.read(endpoint, tls)).active_peers())
     return None

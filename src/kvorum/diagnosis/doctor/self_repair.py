@@ -1,6 +1,6 @@
-"""The doctor's checks of ``--auto-join``, ``--auto-repair`` and ``--auto-remove-after``."""
+"""Repeats why members do not serve, in their own words, and checks past repairs and the flags for them."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from kvorum.base.duration import MILLISECOND, Duration
@@ -8,11 +8,12 @@ from kvorum.base.golang import human_bytes
 from kvorum.base.limits import MAX_RECENT_REPAIRS
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import Facts
-from kvorum.diagnosis.doctor.findings import Level, Trouble, reported_by
+from kvorum.diagnosis.doctor.findings import ONLY_ROOT, Level, Trouble, reported_by
 from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting
-from kvorum.proto.checkup_pb2 import RepairStatus, WaitingMember
+from kvorum.proto.checkup_pb2 import Conclusion, RepairStatus, WaitingMember
 from kvorum.telemetry.problem_kinds import EXPIRY_KINDS
 
+_ADDRESSES: Final = ("address", "swap", "listener")
 _NO_CAUSE: Final = "it responds only to health probes now, so only its log has the cause"
 
 
@@ -21,15 +22,27 @@ def duration_text(seconds: float) -> str:
     return str(Duration(round(seconds * 1000) * MILLISECOND))
 
 
+def concluded(status: RepairStatus | None, *kinds: str) -> list[Conclusion]:
+    """Return a member's conclusions of some kinds."""
+    return [one for one in status.conclusions if one.kind in kinds] if status else []
+
+
 def repair_findings(facts: Facts) -> Iterator[Trouble]:
-    """Yield the findings about members that wait, past repairs, and the flags."""
-    statuses = [one.repair for one in facts.members if one.repair is not None]
-    statuses += [one.status for one in facts.sightings]
+    """Yield what the members conclude, and the findings about waits, past repairs, and the flags."""
+    statuses = facts.statuses
+    yield from _conclusions(facts)
     told = {one.name: one for status in statuses for one in status.waiting}
     for sighting in facts.sightings:
         wait = told.pop(sighting.status.name, None) if sighting.status.state in (BLANK, RETIRED) else None
         yield from _waiting(sighting, wait.cause if wait else "")
-    yield from map(_unseen, told.values())
+    joined = {at.member.name for at in facts.members if at.status or facts.reach.is_connected(at.member.id)}
+    yield from (_unseen(wait) for name, wait in told.items() if name not in joined)
+    voters = {one.member.id for one in facts.members if not one.member.is_learner}
+    replaced = {at.name for at in statuses if at.member_id in voters and (at.recent_repairs or at.former_id)}
+    if len(replaced) > len(voters) // 2:
+        summary, names = "A majority of the voters was replaced within a day", ", ".join(sorted(replaced))
+        advice = "Save a backup, and check --data-dir, the volumes and the disks before you restart a member."
+        yield Trouble("action", "replaced", "", summary, f"These have new IDs: {names}.", advice)
     for status in statuses:
         yield from _past_repairs(status)
         if status.former_id:
@@ -39,6 +52,19 @@ def repair_findings(facts: Facts) -> Iterator[Trouble]:
             advice = "Remove it from the member's settings. The member need not be restarted for that."
             yield Trouble("warning", "flags", name, f"{name} has --force-new-cluster", evidence, advice)
     yield from _different_flags(statuses)
+
+
+def _conclusions(facts: Facts) -> Iterable[Trouble]:
+    """Return each conclusion once, with its cause if root was told. An address must have failed a peer."""
+    found: dict[str, Trouble] = {}
+    for status in facts.statuses:
+        is_reached = status.leader_id and all(link.target != status.member_id for link in facts.reach.broken)
+        kinds = ("duplicate-id", "repair", *([] if is_reached else _ADDRESSES))
+        for one in (one for one in concluded(status, *kinds) if one.cause or one.headline not in found):
+            check = "address" if one.kind in _ADDRESSES else one.kind
+            evidence = f"On {status.name}: {one.cause or ONLY_ROOT}."
+            found[one.headline] = Trouble("action", check, one.member, one.headline, evidence, one.advice)
+    return found.values()
 
 
 def _unseen(wait: WaitingMember) -> Trouble:
@@ -56,12 +82,12 @@ def _waiting(sighting: Sighting, told_cause: str) -> Iterator[Trouble]:
     for problem in status.problems:
         cause = "" if problem.kind in EXPIRY_KINDS else told_cause.removesuffix(f". {problem.advice}")
         found = reported_by(name, problem, cause or _NO_CAUSE)
-        is_usual = problem.kind == "join" and problem.age_seconds < limits.USUAL_JOIN_SECONDS
-        yield found._replace(level="warning") if is_usual else found
-    has_obstacle = any(problem.kind not in EXPIRY_KINDS for problem in status.problems)
-    if not has_obstacle and status.state in (BLANK, RETIRED):
-        reason = "has no data" if status.state == BLANK else "cannot continue with its files"
-        evidence = f"It responds at {sighting.endpoint}, and {reason}."
+        if problem.kind == "join" and problem.age_seconds >= limits.USUAL_JOIN_SECONDS:
+            found = found._replace(level="action")
+        is_explained = problem.kind == "duplicate-id" and concluded(status, "duplicate-id", *_ADDRESSES)
+        yield found._replace(cause="waiting") if is_explained else found
+    if status.state in (BLANK, RETIRED) and all(one.kind in EXPIRY_KINDS for one in status.problems):
+        evidence = f"It responds at {sighting.endpoint}, and does not vote yet."
         advice = "It does that by itself, and reports any obstacle. Run doctor again in a minute."
         yield Trouble("warning", "join", name, f"{name} is joining the cluster", evidence, advice)
 
@@ -109,7 +135,7 @@ def _empty_join(status: RepairStatus) -> Trouble:
 def _different_flags(statuses: Sequence[RepairStatus]) -> Iterator[Trouble]:
     groups: dict[str, list[str]] = {}
     for one in statuses:
-        flags = ["--auto-repair"] if one.auto_repair else ["--auto-join"] if one.auto_join else []
+        flags = ["--auto-join"] * one.auto_join + ["--auto-repair"] * one.auto_repair
         if one.auto_remove_after_seconds:
             flags.append(f"--auto-remove-after={duration_text(one.auto_remove_after_seconds)}")
         groups.setdefault(" ".join(flags) or "none", []).append(one.name)
@@ -119,6 +145,5 @@ def _different_flags(statuses: Sequence[RepairStatus]) -> Iterator[Trouble]:
             "Give all members the same flags, with a rolling restart. Whether a member rejoins depends on "
             "its own flags, and only the leader's --auto-remove-after takes effect."
         )
-        yield Trouble(
-            "warning", "flags", "", "The members have different flags for self-repair", evidence, advice
-        )
+        summary = "The members have different flags for self-repair"
+        yield Trouble("warning", "flags", "", summary, evidence, advice)

@@ -41,7 +41,7 @@ def _value(member: MemberFacts, flag: str) -> str:
     if flag == "archive-url":
         return ("set" if report.archive_max_lag_seconds else "not set") if member.is_kvorum else ""
     name = "auth_token_type" if flag == "auth-token" else flag.replace("-", "_")
-    return str(getattr(report, name)) if report.election_timeout_ms else ""  # older releases send none
+    return str(getattr(report, name)) if report.election_timeout_ms else ""  # etcd sends none
 
 
 def _token(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
