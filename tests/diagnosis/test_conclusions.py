@@ -104,9 +104,9 @@ def test_a_refusal_that_needs_an_operator_is_a_conclusion(view, words):
     with pytest.raises(JoinRefusedError) as refusal:
         change_for(**view)
     ((kind, headline),) = said(empty("c"), *LED, waits=[Explanation(f"a says: {refusal.value}")])
-    assert (kind, words in headline) == ("repair", True)
+    assert (kind, words in headline) == ("join", True)
     assert said(empty("c"), *LED, waits=[Explanation("a says: members join one at a time")]) == []
-    assert said(empty("c"), *LED, waits=[advice.NO_FLAGS])[0][0] == "repair"
+    assert said(runs("c", "a"), *LED, waits=[advice.NO_FLAGS])[0][0] == "repair"
 
 
 def test_a_member_knows_a_better_way_than_a_forced_start():

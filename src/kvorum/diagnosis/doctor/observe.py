@@ -22,7 +22,7 @@ START: Final = (
     " exits, its log (`journalctl -u kvorum`) says why, and `kvorumutl verify DATA_DIR` checks its files."
 )
 _CHECK_TLS: Final = "Check --cacert, --cert and --key, the names in the certificates, and the clocks."
-_CHECK_PROCESS: Final = "The process runs, so check its state and its log (`journalctl -u kvorum`)."
+_CHECK_PROCESS: Final = "The process runs, so check its log, and whether it is paused or overloaded."
 
 
 class Sign(Enum):

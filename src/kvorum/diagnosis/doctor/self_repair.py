@@ -55,11 +55,11 @@ def repair_findings(facts: Facts) -> Iterator[Trouble]:
 
 
 def _conclusions(facts: Facts) -> Iterable[Trouble]:
-    """Return each conclusion once, with its cause if root was told. An address must have failed a peer."""
+    """Return each conclusion once, with any cause. An address counts only if it fails a peer."""
     found: dict[str, Trouble] = {}
     for status in facts.statuses:
         is_reached = status.leader_id and all(link.target != status.member_id for link in facts.reach.broken)
-        kinds = ("duplicate-id", "repair", *([] if is_reached else _ADDRESSES))
+        kinds = ("duplicate-id", "join", "repair", *([] if is_reached else _ADDRESSES))
         for one in (one for one in concluded(status, *kinds) if one.cause or one.headline not in found):
             check = "address" if one.kind in _ADDRESSES else one.kind
             evidence = f"On {status.name}: {one.cause or ONLY_ROOT}."

@@ -9,7 +9,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 from typing import Final, NamedTuple
-from urllib.parse import urlsplit
 
 from kvorum.base.procedures import (
     COMPARE_SIDES,
@@ -28,7 +27,7 @@ from kvorum.base.survivors import (
     last_resort,
     ranked,
 )
-from kvorum.base.urls import is_loopback
+from kvorum.base.urls import is_ip_address, is_loopback, parse_url
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.integrity.comparison import differ
 from kvorum.member.integrity.evidence import Evidence, best_informed, majority_among
@@ -615,17 +614,18 @@ def conclusions(
             same = (one for one in (own, *evidence.responses) if one.member_id == entry.id)
             yield _duplicate(peer, entry, has_original=any(one.is_at(entry) for one in same))
     for why in waits:
-        yield from _from_wait(own.name, why)
+        yield from _from_wait(own, why)
     if not (own.leader or evidence.quorum) and (absent := _absent_voters(members)):
         names = ", ".join(sorted(one.name or hex_id(one.id) for one in absent))
         yield Conclusion("quorum", own.name, f"{own.name} is missing {names}")
 
 
-def _from_wait(name: str, why: Explanation) -> Iterator[Conclusion]:
+def _from_wait(own: PeerStatus, why: Explanation) -> Iterator[Conclusion]:
+    name = own.name
     for pattern, (obstacle, text) in _LASTING_REFUSALS.items():
         if not why.remedies and (found := re.search(pattern, why.cause)):
             headline = f"{name} cannot get a new ID: {obstacle.format(*found.groups())}"
-            yield Conclusion("repair", name, headline, text, why.cause)
+            yield Conclusion("repair" if own.is_running else "join", name, headline, text, why.cause)
     for one in why.remedies:
         if one.kind is RemedyKind.NEWER_FILES:
             headline = f"{', '.join(one.names)} had newer files, under a later ID"
@@ -682,13 +682,14 @@ def listens_elsewhere(own: PeerStatus, listeners: Sequence[str]) -> Conclusion |
 def _may_lead_to(url: str, listener: str) -> bool:
     """Return whether a listener may receive the connections to a URL. A host name may have any address."""
     try:
-        listed, bound = urlsplit(url), urlsplit(listener)
+        listed, bound = parse_url(url), parse_url(listener)
+        if listed.is_unix or bound.is_unix:
+            return True
         if (listed.scheme, listed.port) != (bound.scheme, bound.port):
             return False
     except ValueError:
         return True
-    host, own = listed.hostname or "", bound.hostname or ""
-    if host == own or not own.strip("0.:"):  # or 0.0.0.0, or ::
+    if listed.host == bound.host or not bound.host.strip("0.:"):  # or 0.0.0.0, or ::
         return True
-    are_numeric = all(":" in one or not one.strip("0123456789.") for one in (host, own))
-    return not are_numeric and is_loopback(host) == is_loopback(own)
+    are_numeric = is_ip_address(listed.host) and is_ip_address(bound.host)
+    return not are_numeric and is_loopback(listed.host) == is_loopback(bound.host)
