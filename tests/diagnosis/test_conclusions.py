@@ -14,6 +14,7 @@ from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.diagnosis.shell import Shell
 from kvorum.member.integrity import advice
 from kvorum.member.integrity.advice import Explanation
+from kvorum.member.integrity.conclusions import conclude, listens_elsewhere
 from kvorum.member.integrity.evidence import Evidence
 from kvorum.member.self_repair.admission_planner import JoinRefusedError
 from kvorum.proto.checkup_pb2 import Conclusion, CurrentProblem, WaitingMember
@@ -28,7 +29,7 @@ CLONE = replace(starts("c", "copy", at="x"), name="clone")
 
 def conclusions(own, *peers, waits=(), **state):
     responses = [replace(peer, address=peer.peer_urls[0]) for peer in peers]
-    found = list(advice.conclusions(Evidence(own, responses), waits, **state))
+    found = list(conclude(Evidence(own, responses), waits, **state))
     assert not any("http" in one.headline + one.advice for one in found), "any client sees these"
     return found
 
@@ -89,7 +90,7 @@ def test_a_clone_and_the_members_agree_on_the_copy(original):
 )
 def test_a_listener_must_fit_the_listed_address(listed, listener, fits):
     own = runs("c", peer_urls=(listed,), members=(*listing("ab"), MemberInfo(IDS["c"], (listed,), "c")))
-    assert (advice.listens_elsewhere(own, [listener]) is None) == fits
+    assert (listens_elsewhere(own, [listener]) is None) == fits
 
 
 @pytest.mark.parametrize(

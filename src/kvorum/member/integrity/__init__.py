@@ -16,6 +16,7 @@ Begin with ``planner.py``.
 | ``comparison.py`` | what the statuses of two members prove about each other |
 | ``evidence.py`` | what all statuses prove: which histories exist, and which of them has a quorum |
 | ``advice.py`` | what an operator can do about a member that waits |
+| ``conclusions.py`` | why a member does not serve, in the form that ``doctor`` repeats |
 | ``states.py`` | the states, the observation and the actions |
 | ``planner.py`` | the function from a state and an observation to actions, and the rules that it asserts |
 | ``plan_empty.py``, ``plan_start.py``, ``plan_running.py`` | its three parts |

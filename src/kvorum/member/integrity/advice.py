@@ -5,8 +5,7 @@ agree. It is a list of remedies, the harmless ones first, of which the operator 
 Only a member knows that it is not at its own address, so the remedy for that comes before the list.
 """
 
-import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Final, NamedTuple
 
@@ -27,12 +26,11 @@ from kvorum.base.survivors import (
     last_resort,
     ranked,
 )
-from kvorum.base.urls import is_ip_address, is_loopback, parse_url
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.integrity.comparison import differ
 from kvorum.member.integrity.evidence import Evidence, best_informed, majority_among
 from kvorum.member.integrity.history import FIRST_TERM
-from kvorum.member.integrity.status import FOREIGN, RETIRED, FileState, PeerStatus
+from kvorum.member.integrity.status import FOREIGN, FileState, PeerStatus
 from kvorum.telemetry.logging import hex_id
 
 RETRIES: Final = "It retries by itself. Check the members that the cause names."
@@ -164,36 +162,6 @@ _ANNOUNCE: Final = (
     "Only if it has moved for good, announce its new peer URL with `kvorumctl member update ID --peer-urls"
     " URL`, which needs a quorum."
 )
-_LISTEN: Final = (
-    "Correct its --listen-peer-urls, and restart it. If a proxy or a forwarded port is meant to lead there,"
-    " check that and the firewalls instead."
-)
-_LASTING_REFUSALS: Final = {
-    r"but (.+) is one already": (
-        "the learner {} is in the way",
-        "Promote that learner with `kvorumctl member promote ID`, or remove it with `kvorumctl member remove"
-        " ID`, or raise --max-learners on all members. The waiting member then continues by itself.",
-    ),
-    r"an operator has removed the member (\w+)": (
-        "an operator has removed its ID {}",
-        f"Stop it, unless it is meant to return. {rejoin_member('it')}",
-    ),
-    r"--initial-cluster-token is different": (
-        "its --initial-cluster-token is not the leader's",
-        "If this is its cluster, restart it with the token of the others.",
-    ),
-    r"check --name": (
-        "its name, address or files belong to another member",
-        "Correct its --name, --data-dir and --wal-dir, and restart it.",
-    ),
-    r"no voter that responds has a leader and one of the flags": (
-        "no voter with a leader has a flag of self-repair",
-        "Give all members --auto-repair, with a rolling restart.",
-    ),
-}
-"""What keeps a member from getting a new ID until an operator acts. A leader refuses only in words."""
-
-
 NO_FLAGS: Final = Explanation(
     "no voter that responds has a leader and one of the flags --auto-join, --auto-repair and"
     " --auto-remove-after"
@@ -355,17 +323,17 @@ def copy_at_other_address(
     """Explain that files do not take the place of a member that is listed at another address."""
     own, quorum = evidence.own, evidence.quorum
     cause = f"it may be a clone, because the address of the member {hex_id(entry.id)} is {entry.peer_urls[0]}"
-    if (place := _own_address(evidence)) and place.kind == "swap":
+    if (place := own_address(evidence)) and place.kind == "swap":
         return Explanation(f"{place.headline}: {place.cause}", (remedy(RemedyKind.SWAP_BACK),))
     if quorum is None:  # ``member update`` needs a quorum
         why = explain(evidence, silent)
         return why._replace(cause=f"{cause}; {why.cause}")
-    stop, update = _stop_or_announce(own)
+    stop, update = stop_or_announce(own)
     is_listed = entry in quorum.head.members
     return Explanation(cause, (stop, update if is_listed else with_new_id(RemedyKind.EMPTY, own)))
 
 
-def _stop_or_announce(copy: PeerStatus) -> tuple[Remedy, Remedy]:
+def stop_or_announce(copy: PeerStatus) -> tuple[Remedy, Remedy]:
     """Return the remedies for a copy whose original is down. The second one locks the original out."""
     stop = (
         f"Stop the copy, {copy.name} at the wrong address, and start the original, if that still exists. For"
@@ -439,7 +407,7 @@ def left_behind(own: PeerStatus, silent: Mapping[tuple[str, ...], str], *, is_fo
 def explain(evidence: Evidence, silent: Mapping[tuple[str, ...], str]) -> Explanation:
     """Return why a member has no quorum that it could follow."""
     why = _explain_cluster(evidence, silent)
-    if evidence.other_history or not (place := _own_address(evidence)):
+    if evidence.other_history or not (place := own_address(evidence)):
         return why
     return why._replace(cause=f"{place.cause}; {why.cause}", first=place.advice)
 
@@ -532,7 +500,7 @@ def _history_of(group: Sequence[PeerStatus]) -> str:
 
 
 def _without_quorum(members: Sequence[PeerStatus], silent: Mapping[tuple[str, ...], str]) -> Explanation:
-    newest, absent = best_informed(members), _absent_voters(members)
+    newest, absent = best_informed(members), absent_voters(members)
     copies = [one for one in members if one.files is FileState.COPY and not one.can_vote]
     facts, remedies = ["the cluster has no quorum", silence(silent)], []
     if absent or (silent and not newest.members):
@@ -544,7 +512,8 @@ def _without_quorum(members: Sequence[PeerStatus], silent: Mapping[tuple[str, ..
     return Explanation("; ".join(filter(None, [*facts, last.cause])), (*remedies, *last.remedies))
 
 
-def _absent_voters(members: Sequence[PeerStatus]) -> list[MemberInfo]:
+def absent_voters(members: Sequence[PeerStatus]) -> list[MemberInfo]:
+    """Return the listed voters that are not among the members that respond."""
     present = {one.member_id for one in members}
     return [one for one in best_informed(members).members if not one.is_learner and one.id not in present]
 
@@ -592,72 +561,19 @@ def _names(members: Iterable[PeerStatus]) -> list[str]:
     return sorted(one.name for one in members)
 
 
-# --- what ``doctor`` repeats --------------------------------------------------------------------------------
-
-
-def conclusions(
-    evidence: Evidence, waits: Sequence[Explanation] = (), *, is_clone: bool = False
-) -> Iterator[Conclusion]:
-    """Yield why a member does not serve or cannot be reached, and which copies of members it sees."""
-    own, members = evidence.own, [evidence.own, *evidence.peers]
-    place = _own_address(evidence) if is_clone or own.is_running else None
-    if own.entry and evidence.original:
-        yield _duplicate(own, own.entry, has_original=True)
-    elif own.entry and place and is_clone and evidence.quorum and place.kind != "swap":
-        yield _duplicate(own, own.entry, has_original=False)
-    elif place:
-        yield place
-    for peer in filter(own.has_cluster_of, evidence.responses if own.leader else ()):
-        entry = own.member(peer.member_id)
-        is_waiting = peer.state == RETIRED and peer.has_usable_files
-        if entry and is_waiting and not any(map(peer.is_at, own.members)):
-            same = (one for one in (own, *evidence.responses) if one.member_id == entry.id)
-            yield _duplicate(peer, entry, has_original=any(one.is_at(entry) for one in same))
-    for why in waits:
-        yield from _from_wait(own, why)
-    if not (own.leader or evidence.quorum) and (absent := _absent_voters(members)):
-        names = ", ".join(sorted(one.name or hex_id(one.id) for one in absent))
-        yield Conclusion("quorum", own.name, f"{own.name} is missing {names}")
-
-
-def _from_wait(own: PeerStatus, why: Explanation) -> Iterator[Conclusion]:
-    name = own.name
-    for pattern, (obstacle, text) in _LASTING_REFUSALS.items():
-        if not why.remedies and (found := re.search(pattern, why.cause)):
-            headline = f"{name} cannot get a new ID: {obstacle.format(*found.groups())}"
-            yield Conclusion("repair" if own.is_running else "join", name, headline, text, why.cause)
-    for one in why.remedies:
-        if one.kind is RemedyKind.NEWER_FILES:
-            headline = f"{', '.join(one.names)} had newer files, under a later ID"
-            yield Conclusion("no-force", name, headline, one.text)
-        elif one.kind is RemedyKind.FOUND and why.remedies == (one,):  # an empty founder cannot know that
-            yield Conclusion("no-force", name, "The members that respond have never had a leader", one.text)
-
-
-def _duplicate(copy: PeerStatus, entry: MemberInfo, *, has_original: bool) -> Conclusion:
-    where = f"the copy is {copy.name}, which is not at the listed address"
-    cause = f"{_listing_of(entry)}, but the copy advertises {', '.join(copy.peer_urls)}"
-    if has_original:
-        headline = f"Two processes have the ID of {entry.name}: {where}"
-        text = remedy(RemedyKind.STOP_CLONE, copy.name).text
-    else:
-        headline = f"Two processes may have the ID of {entry.name}, which does not respond: {where}"
-        text = " ".join(one.text for one in _stop_or_announce(copy))
-    return Conclusion("duplicate-id", copy.name, headline, text, cause)
-
-
-def _listing_of(entry: MemberInfo) -> str:
+def listing_of(entry: MemberInfo) -> str:
+    """Say where the cluster lists a member."""
     return f"the cluster lists {entry.name} ({hex_id(entry.id)}) at {', '.join(entry.peer_urls)}"
 
 
-def _own_address(evidence: Evidence) -> Conclusion | None:
+def own_address(evidence: Evidence) -> Conclusion | None:
     """Return where a member runs, if it neither advertises its listed address nor reaches itself there."""
     own = evidence.own
     newest = own if own.leader else best_informed([own, *evidence.same_history])
     entry = newest.member(own.member_id)
     if entry is None or own.is_at(entry) or len(newest.members) == 1:
         return None
-    cause = f"{_listing_of(entry)}, but it advertises {', '.join(own.peer_urls)}"
+    cause = f"{listing_of(entry)}, but it advertises {', '.join(own.peer_urls)}"
     if host := next(filter(own.is_at, newest.members), None):
         files = "" if own.name == entry.name else f", whose host has the files of {entry.name}"
         other = host.name or hex_id(host.id)
@@ -665,31 +581,3 @@ def _own_address(evidence: Evidence) -> Conclusion | None:
         return Conclusion("swap", own.name, headline, RemedyKind.SWAP_BACK.value, cause)
     headline = f"{own.name} runs at a new peer address, but the cluster lists its old one"
     return Conclusion("address", own.name, headline, f"{_MOVE_BACK} {_ANNOUNCE}", cause)
-
-
-def listens_elsewhere(own: PeerStatus, listeners: Sequence[str]) -> Conclusion | None:
-    """Return a conclusion if a member advertises its listed address, but no listener fits that address."""
-    entry = own.entry
-    if entry is None or len(own.members) == 1 or not own.is_at(entry):
-        return None
-    if any(_may_lead_to(url, listener) for url in entry.peer_urls for listener in listeners):
-        return None
-    headline = f"{own.name} does not listen at the peer address that the cluster lists"
-    cause = f"{_listing_of(entry)}, but it listens at {', '.join(listeners)}"
-    return Conclusion("listener", own.name, headline, _LISTEN, cause)
-
-
-def _may_lead_to(url: str, listener: str) -> bool:
-    """Return whether a listener may receive the connections to a URL. A host name may have any address."""
-    try:
-        listed, bound = parse_url(url), parse_url(listener)
-        if listed.is_unix or bound.is_unix:
-            return True
-        if (listed.scheme, listed.port) != (bound.scheme, bound.port):
-            return False
-    except ValueError:
-        return True
-    if listed.host == bound.host or not bound.host.strip("0.:"):  # or 0.0.0.0, or ::
-        return True
-    are_numeric = is_ip_address(listed.host) and is_ip_address(bound.host)
-    return not are_numeric and is_loopback(listed.host) == is_loopback(bound.host)

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple, final
 
 from kvorum.config.settings import Config
 from kvorum.member.integrity import advice
+from kvorum.member.integrity.conclusions import conclude, listens_elsewhere
 from kvorum.member.integrity.evidence import Evidence
 from kvorum.member.integrity.records import EmptyJoin
 from kvorum.member.integrity.shell import IntegrityChecks
@@ -165,8 +166,8 @@ class RepairReporter:
         own, last = repair.status(), repair.exchange.last
         evidence = Evidence(own, last.statuses, last.callers)
         waits = [one.why for one in repair.waits]
-        found = list(advice.conclusions(evidence, waits, is_clone=repair.state is DataState.CLONE))
-        listener = advice.listens_elsewhere(own, [str(url) for url in self._config.listen_peer_urls])
+        found = list(conclude(evidence, waits, is_clone=repair.state is DataState.CLONE))
+        listener = listens_elsewhere(own, [str(url) for url in self._config.listen_peer_urls])
         if listener and not evidence.original and await self._misses_itself(own):
             found.insert(0, listener)
         shown = ((one if is_root else one._replace(cause=""))._asdict() for one in found)
