@@ -39,6 +39,7 @@ def test_peers_can_be_written_in_several_ways(peers) -> None:
     assert flags == {
         "initial-cluster": THREE,
         "initial-advertise-peer-urls": "http://[fd00::3]:7000",
+        "auto-join": "true",
         "auto-repair": "true",
     }
 

@@ -14,6 +14,7 @@ from kvorum.runtime import failpoint
 from tests.support.client import Client
 from tests.support.counting.turns import watched_turns
 from tests.support.inside import Inside, running_inside
+from tests.support.ports import free_port
 
 STRANGER = 7
 
@@ -22,6 +23,12 @@ def snapshot(inside: Inside, index: int, term: int) -> Message:
     member = inside.node.position.member_id
     metadata = SnapshotMetadata(ConfState(tuple(sorted((member, STRANGER)))), index, term)
     return Message(MSG_SNAP, to=member, from_=STRANGER, term=term, snapshot=Snapshot(metadata=metadata))
+
+
+def add_learner(inside: Inside) -> None:
+    """Give the member a peer, because a cluster of one refuses all messages before it reads them."""
+    with Client(inside.endpoint) as client:
+        client.member_add(f"http://127.0.0.1:{free_port()}", learner=True)
 
 
 async def send(inside: Inside, message: Message) -> None:
@@ -52,6 +59,7 @@ def test_a_snapshot_without_its_database_changes_nothing(tmp_path: Path) -> None
     """Accepting it would stop the member, now and at every later start."""
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         client.put(b"key", b"value")
+        add_learner(inside)
         identity = MemberIdentity(STRANGER, inside.node.cluster.id)
         (url,) = inside.node.cluster.members[inside.node.position.member_id].peer_urls
         body = encode_message(snapshot(inside, 1000, term=99))
@@ -72,6 +80,7 @@ def test_a_snapshot_without_its_database_changes_nothing(tmp_path: Path) -> None
 def test_messages_for_another_member_do_not_block_the_loop(tmp_path: Path) -> None:
     """Their entries are not decoded."""
     with running_inside(tmp_path / "member") as inside:
+        add_learner(inside)
         identity = MemberIdentity(STRANGER, inside.node.cluster.id)
         (url,) = inside.node.cluster.members[inside.node.position.member_id].peer_urls
         entry = b"\x3a\x04\x08\x00\x10\x01"

@@ -18,6 +18,7 @@ from kvorum.storage.snapshot.schema import META, own_position
 from tests.support import process
 from tests.support.client import Client
 from tests.support.cluster import LOOSE, forming
+from tests.support.ports import free_port
 from tests.system.cluster.test_catching_up import left_over
 from tests.system.release.upgrades.old_releases import FORMAT_2, read, release, write
 
@@ -72,6 +73,8 @@ def test_a_damaged_snapshot_does_not_reach_raft(tmp_path):
             position = own_position(lambda key: view.get(META, key))
             write_records(view, stream, 0, position, b"")
         header = cluster.status(member.start()).header
+        with Client(member.endpoint) as client:  # a cluster of one refuses every snapshot unread
+            client.member_add(f"http://127.0.0.1:{free_port()}", learner=True)
         term = header.raft_term + 100
         snapshot = Snapshot(b"", SnapshotMetadata(position.conf_state, position.index, position.term))
         whole = frame(Message(MSG_SNAP, to=header.member_id, from_=7, term=term, snapshot=snapshot))
