@@ -55,6 +55,14 @@ def test_a_moved_member_says_so_with_or_without_a_quorum():
     assert told.index("listed address back") < told.index(OR_HAS_MOVED) < told.index("--force-new-cluster")
 
 
+def test_a_clone_without_a_quorum_is_stopped_before_it_gets_the_address():
+    assert said(CLONE, runs("b"), is_clone=True)[0][1].startswith("clone may be a clone: it has the ID of c")
+    for clone in (CLONE, starts("c", "copy", at="x")):
+        told = decision(clone, runs("b"), silent="a")[1]
+        assert told.index("stop it and start the original") < told.index("listed address back")
+        assert "rm DATA_DIR" not in told
+
+
 def test_a_swapped_volume_is_neither_announced_nor_forced():
     own = replace(starts("b", at="a"), name="a")
     kind, headline = said(own, is_clone=True)[0]
@@ -96,7 +104,7 @@ def test_a_listener_must_fit_the_listed_address(listed, listener, fits):
 @pytest.mark.parametrize(
     ("view", "words"),
     [
-        ({"members": (*listing(), MemberInfo(4, (url("d"),), "d", is_learner=True))}, "the learner d (4)"),
+        ({"members": (*listing(), MemberInfo(4, (url("d"),), "d", is_learner=True))}, "in the way, d (4)"),
         ({"members": listing("ab"), "former_id": 3, "removed": {3}}, "an operator has removed its ID 3"),
         ({"at": "d"}, "belong to another member"),
     ],
@@ -108,6 +116,13 @@ def test_a_refusal_that_needs_an_operator_is_a_conclusion(view, words):
     assert (kind, words in headline) == ("join", True)
     assert said(empty("c"), *LED, waits=[Explanation("a says: members join one at a time")]) == []
     assert said(runs("c", "a"), *LED, waits=[advice.NO_FLAGS])[0][0] == "repair"
+
+
+def test_a_process_that_has_the_address_of_a_newcomer_is_named():
+    with pytest.raises(JoinRefusedError) as refusal:
+        change_for(applicant=runs("c", "a"))
+    ((_, headline),) = said(empty("c"), *LED, waits=[Explanation(f"a says: {refusal.value}")])
+    assert headline == "c cannot get a new ID: another process, c, has its peer URL"
 
 
 def test_a_member_knows_a_better_way_than_a_forced_start():
@@ -126,6 +141,16 @@ def says(number, kind):
 def test_the_members_words_come_first_in_the_finding_about_the_quorum():
     (found,) = findings(seen=[with_log(1, 3, 9, voters=3, **says(1, "quorum"))])
     assert found.summary == "The members that respond have no quorum: H1"
+
+
+def test_the_missing_voters_are_named_beside_a_member_that_has_moved():
+    seen = [
+        with_log(1, 3, 9, voters=3, **says(1, "quorum")),
+        with_log(3, 3, 8, voters=3, **says(3, "address")),
+    ]
+    (found,) = findings(seen=seen)
+    assert found.summary.endswith("H3; H1")
+    assert found.advice.index("start those that are down") < found.advice.index("Only if a majority")
 
 
 @pytest.mark.parametrize("kind", ["address", "swap"])

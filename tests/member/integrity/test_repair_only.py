@@ -56,6 +56,10 @@ EXAMPLES = [
     example("a replacement continues after the removal of its old ID", "EMPTY Join",
             empty("c"), *REPLACING_C, replaced_id=IDS["c"]),
     example("a namesake at another address stays out", "EMPTIED Wait", empty("c", at="d"), *QUORUM),
+    example("and learns what to remove", "EMPTY Wait",
+            empty("c", at="d"), *QUORUM, only_joins=True, says="member remove 3`"),
+    example("also as a founder by its flags", "EMPTY Wait",
+            empty("c", at="d", founds=8), *QUORUM, derived_id=9, says="member remove 3`"),
     example("also with --auto-join", "EMPTY Wait",
             empty("c", at="d"), *QUORUM, auto_join=True, says="lists c (3) at http://c:2380"),
     example("an added member takes its ID", "EMPTY TakeId",
@@ -81,8 +85,8 @@ def change_for(at="c", *, members=None, former_id=0, removed=(), **view):
     """Return the step of the leader a, which has long lost c, for a request of an empty c."""
     request = JoinRequest(member_id=20, name="c", peer_urls=(url(at),), token="", former_id=former_id)
     leader, applicant = runs("a", "a", members=members or listing()), empty("c", at, joins_as=20)
-    known = {"peers": [], "heard": {1, 2}, "absences": {IDS["c"]: 10**6}, **view}
-    return next_change(request, LeaderView(own=leader, applicant=applicant, removed=removed, **known))
+    known = {"applicant": applicant, "peers": [], "heard": {1, 2}, "absences": {IDS["c"]: 10**6}, **view}
+    return next_change(request, LeaderView(own=leader, removed=removed, **known))
 
 
 def test_the_leader_replaces_a_member_only_at_its_address():

@@ -120,7 +120,7 @@ def test_hosts_that_have_all_moved_return_to_their_addresses(form, flags):
     cluster, _ = started(form, flags=flags)
     old = move(cluster, cluster.members)
     found = headline(cluster.members, "(runs at a new peer address, but the cluster lists its old one.*){3}")
-    assert found["advice"].startswith("First give each such member its listed address back")
+    assert found["advice"].index("listed address back") < found["advice"].index("Only if a majority")
     assert "listed address back" in cluster.members[0].wait_log("but it advertises")
     for member, port in old.items():
         member.stop()
@@ -287,6 +287,36 @@ def test_a_damaged_member_that_exits_is_examined_and_replaced(form, flags):
     check_healthy(cluster)
 
 
+@long
+def test_an_emptied_member_that_the_leader_cannot_reach_needs_action_at_once(form):
+    cluster, _ = started(form, flags=ONLY_REPAIR)
+    emptied = cluster.members[2]
+    wipe(emptied)
+    right = emptied.flags
+    emptied.flags = [*right, f"--listen-peer-urls=http://127.0.0.1:{free_port()}"]
+    emptied.start(wait=False)
+    assert "--listen-peer-urls" in headline(cluster.members, "m3 cannot get a new ID: the leader")["advice"]
+    emptied.stop()
+    emptied.flags = right
+    emptied.start(wait=False)
+    check_healthy(cluster)
+
+
+@modes()
+def test_an_empty_member_at_a_new_address_takes_the_place_after_a_removal(form, flags):
+    cluster, ids = started(form, flags=flags)
+    first, _, emptied = cluster.members
+    wipe(emptied)
+    move(cluster, [emptied], updates_flags=True)
+    advice = headline(cluster.members, "m3: The member waits to join")["advice"]
+    (command,) = re.findall("`(kvorumctl member remove [^`]*)`", advice)
+    assert command.endswith(f" {ids['m3']:x}")
+    wait_until(lambda: run([*command.split(), f"--endpoints={first.url}"]).returncode == 0, "the removal", 60)
+    emptied.stop()
+    Operator(procedures.replace_member("m3"), procedures.replace_member("m3")).add(emptied, first)
+    check_healthy(cluster)
+
+
 @slow
 def test_an_emptied_member_needs_action_at_once(form):
     cluster, ids = started(form, flags=FAST)
@@ -338,7 +368,11 @@ def test_any_user_learns_of_a_clone_and_an_idle_learner_but_only_root_sees_addre
 
     wipe(last)
     last.start(wait=False)
-    found = headline(members, rf"m3 cannot get a new ID: the learner m4 \({learner_id:x}\)", "--user=guest:g")
+    found = headline(
+        members,
+        rf"m3 cannot get a new ID: another learner is in the way, m4 \({learner_id:x}\)",
+        "--user=guest:g",
+    )
     assert "`kvorumctl member remove ID`" in found["advice"]
     ctl("--user=root:r", "member", "remove", f"{learner_id:x}")
     cluster.members.remove(learner)

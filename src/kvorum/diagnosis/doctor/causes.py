@@ -16,7 +16,6 @@ _FILES: Final = (
     " response-space revision-times scrub scrub-file check requests"
 )
 _ABSENT: Final = f"{_SLOW} member cut-off waiting client-urls reach"
-
 OWN_DATA: Final = ("duplicate-id", "emptied", "lost-log", "copy")
 """The problems of a member that refuses its own files."""
 

@@ -239,10 +239,7 @@ class Membership:
         steps, commands = self.replacement(one)
         if sum(self._is_connected(other) is False and not other.status for other in self.voters) > 1:
             steps += "" if self._admits else " If several are lost, remove all before you add the first."
-        return (
-            f"Only if its data is lost, replace it. {steps}{self._removal_by_leader(one)}",
-            commands,
-        )
+        return f"Only if its data is lost, replace it. {steps}{self._removal_by_leader(one)}", commands
 
     def _not_started(self, one: MemberFacts) -> Trouble:
         member, name = one.member, name_of(one)

@@ -101,11 +101,13 @@ def _lost(
     """Add what was observed of the missing members, and the last resort if a majority may be gone."""
     seen = facts.statuses
     moved = [one for status in seen if not status.leader_id for one in concluded(status, "address", "swap")]
-    said = moved or [one for status in seen if not facts.members for one in concluded(status, "quorum")][:1]
+    in_place = [one for one in seen if not (facts.members or concluded(one, "address", "swap"))]
+    said = [*moved, *[one for status in in_place for one in concluded(status, "quorum")][:1]]
     signs = dict.fromkeys(at.sign for at in missing.values() if not moved or at.sign is Sign.REFUSED)
     places = {sign: ", ".join(at for at in missing if missing[at].sign is sign) for sign in signs}
     words = [*(one.headline for one in said), *(sign.words.format(places[sign]) for sign in signs)]
     steps = [*dict.fromkeys(one.advice for one in moved), *[f"For {', '.join(down)}: {START}"] * bool(down)]
+    steps += [_OTHERS] * (len(said) > len(moved) > 0 and not down)
     steps += [f"For {places[sign]}: {sign.advice}" for sign in signs if sign.shows_process]
     summary, cause = ": ".join(filter(None, (found.summary, "; ".join(words)))), "moved" * bool(moved)
     found = found._replace(summary=summary, advice=" ".join(steps) or found.advice, cause=cause)

@@ -45,8 +45,6 @@ def repair_findings(facts: Facts) -> Iterator[Trouble]:
         yield Trouble("action", "replaced", "", summary, f"These have new IDs: {names}.", advice)
     for status in statuses:
         yield from _past_repairs(status)
-        if status.former_id:
-            yield _empty_join(status)
         if status.force_new_cluster and status.leader_id:
             name, evidence = status.name, "The flag is meant for one start."
             advice = "Remove it from the member's settings. The member need not be restarted for that."
@@ -60,9 +58,10 @@ def _conclusions(facts: Facts) -> Iterable[Trouble]:
     for status in facts.statuses:
         is_reached = status.leader_id and all(link.target != status.member_id for link in facts.reach.broken)
         kinds = ("duplicate-id", "join", "repair", *([] if is_reached else _ADDRESSES))
+        hidden = _NO_CAUSE if status.state in (BLANK, RETIRED) else ONLY_ROOT
         for one in (one for one in concluded(status, *kinds) if one.cause or one.headline not in found):
             check = "address" if one.kind in _ADDRESSES else one.kind
-            evidence = f"On {status.name}: {one.cause or ONLY_ROOT}."
+            evidence = f"On {status.name}: {one.cause or hidden}."
             found[one.headline] = Trouble("action", check, one.member, one.headline, evidence, one.advice)
     return found.values()
 
@@ -93,7 +92,7 @@ def _waiting(sighting: Sighting, told_cause: str) -> Iterator[Trouble]:
 
 
 def _past_repairs(status: RepairStatus) -> Iterator[Trouble]:
-    """Yield a finding, because a successful repair would otherwise hide a failing disk."""
+    """Yield findings, because a successful repair would otherwise hide a failing disk or a missing mount."""
     name, count = status.name, status.recent_repairs
     copies = (
         f"Copies of its former files: {status.set_aside_copies}, with {human_bytes(status.set_aside_bytes)},"
@@ -117,19 +116,16 @@ def _past_repairs(status: RepairStatus) -> Iterator[Trouble]:
         yield Trouble("warning", "repaired", name, f"{name} was damaged, and was repaired", evidence, advice)
     elif status.set_aside_copies:
         yield Trouble("warning", "set-aside", name, f"{name} keeps its former files", copies, deletion)
-
-
-def _empty_join(status: RepairStatus) -> Trouble:
-    """Return a finding, because the member may now run on the disk below its mount point."""
-    name, minutes = status.name, status.empty_join_age_seconds / 60
-    summary = f"{name} started without its files, and was repaired"
-    evidence = f"It joined with an empty directory {minutes:.0f} min ago, in place of {status.former_id:x}."
-    advice = (
-        "A missing mount looks like a lost disk, so check that its volume is mounted. If it is not, the"
-        " volume has older files than the member: stop the member, mount the volume, and start it again, one"
-        " member at a time and only while the others have a quorum."
-    )
-    return Trouble("warning", "repaired", name, summary, evidence, advice)
+    if former_id := status.former_id:  # the member may now run on the disk below its mount point
+        minutes = status.empty_join_age_seconds / 60
+        summary = f"{name} started without its files, and was repaired"
+        evidence = f"It joined with an empty directory {minutes:.0f} min ago, in place of {former_id:x}."
+        advice = (
+            "A missing mount looks like a lost disk, so check that its volume is mounted. If it is not, the"
+            " volume has older files than the member: stop the member, mount the volume, and start it again,"
+            " one member at a time and only while the others have a quorum."
+        )
+        yield Trouble("warning", "repaired", name, summary, evidence, advice)
 
 
 def _different_flags(statuses: Sequence[RepairStatus]) -> Iterator[Trouble]:

@@ -154,9 +154,9 @@ class Conclusion(NamedTuple):
 
 
 _MOVE_BACK: Final = (
-    "First give each such member its listed address back, in --initial-advertise-peer-urls and"
-    " --listen-peer-urls, and restart it, which loses nothing. If it is a copy whose original still exists,"
-    " stop it and start the original instead."
+    "If such a member is a copy or a clone, stop it and start the original, because a copy lacks the later"
+    " writes. Only if it has the member's newest files, give it its listed address back, in"
+    " --initial-advertise-peer-urls and --listen-peer-urls, and restart it, which loses nothing."
 )
 _ANNOUNCE: Final = (
     "Only if it has moved for good, announce its new peer URL with `kvorumctl member update ID --peer-urls"
@@ -213,12 +213,12 @@ def other_founders(peer: PeerStatus) -> str:
     )
 
 
-def founders_missing(reasons: Sequence[str], *, has_cluster: bool) -> Explanation:
+def founders_missing(own: PeerStatus, reasons: Sequence[str], with_data: Sequence[PeerStatus]) -> Explanation:
     """Explain that a founder waits for the other members of ``--initial-cluster``."""
     cause = "a new cluster needs all members of --initial-cluster, because one of them may have data"
     cause = f"{cause}: {'; '.join(reasons)}"
-    if has_cluster:  # its flags give another ID after a restore with a new token, or a change of address
-        return Explanation(cause, (remedy(RemedyKind.ADD, "this member"),))
+    if with_data:  # its flags give another ID after a restore with a new token, or a change of address
+        return _add(cause, own, with_data)
     return Explanation(cause, (remedy(RemedyKind.FOUND), remedy(RemedyKind.MAJORITY)))
 
 
@@ -228,14 +228,29 @@ def witnesses_missing(member_id: int, reasons: Sequence[str]) -> Explanation:
     return Explanation(cause, (remedy(RemedyKind.START, "the other members"),))
 
 
-def not_listed(with_data: Sequence[PeerStatus], silent: Mapping[tuple[str, ...], str]) -> Explanation:
+def not_listed(
+    own: PeerStatus, with_data: Sequence[PeerStatus], silent: Mapping[tuple[str, ...], str]
+) -> Explanation:
     """Explain that an empty member has found no cluster that expects it."""
     facts = [f"the cluster of {peer.name} does not list its peer URL" for peer in with_data[:1]]
     facts = facts or ["no member that responds has data, but --initial-cluster-state is existing"]
-    first = (
-        remedy(RemedyKind.ADD, "this member") if with_data else remedy(RemedyKind.START, "the other members")
+    cause = "; ".join(filter(None, [*facts, silence(silent)]))
+    if with_data:
+        return _add(cause, own, with_data)
+    return Explanation(cause, (remedy(RemedyKind.START, "the other members"),))
+
+
+def _add(cause: str, own: PeerStatus, with_data: Sequence[PeerStatus]) -> Explanation:
+    """Advise ``member add``, which a cluster refuses while it lists the former host of this member."""
+    add, namesake = remedy(RemedyKind.ADD, "this member"), best_informed(with_data).named(own.name)
+    if namesake is None or own.is_at(namesake):
+        return Explanation(cause, (add,))
+    text = (
+        f"The cluster lists {own.name} at another peer URL. If that member still exists, start it, and stop"
+        " this one or correct its --name. Only if it is permanently gone, run `kvorumctl member remove"
+        f" {hex_id(namesake.id)}`. {add.text}"
     )
-    return Explanation("; ".join(filter(None, [*facts, silence(silent)])), (first,))
+    return Explanation(f"{cause}; {listing_of(namesake)}", (add._replace(text=text),))
 
 
 def emptied(
@@ -506,6 +521,7 @@ def _without_quorum(members: Sequence[PeerStatus], silent: Mapping[tuple[str, ..
     if absent or (silent and not newest.members):
         names = sorted(one.name or hex_id(one.id) for one in absent)
         remedies.append(remedy(RemedyKind.START, *names or ["the other members"]))
+    copies = [one for one in copies if one.is_at_listed_address]  # elsewhere, it may be an old clone
     if copies and majority_among([*copies, *(one for one in members if one.can_vote)]):
         remedies.append(remedy(RemedyKind.CONFIRM_COPY, *_names(copies)))
     last = _better_way(members, absent) or _last_resort(members, is_complete=not silent)
@@ -580,4 +596,6 @@ def own_address(evidence: Evidence) -> Conclusion | None:
         headline = f"{entry.name} runs at the address of another member, {other}{files}"
         return Conclusion("swap", own.name, headline, RemedyKind.SWAP_BACK.value, cause)
     headline = f"{own.name} runs at a new peer address, but the cluster lists its old one"
+    if entry.name not in ("", own.name):
+        headline = f"{own.name} may be a clone: it has the ID of {entry.name}, but another name and address"
     return Conclusion("address", own.name, headline, f"{_MOVE_BACK} {_ANNOUNCE}", cause)

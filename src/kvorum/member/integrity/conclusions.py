@@ -27,13 +27,18 @@ _LISTEN: Final = (
 )
 _LASTING_REFUSALS: Final = {
     r"but (.+) is one already": (
-        "the learner {} is in the way",
+        "another learner is in the way, {}",
         "Promote that learner with `kvorumctl member promote ID`, or remove it with `kvorumctl member remove"
         " ID`, or raise --max-learners on all members. The waiting member then continues by itself.",
     ),
     r"an operator has removed the member (\w+)": (
         "an operator has removed its ID {}",
         f"Stop it, unless it is meant to return. {rejoin_member('it')}",
+    ),
+    r"cannot reach the new member": ("the leader cannot reach it at its advertised peer URL", _LISTEN),
+    r"another process, (.+), responds at the new member's address": (
+        "another process, {}, has its peer URL",
+        "Stop it if it is a test machine. Otherwise correct its --initial-advertise-peer-urls.",
     ),
     r"--initial-cluster-token is different": (
         "its --initial-cluster-token is not the leader's",

@@ -44,7 +44,7 @@ def decide(seen: Observation, evidence: Evidence) -> Decision:
     if is_new and not seen.only_joins:
         return _found(seen, responses, cluster)
     if not cluster:
-        return _wait(advice.not_listed([peer for peer in responses if peer.members], seen.silent))
+        return _wait(advice.not_listed(seen.own, [peer for peer in responses if peer.members], seen.silent))
     if several := advice.several_histories(Evidence(seen.own, cluster)):
         if any(peer in seen.earlier for peer in cluster):  # only a restart forgets a member that is gone
             restart = advice.remedy(advice.RemedyKind.RESTART, seen.own.name)
@@ -113,8 +113,8 @@ def _found(seen: Observation, responses: Sequence[PeerStatus], pristine: Sequenc
     missing = [obstacle for obstacle in obstacles.values() if obstacle]
     if not _are_enough(seen, responded=len(obstacles) - len(missing), listed=len(obstacles)):
         listed = filter(None, (_at(urls, responses) for urls in seen.listed_urls))
-        has_cluster = any(peer.members and not peer.is_pristine for peer in listed)
-        return _wait(advice.founders_missing(missing, has_cluster=has_cluster))
+        with_data = [peer for peer in listed if peer.members and not peer.is_pristine]
+        return _wait(advice.founders_missing(seen.own, missing, with_data))
     if seen.awaits_calls:
         return become(DataState.EMPTY)
     return archive_first(seen) or become(
@@ -188,6 +188,6 @@ def _refuse(seen: Observation, evidence: Evidence, cluster: Sequence[PeerStatus]
     newest = best_informed(cluster)
     entry = own_entry(seen, newest) or newest.member(seen.derived_id)
     if entry is None and newest.members:
-        return _wait(advice.not_listed([newest], {}))
+        return _wait(advice.not_listed(seen.own, [newest], {}))
     member_id = seen.derived_id if entry is None else entry.id
     return become(DataState.EMPTIED, Wait(advice.emptied(member_id, newest, evidence, seen.silent)))

@@ -93,7 +93,7 @@ def obstacle_to_repair(seen: Observation, quorum: Quorum) -> Explanation | None:
     if seen.auto_join:
         return None
     if not (seen.own.member_id or _has_place(seen, head)):  # the leader judges an ID that the files name
-        return advice.not_listed([head], {})
+        return advice.not_listed(seen.own, [head], {})
     earlier = next((member for member in quorum.members if member.has_joined_empty), None)
     if earlier and seen.has_missing_files and head.has_seen_serve(_replaced(seen, head)):
         return advice.second_without_files(seen.own, earlier)
