@@ -35,7 +35,10 @@ _LASTING_REFUSALS: Final = {
         "an operator has removed its ID {}",
         f"Stop it, unless it is meant to return. {rejoin_member('it')}",
     ),
-    r"cannot reach the new member": ("the leader cannot reach it at its advertised peer URL", _LISTEN),
+    r"cannot reach the new member": (
+        "the leader cannot reach it at its advertised peer URL",
+        f"Stop it if it is a test machine with a member's settings. {_LISTEN}",
+    ),
     r"another process, (.+), responds at the new member's address": (
         "another process, {}, has its peer URL",
         "Stop it if it is a test machine. Otherwise correct its --initial-advertise-peer-urls.",
