@@ -4,13 +4,11 @@ The input has three blocks, each followed by an empty line: comparisons (``mod("
 run if all comparisons are true, and operations to run otherwise (``put key value``, ``get key --prefix``,
 ``del key``). Source of behaviour: etcdctl ``command/txn_command.go``.
 
-Editors remove empty lines at the end of a file, so the last one may be missing if the third block has a
-request. Input that ends earlier or within a line may have been cut off, and is refused.
+Input that ends before the last empty line may have been cut off, and is refused.
 """
 
 import codecs
 import re
-import sys
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -26,10 +24,6 @@ ReadLine = Callable[[], bytes]
 
 _COMPARES, _SUCCESS, _FAILURE = range(3)
 _BLOCKS: Final = ("conditions", "success requests", "failure requests")
-_MAY_BE_CUT: Final = (
-    "Warning: the input lacks the empty line after its failure requests, so if it was cut off there, some of"
-    " them are missing\n"
-)
 _WORDS: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'[^']*'|[^'"\s]\S*[^'"\s]?""", re.ASCII)
 _RESULTS: Final = {
     "=": pb.Compare.EQUAL,
@@ -52,15 +46,12 @@ def txn_options() -> list[Flag]:
     return [Flag("interactive", BOOL, "false", "prompt for each block", short="i")]
 
 
-def read_transaction(
-    read_line: ReadLine, prompt: Callable[[str], None], *, is_typed: bool = False
-) -> pb.TxnRequest:
+def read_transaction(read_line: ReadLine, prompt: Callable[[str], None]) -> pb.TxnRequest:
     """Parse the lines of a transaction.
 
     Args:
         read_line: Returns the next line with its newline. A line without a newline is the end of the input.
         prompt: Called before each block with its description.
-        is_typed: Whether a user types the lines, who can give up with Ctrl-D until the last empty line.
 
     Raises:
         CtlError: A line is invalid, with etcdctl's text, or the input is incomplete.
@@ -71,13 +62,12 @@ def read_transaction(
     prompt("success requests (get, put, del):")
     request.success.extend(map(parse_operation, _block(read_line, _SUCCESS)))
     prompt("failure requests (get, put, del):")
-    failure = _block(read_line, _FAILURE, may_end_input=not is_typed)
-    request.failure.extend(map(parse_operation, failure))
+    request.failure.extend(map(parse_operation, _block(read_line, _FAILURE)))
     return request
 
 
-def _block(read_line: ReadLine, block: int, *, may_end_input: bool = False) -> Iterator[str]:
-    """Yield the lines of a block. With ``may_end_input``, one that has lines needs no empty line."""
+def _block(read_line: ReadLine, block: int) -> Iterator[str]:
+    """Yield the lines of a block."""
     has_lines = False
     while True:
         raw = read_line()
@@ -87,8 +77,6 @@ def _block(read_line: ReadLine, block: int, *, may_end_input: bool = False) -> I
             raw = raw.removeprefix(codecs.BOM_UTF8)
         line = raw.decode("utf-8", "surrogateescape").strip()
         if not raw.endswith(b"\n"):
-            if has_lines and may_end_input and not raw:
-                return
             if b"\r" in raw[:-1]:
                 raise CtlError(EXIT_INVALID_INPUT, "the lines end with CR alone; save them with LF or CRLF")
             raise _incomplete(block, is_within_line=bool(raw))
@@ -230,14 +218,7 @@ def run_txn(session: Session, words: keys.Words, params: keys.Params) -> None:
             printer.line(text)
             printer.writer.flush()
 
-    def read_line() -> bytes:
-        lines.append(session.streams.read_line())
-        return lines[-1]
-
-    lines: list[bytes] = []
-    request = read_transaction(read_line, prompt, is_typed=params["interactive"] or sys.stdin.isatty())
-    if not lines[-1]:
-        session.streams.error(_MAY_BE_CUT)
+    request = read_transaction(session.streams.read_line, prompt)
     printer.answer(session.call("KV/Txn", request, pb.TxnResponse))
 
 
