@@ -123,6 +123,32 @@ def test_a_signal_does_not_take_the_lock_from_a_running_command(start: Start, tm
         assert holder.returncode == 7
 
 
+@pytest.mark.parametrize("loss", ["revoked", "deleted", "outage"])
+@pytest.mark.parametrize("script", ["", "trap '' TERM; "], ids=["obeys", "ignores SIGTERM"])
+def test_a_command_and_its_children_end_when_the_lock_is_lost(start: Start, loss: str, script: str) -> None:
+    with embed.Member() as member, member.client() as client:
+        script += "(echo runs; sleep 600; true); true"
+        holder = start(member.endpoints, "lock", "--ttl=4", "job", "--", "sh", "-c", script)
+        assert line(holder) == b"runs"
+        if loss == "outage":
+            member.kill()
+        for one in [] if loss == "outage" else client.range(prefix("job/")):
+            if loss == "deleted":
+                client.delete(one.key)
+            else:
+                client.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=one.lease), pb.LeaseRevokeResponse)
+        error = holder.communicate(timeout=WAIT_SECONDS)[1]  # ``sleep`` would keep the pipes open
+        assert (holder.returncode, b"the lock may be lost, so the command was ended" in error) == (1, True)
+
+
+def test_a_lock_inside_a_lock_has_its_own_variables(start: Start) -> None:
+    with embed.Member() as member:
+        tool = [str(Path(sys.executable).with_name("kvorumctl")), "--endpoints", member.endpoint]
+        inner = [*tool, "lock", "inner", "--", "sh", "-c", 'echo "${ETCD_LOCK_KEY%%/*} $ETCD_LOCK_REV"']
+        outer = start(member.endpoints, "lock", "outer", "--", *inner)
+        assert outer.communicate(timeout=WAIT_SECONDS) == (b"inner 3\n", b"")
+
+
 def test_a_leader_that_cannot_resign_fails(start: Start) -> None:
     with embed.Member() as member:
         leader = start(member.endpoints, "--command-timeout=3s", "elect", "election", "me")

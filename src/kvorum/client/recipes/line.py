@@ -159,6 +159,7 @@ class Place:
 
     async def revoke(self) -> None:
         """Delete the key. Raises EtcdError if that fails."""
+        self._stop_guard()
         await self._lease.revoke()
 
     async def leave_checked(self) -> bool:

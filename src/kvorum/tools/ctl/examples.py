@@ -3,6 +3,15 @@
 from typing import Final
 
 DETAILS: Final = {
+    "lock": """\
+The command gets the lock's key in `ETCD_LOCK_KEY`, and a fencing token in
+`ETCD_LOCK_REV`.
+
+If the lock is lost, or only a fifth of `--ttl` is left because no member renews
+it, the command gets SIGTERM, and SIGKILL a fifth of `--ttl` later. On Linux, so
+do its descendants. The exit status is then 1. Choose a `--ttl` that outlasts
+the outages which the command should survive. If kvorumctl itself is killed or
+paused, the command runs on, and only the fencing token protects other owners.""",
     "txn": """\
 The input has three blocks, and each of them ends with an empty line:
 
@@ -10,9 +19,8 @@ The input has three blocks, and each of them ends with an empty line:
 2. The requests to run if all conditions are true.
 3. The requests to run otherwise.
 
-A file may omit the last empty line if the third block has a request. That
-gives a warning, because a file that was cut off between two such requests looks
-the same, and runs too. Input that ends earlier, or within a line, is refused.
+Input that ends before the last empty line is refused, because it may have been
+cut off. Some editors remove that line.
 
 A condition has the form `TARGET("KEY") OPERATOR "VALUE"`. The target is
 `value`, `version`, `create` or `mod` (the revision that created or last

@@ -7,23 +7,26 @@ behaviour: etcdctl ``command/lock_command.go``, ``elect_command.go``.
 
 import os
 import signal
+import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Final
 
+from kvorum.client.limits import DOUBT_SHARE
 from kvorum.client.recipes.election import AsyncLeaders
 from kvorum.client.recipes.line import Place
 from kvorum.client.transport.clusters import MIXED_CLUSTERS
 from kvorum.config.flags import BOOL, INT, Flag
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
-from kvorum.tools.ctl.child import run_child
+from kvorum.tools.ctl.child import end_child, run_child
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
 
 _SESSION_TTL: Final = 60
+_POLL_SECONDS: Final = 0.05
 
 
 def lock_options() -> list[Flag]:
@@ -103,16 +106,31 @@ def run_lock(session: Session, words: Words, params: Params) -> None:
     name, *command = words
     with _own_turn(session, name, params["ttl"] if params["ttl"] > 0 else _SESSION_TTL) as place:
         if command:
-            _run(command, place)
+            _run(session, command, place)
         else:
             _hold(session, place, "lock lost on init", "session expired")
 
 
-def _run(command: Words, place: Place) -> None:
-    """Run a command to its end. As in etcdctl, a signal does not take the lock from it."""
+def _run(session: Session, command: Words, place: Place) -> None:
+    """Run a command until it ends or the lock is in doubt. As in etcdctl, a signal does not end it."""
+
+    async def guard() -> None:
+        place.guard()
+
+    def supervise(child: "subprocess.Popen[bytes]") -> None:
+        while child.poll() is None and not place.in_doubt:
+            with suppress(subprocess.TimeoutExpired):
+                child.wait(_POLL_SECONDS)
+        if child.returncode is None:
+            end_child(child, place.ttl * DOUBT_SHARE)
+            raise CtlError(EXIT_ERROR, "the lock may be lost, so the command was ended")
+        if place.lost:
+            raise CtlError(EXIT_ERROR, "the lock may have been lost before the command ended")
+
     environment = {"ETCD_LOCK_KEY": os.fsdecode(place.key), "ETCD_LOCK_REV": str(place.revision)}
+    session.client.run(guard())
     with _on_signals(lambda: None):
-        run_child(command, {**environment, **os.environ})
+        run_child(command, {**os.environ, **environment}, supervise)
 
 
 def _hold(session: Session, place: Place, missing: str, expired: str) -> None:
