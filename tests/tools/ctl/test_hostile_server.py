@@ -1,5 +1,6 @@
 """A server whose answers are absurd: kvorumctl prints etcdctl's output or one clear line, not a traceback."""
 
+import hashlib
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -208,6 +209,27 @@ def test_absurd_answers_cause_no_traceback(
         done = kvorumctl("--endpoints", hostile.endpoint, *words, "-w", *form.split(), stdin=b"\n\n\n")
         assert len(done.error) <= 2, (line, done.error)
         assert done.status == 0 or done.error or (line == "doctor" and done.stdout), line
+
+
+def test_a_snapshot_never_shares_its_unfinished_file(
+    hostile: Hostile, kvorumctl: Run, tmp_path: Path
+) -> None:
+    """A second run, also one of etcdctl, writes to its own file while this one receives the snapshot."""
+    whole, other = bytes(512) + hashlib.sha256(bytes(512)).digest(), tmp_path / "backup.db.part"
+
+    def answer(_: MethodDescriptor) -> bytes:
+        other.write_bytes(b"x" * 1000)
+        return pb.SnapshotResponse(blob=whole).SerializeToString()
+
+    hostile.answer = answer
+    assert (
+        kvorumctl("--endpoints", hostile.endpoint, "snapshot", "save", str(tmp_path / "backup.db")).status
+        == 0
+    )
+    assert {one.name: one.read_bytes() for one in tmp_path.iterdir()} == {
+        "backup.db": whole,
+        other.name: b"x" * 1000,
+    }
 
 
 @pytest.mark.parametrize(("size", "problem"), [(544, "expected sha256"), (512, "sha256 checksum not found")])

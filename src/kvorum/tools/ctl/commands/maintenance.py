@@ -5,6 +5,7 @@ Source of behaviour: etcdctl ``command/{snapshot,alarm,defrag,downgrade}_command
 
 import hashlib
 import os
+import secrets
 import sys
 import time
 from typing import BinaryIO, Final
@@ -51,16 +52,18 @@ def run_snapshot_save(session: Session, words: Words, params: Params) -> None:
 
 
 def _save(session: Session, path: str) -> None:
-    """Write the snapshot to a file, which gets its name only when it is complete."""
-    part = path + ".part"
+    """Write the snapshot to a file of its own, which gets the name only when it is complete."""
+    part = f"{path}.{secrets.token_hex(4)}.part"  # two runs may overlap
     try:
-        with open(part, "wb", opener=_private) as file:
+        with open(part, "xb", opener=_private) as file:
             version = _fetch(session, file)
             sync_file(file.fileno())
-        os.rename(part, path)
+        os.replace(part, path)
     except OSError as error:
-        problem = (error.strerror or str(error)).lower()
-        raise CtlError(EXIT_INTERRUPTED, f"could not open {part} (open {part}: {problem})") from None
+        problem = (error.strerror or str(error)).lower()  # the rest of the text is etcdctl's
+        raise CtlError(
+            EXIT_INTERRUPTED, f"could not open {path}.part (open {path}.part: {problem})"
+        ) from None
     finally:
         if os.path.exists(part):
             os.unlink(part)
