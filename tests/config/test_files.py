@@ -55,7 +55,7 @@ def test_each_field_of_etcds_structs_sets_a_setting():
     }
     samples = {"bool": True, "[]string": ["a"], "string": "http://127.0.0.1:7"}
     for key in TYPES.keys() - {*KEYS_WITHOUT_EFFECT, "experimental-enable-v2v3"}:
-        document = texts.get(key, samples.get(TYPES[key], 7))
+        document = texts.get(key, samples.get(TYPES[key], 7_000_000))
         for part in reversed(key.split(".")):
             document = {part: document}
         config, warnings = read(json.dumps(document, indent="\t"))
@@ -274,3 +274,35 @@ def test_a_member_does_not_start_empty_beside_its_data(text, folder, tmp_path, m
     with pytest.raises(ConfigError, match=f'data-dir: "{folder}"'):
         read(text)
     assert read(f'{text}\ndata-dir: "{folder}"')[0].data_dir == folder
+
+
+@pytest.mark.parametrize("key", ["archive-retention", "auto-remove-after", "scrub-interval"])
+@pytest.mark.parametrize("number", ["7", '"7"', "604800000", "7.5"])
+def test_a_duration_of_kvorum_needs_a_unit_as_in_a_flag(key, number):
+    with pytest.raises(ConfigError, match=f"{key} must be a duration"):
+        read(f"{key}: {number}")
+    assert read(f"{key}: 0")[0].values[key] == 0
+
+
+@pytest.mark.parametrize("number", [1, 7200, 999_999, -5])
+def test_a_duration_of_etcd_is_refused_if_it_is_absurd_as_nanoseconds(number):
+    with pytest.raises(ConfigError, match=rf"would be {number} nanoseconds.*write a unit"):
+        read(f"grpc-keepalive-interval: {number}")
+    for text, value in (("0", 0), ("1000000", 1_000_000), ("7us", 7000)):
+        assert read(f"grpc-keepalive-interval: {text}")[0].values["grpc-keepalive-interval"] == value
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "data-dir: ${STATE}/etcd",
+        "wal-dir: /mnt/${NAME}",
+        "name: ${HOSTNAME}",
+        "audit-log: /var/log/${NAME}.log",
+        "log-outputs: [stderr, '/var/log/${NAME}.log']",
+        "archive-url: file:///mnt/${CLUSTER}",
+    ],
+)
+def test_a_path_with_an_unexpanded_variable_is_refused(text):
+    with pytest.raises(ConfigError, match=r"contains \$\{[A-Z]+\}, which nothing has expanded"):
+        read(text)[0].validate()

@@ -2,8 +2,9 @@
 
 etcd converts the file to JSON and decodes that into Go's types. This module gives the same meaning to all
 that etcd accepts, and accepts more: a setting of text takes any value as it is typed, a duration may have
-Go's format (``100ms``) besides nanoseconds, and a number or a boolean may be in quotes. The calling code
-reads the file. Source of behaviour: etcd ``embed.ConfigFromFile``.
+Go's format (``100ms``) besides nanoseconds, and a number or a boolean may be in quotes. It only refuses a
+duration whose unit was evidently forgotten. The calling code reads the file. Source of behaviour: etcd
+``embed.ConfigFromFile``.
 """
 
 import os
@@ -11,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
-from kvorum.base.duration import Duration, parse_duration
+from kvorum.base.duration import MILLISECOND, Duration, parse_duration
 from kvorum.base.golang import MAX_INT64, MAX_UINT32, MAX_UINT64, MIN_INT64, quote
 from kvorum.config.flag_table import REMOVED, SETTINGS
 from kvorum.config.flags import (
@@ -123,7 +124,7 @@ def _value(flag: Flag, key: str, item: Node) -> Value | None:
     """Return the value of a setting, or None if the item leaves the default."""
     kind = flag.kind
     if kind in (BOOL, DURATION, *_RANGES):
-        return _number(kind, key, item)
+        return _number(flag, key, item)
     if isinstance(item, list) and (kind == LIST or flag.name in _LISTS):
         texts = tuple("" if part is None else _text(part, f"each item of {key}", "text") for part in item)
         return (tuple(sorted(set(texts))) if kind == NAMES else texts) or None
@@ -146,8 +147,8 @@ def _value(flag: Flag, key: str, item: Node) -> Value | None:
         raise ConfigFileError(f"{key} must be {wanted}, separated by commas: {error}") from None
 
 
-def _number(kind: str, key: str, item: Node) -> bool | int:
-    value = _unquoted(item)
+def _number(flag: Flag, key: str, item: Node) -> bool | int:
+    kind, value = flag.kind, _unquoted(item)
     if KEYS[key] in _UNCHECKED and isinstance(item, Scalar) and value != item.value:
         raise ConfigFileError("its value is in quotes, which only releases of etcd without this key accept")
     if kind == BOOL:
@@ -155,7 +156,10 @@ def _number(kind: str, key: str, item: Node) -> bool | int:
             return value
         raise _mismatch(item, key, "true or false", show_value=True)
     low, high = _RANGES.get(kind, _RANGES[INT])
-    if type(value) is int and low <= value <= high:
+    needs_unit = kind == DURATION and "Kvorum only" in flag.group + flag.help  # as in a flag or a variable
+    if type(value) is int and low <= value <= high and not needs_unit:
+        if kind == DURATION and 0 < abs(value) < MILLISECOND:
+            raise ConfigFileError(f"{key} would be {value} nanoseconds; write a unit, as in {value}s")
         return Duration(value) if kind == DURATION else value
     if kind == DURATION:
         with suppress(ValueError):

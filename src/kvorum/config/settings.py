@@ -11,6 +11,7 @@ code 1. Source of behaviour: etcd ``server/embed/config.go`` and ``server/config
 """
 
 import os
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -446,14 +447,21 @@ class Config:
         self._refuse_unsupported()
 
     def _validate_paths(self) -> None:
-        """Refuse file names that the locale cannot encode. A configuration file may have any character."""
-        for name, path in {**self.values, "data-dir": self.data_dir}.items():
-            if name.endswith(("-dir", "-file", "-log")) and isinstance(path, str):
+        """Refuse unexpanded variables, and file names that the locale cannot encode."""
+        for name, value in {**self.values, "data-dir": self.data_dir}.items():
+            if not name.endswith(("-dir", "-file", "-log", "log-outputs", "archive-url")):
+                continue
+            if variable := re.search(r"\$\{\w+[^}]*\}", str(value)):
+                raise ConfigError(
+                    f"--{name} contains {variable[0]}, which nothing has expanded; write its value instead,"
+                    " and rename any file or directory that already has this name"
+                )
+            if isinstance(value, str) and name != "archive-url":
                 try:
-                    os.fsencode(path)
+                    os.fsencode(value)
                 except UnicodeEncodeError as error:
                     raise ConfigError(
-                        f"--{name} {quote(path)} cannot be a file name in the locale's encoding,"
+                        f"--{name} {quote(value)} cannot be a file name in the locale's encoding,"
                         f" {error.encoding}; use a UTF-8 locale"
                     ) from None
 
