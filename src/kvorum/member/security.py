@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, final
 
-from kvorum.base.urls import Url
+from kvorum.base.urls import Url, is_loopback
 from kvorum.config.settings import Config
 from kvorum.member.start.files import make_private
 from kvorum.net.sockets import ListenError
@@ -56,6 +56,8 @@ class Security:
         self._serve_peers(peer_info)
         self.client_info: Final = self._with_certificate("client", config.client_tls, config.client_ports)
         self._serve_clients(self.client_info)
+        _refuse_open_doors("peer", peer_info, config.listen_peer_urls)
+        _refuse_open_doors("client", self.client_info, config.client_ports)
 
     def log_client_tls(self) -> None:
         """Log the TLS settings of the client ports."""
@@ -155,6 +157,30 @@ class Security:
                     "a certificate cannot be used; issue it again, or remove it from the file",
                     {"file": path, "certificate-number": number, "error": reason},
                 )
+
+
+def _refuse_open_doors(kind: str, info: TlsInfo, urls: Sequence[Url]) -> None:
+    """Refuse a flag that restricts who may connect, if it would not take effect. etcd starts with it."""
+    twin = "peer-" if kind == "peer" else ""
+    restrictions = {
+        f"{twin}client-cert-auth": info.client_cert_auth,
+        f"{kind}-cert-allowed-cn": info.allowed_cns,
+        f"{kind}-cert-allowed-hostname": info.allowed_hostnames,
+        f"{kind}-crl-file": info.crl_file,
+    }
+    flag = next((name for name, value in restrictions.items() if value), None)
+    if flag is None or not urls:
+        return
+    exposed = [url for url in urls if not (url.secure or url.is_unix or is_loopback(url.host))]
+    if not any(url.secure for url in urls):
+        problem = f"has no effect, because no {kind} URL has TLS; write https in the URLs, or remove the flag"
+    elif exposed:
+        problem = f"has no effect at {exposed[0]}; write https or a loopback address, or remove the flag"
+    elif not info.trusted_ca_file:
+        problem = f"needs --{twin}trusted-ca-file, which says whose certificates count"
+    else:
+        return
+    raise SecurityError("refusing to start without protection", TlsError(f"--{flag} {problem}"))
 
 
 def _require_certificate(info: TlsInfo, urls: Sequence[Url]) -> None:

@@ -3,6 +3,7 @@
 import json
 import subprocess
 from collections.abc import Sequence
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -170,6 +171,36 @@ def test_errors_of_flags_newer_than_etcd_3_5(
     assert str(refusal.value) == error
 
 
+TRUSTED = [*SERVED, "--trusted-ca-file=authority.pem"]
+GUARDS = ["client-cert-auth", "client-cert-allowed-hostname=a"]
+OPEN_DOORS = [
+    *(([*SERVED, f"--{guard}"], "needs --trusted-ca-file") for guard in GUARDS),
+    (["--auto-tls", "--client-cert-auth"], "needs --trusted-ca-file"),
+    ([*PEER_SERVED, "--peer-client-cert-auth"], "needs --peer-trusted-ca-file"),
+    ([*PEER_SERVED, "--peer-cert-allowed-cn=a"], "needs --peer-trusted-ca-file"),
+    (["--peer-client-cert-auth", "--peer-trusted-ca-file=authority.pem"], "no peer URL has TLS"),
+    ([*TRUSTED, "--client-cert-auth", "--listen-client-urls=http://127.0.0.1:1"], "no client URL has TLS"),
+    ([*TRUSTED, "--client-cert-auth", "--listen-client-http-urls=http://0.0.0.0:3"], "at http://0.0.0.0:3"),
+    (
+        [*TRUSTED, "--client-cert-auth", "--listen-client-urls=https://0.0.0.0:1,http://10.0.0.1:3"],
+        "at http://10.0.0.1:3",
+    ),
+    ([*TRUSTED, "--client-cert-auth", "--listen-client-urls=https://0.0.0.0:1,http://localhost:3"], ""),
+    ([*TRUSTED, "--client-cert-auth", "--listen-client-urls=https://0.0.0.0:1,unix://socket:3"], ""),
+    ([*TRUSTED, "--client-cert-auth", "--listen-metrics-urls=http://0.0.0.0:3"], ""),
+    ([*TRUSTED, "--listen-client-urls=https://0.0.0.0:1,http://0.0.0.0:3"], ""),
+]
+
+
+@pytest.mark.parametrize(("flags", "error"), OPEN_DOORS)
+def test_a_demand_for_certificates_takes_effect_or_is_refused(flags, error, directory, tmp_path, monkeypatch):
+    monkeypatch.chdir(directory)
+    served = [] if "--auto-tls" in flags else SERVED
+    given = [*standard(1, 2, tmp_path / "d"), *served, *(flag.format(peer=2) for flag in flags)]
+    with pytest.raises(SecurityError, match=error) if error else nullcontext():
+        assert Security(load(given, {}, Logger([])), Logger([])).clients
+
+
 def warnings(member: Member) -> list[dict[str, object]]:
     """Return the warnings about TLS, without the parts that differ between runs."""
     found = []
@@ -193,7 +224,6 @@ def test_http_urls_beside_certificates(directory: Path, tmp_path: Path) -> None:
             f"cert-file={directory}/server.pem",
             f"key-file={directory}/server-key.pem",
             f"trusted-ca-file={authority}",
-            "client-cert-auth",
         )
     ] + ["--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"]
     said = []
@@ -201,7 +231,7 @@ def test_http_urls_beside_certificates(directory: Path, tmp_path: Path) -> None:
         with Member(program, tmp_path / program.name, flags=flags) as member:
             said.append(warnings(member))
     assert said[0] == said[1]
-    assert len(said[0]) == 6
+    assert len(said[0]) == 4
 
 
 def test_files_that_others_can_read(directory: Path, tmp_path: Path) -> None:
