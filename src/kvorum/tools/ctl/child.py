@@ -65,7 +65,8 @@ def end_child(child: "subprocess.Popen[bytes]", grace_seconds: float) -> None:
         time.sleep(_POLL_SECONDS)
         family = _family(family)
     child.kill()
-    _send(family - {child.pid}, signal.SIGTERM if sys.platform == "win32" else signal.SIGKILL)
+    if sys.platform == "linux":
+        _send(family - {child.pid}, signal.SIGKILL)
 
 
 def _family(roots: set[int]) -> set[int]:
