@@ -300,7 +300,7 @@ def test_a_duration_of_etcd_is_refused_if_it_is_absurd_as_nanoseconds(number):
         "name: ${HOSTNAME}",
         "audit-log: /var/log/${NAME}.log",
         "log-outputs: [stderr, '/var/log/${NAME}.log']",
-        "archive-url: file:///mnt/${CLUSTER}",
+        "archive-url: s3://backups/${CLUSTER}",
     ],
 )
 def test_a_path_with_an_unexpanded_variable_is_refused(text):
