@@ -160,17 +160,10 @@ class Security:
 
 
 def _refuse_open_doors(kind: str, info: TlsInfo, urls: Sequence[Url]) -> None:
-    """Refuse a flag that restricts who may connect, if it would not take effect. etcd starts with it."""
-    twin = "peer-" if kind == "peer" else ""
-    restrictions = {
-        f"{twin}client-cert-auth": info.client_cert_auth,
-        f"{kind}-cert-allowed-cn": info.allowed_cns,
-        f"{kind}-cert-allowed-hostname": info.allowed_hostnames,
-        f"{kind}-crl-file": info.crl_file,
-    }
-    flag = next((name for name, value in restrictions.items() if value), None)
-    if flag is None or not urls:
+    """Refuse ``--client-cert-auth`` or its twin for peers where it would not take effect."""
+    if not (info.client_cert_auth and urls):
         return
+    twin = "peer-" if kind == "peer" else ""
     exposed = [url for url in urls if not (url.secure or url.is_unix or is_loopback(url.host))]
     if not any(url.secure for url in urls):
         problem = f"has no effect, because no {kind} URL has TLS; write https in the URLs, or remove the flag"
@@ -180,7 +173,9 @@ def _refuse_open_doors(kind: str, info: TlsInfo, urls: Sequence[Url]) -> None:
         problem = f"needs --{twin}trusted-ca-file, which says whose certificates count"
     else:
         return
-    raise SecurityError("refusing to start without protection", TlsError(f"--{flag} {problem}"))
+    raise SecurityError(
+        "refusing to start without protection", TlsError(f"--{twin}client-cert-auth {problem}")
+    )
 
 
 def _require_certificate(info: TlsInfo, urls: Sequence[Url]) -> None:

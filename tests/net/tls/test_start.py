@@ -172,12 +172,10 @@ def test_errors_of_flags_newer_than_etcd_3_5(
 
 
 TRUSTED = [*SERVED, "--trusted-ca-file=authority.pem"]
-GUARDS = ["client-cert-auth", "client-cert-allowed-hostname=a"]
 OPEN_DOORS = [
-    *(([*SERVED, f"--{guard}"], "needs --trusted-ca-file") for guard in GUARDS),
+    ([*SERVED, "--client-cert-auth"], "needs --trusted-ca-file"),
     (["--auto-tls", "--client-cert-auth"], "needs --trusted-ca-file"),
     ([*PEER_SERVED, "--peer-client-cert-auth"], "needs --peer-trusted-ca-file"),
-    ([*PEER_SERVED, "--peer-cert-allowed-cn=a"], "needs --peer-trusted-ca-file"),
     (["--peer-client-cert-auth", "--peer-trusted-ca-file=authority.pem"], "no peer URL has TLS"),
     ([*TRUSTED, "--client-cert-auth", "--listen-client-urls=http://127.0.0.1:1"], "no client URL has TLS"),
     ([*TRUSTED, "--client-cert-auth", "--listen-client-http-urls=http://0.0.0.0:3"], "at http://0.0.0.0:3"),

@@ -44,8 +44,9 @@ def run_child(
         try:
             supervise(child)
             status = child.wait()
-        finally:
-            child.kill()  # after an interrupt
+        except KeyboardInterrupt:
+            child.kill()
+            raise
     if status > 0:
         raise CtlError(status, f"exit status {status}")
     if status < 0:
