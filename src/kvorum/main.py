@@ -28,7 +28,7 @@ from kvorum.runtime.system import kept_files
 from kvorum.runtime.system.build import COMMIT, build_kind
 from kvorum.runtime.system.mounts import wait_for_mounts
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, AddressSpaceError, require_64_bits
-from kvorum.runtime.system.process_name import drop_interpreter_from_command_line
+from kvorum.runtime.system.process_name import show_command_line
 from kvorum.runtime.system.signals import handle_signals_like_go
 from kvorum.runtime.system.standard_streams import open_standard_streams
 from kvorum.telemetry.log_outputs import FdOutput
@@ -87,6 +87,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """
     arguments = list(sys.argv[1:] if argv is None else argv)
     open_standard_streams()
+    show_command_line(without_secrets(sys.argv[1:]))
     try:
         if arguments == ["help"]:
             sys.stdout.write(USAGE)
@@ -137,7 +138,6 @@ def _serve(arguments: list[str]) -> int:
     early = Logger([FdOutput(2)])  # until the flags that configure the log are parsed
     capture_standard_logging(early)
     handle_signals_like_go()
-    drop_interpreter_from_command_line()
     raise_descriptor_limit()
     if arguments and arguments[0] in _SUBCOMMANDS:
         from kvorum.proxy import command  # imported late for a fast --help

@@ -8,8 +8,11 @@ from collections.abc import Sequence
 from typing import Final
 
 HIDDEN: Final = "<hidden>"
-_SECRET_FLAGS: Final = frozenset({"discovery-user", "discovery-password", "discovery-auth-token"})
-"""Flags whose values are secret."""
+_SECRET_FLAGS: Final = frozenset({
+    "discovery-user", "discovery-password", "discovery-auth-token",
+    "user", "password", "auth-jwt-token", "new-user-password", "dest-user", "dest-password",
+})  # fmt: skip
+"""Flags of the member and of kvorumctl whose values are secret."""
 _ADDRESS_FLAGS: Final = frozenset({"discovery-proxy", "discovery-endpoints"})
 """Flags whose values are URLs that need no scheme."""
 

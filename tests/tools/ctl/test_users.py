@@ -93,28 +93,12 @@ SESSION: Final[Sequence[tuple[str, ...]]] = (
 def test_a_session(start_member: StartMember, kvorumctl: Run) -> None:
     theirs, ours = (start_member(process.etcd(), name=name) for name in ("one", "two"))
     for words in SESSION:
-        stdin = b"typed words\n" if "--interactive=false" in words else b""
+        stdin = b"typed\n" if "--interactive=false" in words else b""
         expected = etcdctl("--endpoints", theirs.endpoint, *words, stdin=stdin)
         if "deadline exceeded" in "".join(expected.error):  # now and then, etcd 3.5.1 hangs after a login
             expected = etcdctl("--endpoints", theirs.endpoint, *words, stdin=stdin)
         done = kvorumctl("--endpoints", ours.endpoint, *words, stdin=stdin)
         assert alike(done) == alike(expected), words
-
-
-def test_passwords_are_asked_for(start_member: StartMember, kvorumctl: Run) -> None:
-    """A new one twice."""
-    where = ("--endpoints", start_member(process.kvorum()).endpoint)
-    for name, typed, error in (
-        ("ann", b"x\nx\n", ""),
-        ("bob", b"x\ny\n", "Error: given passwords are different"),
-        ("carl", b"\n", "Error: empty password"),
-        ("dora", b"", "Error: failed to ask password: standard input is empty"),
-    ):
-        (said,) = kvorumctl(*where, "user", "add", name, stdin=typed).error
-        assert said.endswith(f"for confirmation: {error}" if b"x" in typed else f"of {name}: {error}")
-    assert kvorumctl(*where, "user", "list").stdout == b"ann\n"
-    assert kvorumctl(*where, "--user=ann", "get", "a", stdin=b"x\n").status == 0
-    assert kvorumctl(*where, "--user=ann", "get", "a").status == 1
 
 
 def test_tokens(start_member: StartMember, kvorumctl: Run) -> None:

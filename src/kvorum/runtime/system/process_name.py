@@ -1,30 +1,42 @@
-"""The command line that ``ps``, ``pidof`` and monitoring agents read from Linux.
+"""The command line that ``ps``, ``pidof`` and monitoring agents show to every user of the machine.
 
-The kernel starts a script as ``python /usr/bin/etcd --flag``. Init scripts and compliance scanners look for a
-command line that begins with the program, so this module removes the interpreter from it. The library
-setproctitle does not fit: it joins the arguments with spaces, and overwrites ``/proc/PID/environ``.
+The kernel starts a script as ``python /usr/bin/etcd --password=secret``. Init scripts and compliance scanners
+look for a command line that begins with the program, and nobody should find the password in it.
+
+On Linux, the library setproctitle does not fit: it joins the arguments with spaces, overwrites
+``/proc/PID/environ``, and silently does nothing in an empty environment, as after ``env -i``.
 """
 
 import os
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 _STAT_ARGUMENTS: Final = slice(45, 47)
 """``arg_start`` and ``arg_end`` in /proc/self/stat, counted after the name (proc(5): fields 48 and 49)."""
 
 
-def drop_interpreter_from_command_line() -> None:
-    """Make the command line begin with the script. Does nothing without a script, or if the system refuses.
+def show_command_line(arguments: Sequence[str]) -> None:
+    """Show the script with these arguments instead of the process's own, unless the system refuses."""
+    hides_secrets = list(arguments) != sys.argv[1:]
+    if sys.platform == "linux":
+        is_script = sys.orig_argv[-len(sys.argv) :] == sys.argv  # and not python -m or -c
+        if is_script or hides_secrets:
+            _overwrite(b"\0".join(map(os.fsencode, [sys.argv[0], *arguments])))
+    elif sys.platform != "win32" and hides_secrets:
+        from setproctitle import setproctitle  # imported late, because most command lines have no secret
 
-    The memory keeps its size, so the command line ends with some null bytes, like that of nginx.
-    """
-    wanted = b"".join(os.fsencode(argument) + b"\0" for argument in sys.argv)
-    with suppress(OSError, ValueError):
-        start, end = map(
-            int, Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[_STAT_ARGUMENTS]
-        )
-        with open("/proc/self/mem", "r+b", buffering=0) as memory:
-            if os.pread(memory.fileno(), end - start, start).endswith(b"\0" + wanted):
-                os.pwrite(memory.fileno(), wanted.ljust(end - start, b"\0"), start)
+        setproctitle(" ".join([sys.argv[0], *arguments]))
+
+
+def _overwrite(shown: bytes) -> None:
+    """The memory keeps its size, so the command line ends with some null bytes, like that of nginx."""
+    with (
+        suppress(OSError, ValueError),
+        open("/proc/self/stat", "rb") as stat,
+        open("/proc/self/mem", "r+b", buffering=0) as memory,
+    ):
+        start, end = map(int, stat.read().rpartition(b")")[2].split()[_STAT_ARGUMENTS])
+        memory.seek(start)
+        memory.write(shown[: end - start - 1].ljust(end - start, b"\0"))

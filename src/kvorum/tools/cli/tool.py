@@ -14,7 +14,9 @@ from typing import Any, NamedTuple
 
 from kvorum.config.flags import BOOL, Flag
 from kvorum.runtime import garbage
+from kvorum.runtime.system.process_name import show_command_line
 from kvorum.runtime.system.standard_streams import open_standard_streams
+from kvorum.telemetry.redaction import HIDDEN, without_secrets
 from kvorum.tools.cli.arguments import CommandNode, ParsedCommand, find_command, parse, values_of
 from kvorum.tools.cli.completion import COMPLETE, candidates
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
@@ -114,8 +116,9 @@ class Tool:
 
             sys.stdout.write(help_of(self, node, program, " ".join(path)))
             return 0
-        self.prepare(line)
         command = next(command for command in self.commands if command.name == " ".join(path))
+        _hide_secrets(line.words if "PASSWORD" in command.words else ())
+        self.prepare(line)
         paths = line.words if "BACKUP" in command.words or "DIRECTORY" in command.words else []
         _choose_temporary_directory([*paths, *(text for name, text in line.flags if name == "data-dir")])
         return self.call(command, line, values_of(line.flags, node.options)) or 0
@@ -156,6 +159,13 @@ class _Terminated(KeyboardInterrupt):
 
 def _terminate(_number: int, _frame: object) -> None:
     raise _Terminated
+
+
+def _hide_secrets(words: Sequence[str]) -> None:
+    """Remove these words, and the values of secret flags, from the process list."""
+    shown = [HIDDEN if word in words else word for word in without_secrets(sys.argv[1:])]
+    if shown != sys.argv[1:]:
+        show_command_line(shown)
 
 
 def _choose_temporary_directory(paths: Sequence[str]) -> None:

@@ -7,8 +7,9 @@ order.
 import sys
 from collections.abc import Iterable
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, TypeVar, final
+from typing import TYPE_CHECKING, BinaryIO, Final, TypeVar, final
 
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, CtlError
 from kvorum.tools.cli.terminal import harmless, harmless_text, is_terminal
 from kvorum.tools.ctl.settings import Settings
 
@@ -25,6 +26,10 @@ R = TypeVar("R", bound="Message")
 @final
 class StandardStreams:
     """The process's stdin, stdout and stderr."""
+
+    def __init__(self, *, holds_password: bool = False) -> None:
+        self._holds_password: Final = holds_password
+        """Whether the first line of stdin is taken as the password of ``--user``."""
 
     def out(self, data: bytes) -> None:
         """Write to stdout."""
@@ -49,11 +54,18 @@ class StandardStreams:
 
     def read(self) -> bytes:
         """Read stdin to its end."""
-        return sys.stdin.buffer.read()
+        return self._input().read()
 
     def read_line(self) -> bytes:
         """Read a line of stdin, including its newline if there is one."""
-        return sys.stdin.buffer.readline()
+        return self._input().readline()
+
+    def _input(self) -> BinaryIO:
+        if self._holds_password:
+            problem = "--user has no password, and there is no terminal to ask at"
+            advice = "standard input is for the command's data, so set ETCDCTL_PASSWORD"
+            raise CtlError(EXIT_BAD_ARGUMENTS, f"{problem}; {advice}")
+        return sys.stdin.buffer
 
 
 @final

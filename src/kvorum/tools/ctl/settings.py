@@ -9,6 +9,7 @@ from typing import Any, Final
 from kvorum.base.duration import SECOND, Duration
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, Flag
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
+from kvorum.tools.ctl.passwords import login
 
 NAMES: Final = ("kvorumctl", "etcdctl")
 """The names of the program."""
@@ -107,30 +108,6 @@ def settings_of(params: Mapping[str, Any], given: frozenset[str]) -> Settings:
     kept["endpoints"] = tuple(endpoints) or Settings.endpoints
     kept["server_name"] = "" if insecure else domain
     return Settings(**kept)
-
-
-def login(user: str, password: str, prompt: str = "Password: ") -> tuple[str, str]:
-    """Return the name and password of ``--user`` and ``--password``. Ask for a missing password."""
-    if not user or password:
-        return user, password
-    name, colon, rest = user.partition(":")
-    return name, rest if colon else ask_password(prompt, EXIT_ERROR)
-
-
-def ask_password(prompt: str, code: int) -> str:
-    """Ask for a password, or read a line of stdin if it is no terminal. Raises CtlError at its end."""
-    try:
-        if sys.stdin.isatty():
-            import getpass  # imported late, because most commands ask for nothing
-
-            return getpass.getpass(prompt, stream=sys.stderr)
-        sys.stderr.write(prompt)
-        line = sys.stdin.buffer.readline()
-    except (EOFError, OSError):
-        line = b""
-    if not line:
-        raise CtlError(code, "failed to ask password: standard input is empty")
-    return line.rstrip(b"\r\n").decode("utf-8", "surrogateescape")
 
 
 def discovered_endpoints(domain: str, service_name: str, insecure: bool) -> list[str]:

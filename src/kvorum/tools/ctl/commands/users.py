@@ -18,8 +18,8 @@ from kvorum.proto.auth_pb2 import Permission, UserAddOptions
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, CtlError
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
+from kvorum.tools.ctl.passwords import new_password
 from kvorum.tools.ctl.session import Session
-from kvorum.tools.ctl.settings import ask_password
 
 R = TypeVar("R", bound=Message)
 
@@ -79,7 +79,8 @@ def run_user_add(session: Session, words: Words, params: Params) -> None:
             if not name:
                 raise CtlError(EXIT_BAD_ARGUMENTS, "empty user name is not allowed")
         else:
-            password = _new_password(session, name, interactive=params["interactive"])
+            password = new_password(name, interactive=params["interactive"])
+        _refuse_empty(password)
     options = UserAddOptions(no_password=params["no_password"])
     request = pb.AuthUserAddRequest(name=name, password=password, options=options)
     _change(session, "UserAdd", request, pb.AuthUserAddResponse, f"User {name} created")
@@ -115,7 +116,8 @@ def run_user_list(session: Session, words: Words, params: Params) -> None:
 def run_user_password(session: Session, words: Words, params: Params) -> None:
     """Change a user's password."""
     (name,) = _texts(words, 1, "user passwd command requires user name as its argument")
-    password = _new_password(session, name, interactive=params["interactive"])
+    password = new_password(name, interactive=params["interactive"])
+    _refuse_empty(password)
     request = pb.AuthUserChangePasswordRequest(name=name, password=password)
     _change(session, "UserChangePassword", request, pb.AuthUserChangePasswordResponse, "Password updated")
 
@@ -136,17 +138,10 @@ def run_user_revoke_role(session: Session, words: Words, params: Params) -> None
     _change(session, "UserRevokeRole", request, pb.AuthUserRevokeRoleResponse, text)
 
 
-def _new_password(session: Session, name: str, *, interactive: bool) -> str:
-    """Ask for a new password twice, or read it from stdin. Raises CtlError."""
-    if not interactive:
-        words = session.streams.read_line().split()
-        return words[0].decode("utf-8", "surrogateescape") if words else ""
-    password = ask_password(f"Password of {name}: ", EXIT_BAD_ARGUMENTS)
+def _refuse_empty(password: str) -> None:
+    """An unset variable would otherwise let everybody log in as the user."""
     if not password:
         raise CtlError(EXIT_BAD_ARGUMENTS, "empty password")
-    if password != ask_password(f"Type password of {name} again for confirmation: ", EXIT_BAD_ARGUMENTS):
-        raise CtlError(EXIT_BAD_ARGUMENTS, "given passwords are different")
-    return password
 
 
 # --- roles ------------------------------------------------------------------------------------------------
