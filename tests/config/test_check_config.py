@@ -30,7 +30,7 @@ def secure(member):
 def test_each_setting_has_its_source(kvorum, tmp_path_factory):
     flags = ["--auto-tls", "--peer-auto-tls", "--log-outputs=log", "--experimental-max-learners=2"]
     folder = tmp_path_factory.mktemp("empty")
-    done, settings = check(folder, *flags, *secure(kvorum), ETCD_NAME="a", ETCD_DATADIR="x")
+    done, settings = check(folder, *flags, *secure(kvorum), ETCD_NAME="a", ETCD_LOGLEVEL="x")
     assert done.returncode == 0, done.stderr
     assert settings >= {
         'name: "a" # variable ETCD_NAME',
@@ -39,7 +39,7 @@ def test_each_setting_has_its_source(kvorum, tmp_path_factory):
         "backend-batch-interval: 100ms # default",
         "enable-v2: true # default",
     }
-    assert "nearest-variable: ETCD_DATA_DIR" in done.stderr
+    assert "nearest-variable: ETCD_LOG_LEVEL" in done.stderr
 
 
 def test_comments_and_quotes_are_kept_and_named_without_their_values(tmp_path):

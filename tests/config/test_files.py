@@ -203,8 +203,8 @@ def test_empty_values_and_zeros_leave_the_defaults():
     ("text", "nearest"),
     [
         ("nmae: x", "name"),
-        ("ETCD_DATA_DIR: x", "data-dir"),
-        ("peer-transport-security: {certfile: x}", "peer-transport-security.cert-file"),
+        ("ETCD_LOG_LEVEL: x", "log-level"),
+        ("peer-transport-security: {certfile: ''}", "peer-transport-security.cert-file"),
         ("peer-transport-security: {log-level: x}", "log-level"),
         ("discovery-config: {endpoints: [x]}", "discovery-config.client.endpoints"),
     ],

@@ -31,6 +31,7 @@ from kvorum.config.flags import (
     Flag,
     Value,
 )
+from kvorum.config.ignored import Ignored
 from kvorum.config.keys import ETCDS_KEYS, KEYS, KEYS_WITHOUT_EFFECT, SECTIONS, known_key, nearest_key
 from kvorum.config.typos import invisible_character
 from kvorum.config.yaml_values import Node, Scalar, plain_value, read_yaml
@@ -46,8 +47,12 @@ class ConfigFileError(Exception):
     """The file is not a valid configuration."""
 
 
-def parse_config_file(data: bytes, log: Logger) -> dict[str, tuple[str, Value]]:
-    """Return the key and the value of each setting in a file. Keys without effect get a warning.
+def parse_config_file(
+    data: bytes, log: Logger, ignored: list[Ignored] | None = None
+) -> dict[str, tuple[str, Value]]:
+    """Return the key and the value of each setting in a file.
+
+    Keys without effect get a warning, and the unknown ones are added to ``ignored``.
 
     Raises:
         ConfigFileError: With one line that names the key.
@@ -64,7 +69,7 @@ def parse_config_file(data: bytes, log: Logger) -> dict[str, tuple[str, Value]]:
             " settings; write each setting as 'key: value', with a plain space"
         )
     settings: dict[str, tuple[str, Value]] = {}
-    for key, item in _known_items(document, "", log):
+    for key, item in _known_items(document, "", log, [] if ignored is None else ignored):
         name = KEYS[key]
         try:
             value = _value(SETTINGS[name], key, item)
@@ -97,7 +102,9 @@ def _check_data_dir(document: dict[str, Node]) -> None:
             )
 
 
-def _known_items(section: dict[str, Node], prefix: str, log: Logger) -> Iterator[tuple[str, Node]]:
+def _known_items(
+    section: dict[str, Node], prefix: str, log: Logger, ignored: list[Ignored]
+) -> Iterator[tuple[str, Node]]:
     for typed, item in section.items():
         key = "" if "." in typed else known_key(prefix + typed)
         if not key:
@@ -108,6 +115,7 @@ def _known_items(section: dict[str, Node], prefix: str, log: Logger) -> Iterator
                 key=prefix + typed.partition(":")[0],  # without a space, a password is a part of its key
                 nearest_key=nearest_key(prefix + typed),
             )
+            ignored += _leaves(prefix + typed, item)
         elif item is None:  # JSON's null leaves the default
             continue
         elif key in KEYS_WITHOUT_EFFECT:
@@ -115,9 +123,19 @@ def _known_items(section: dict[str, Node], prefix: str, log: Logger) -> Iterator
         elif key not in SECTIONS:
             yield key, item
         elif isinstance(item, dict):
-            yield from _known_items(item, f"{key}.", log)
+            yield from _known_items(item, f"{key}.", log, ignored)
         else:
             raise _mismatch(item, key, "a section with indented 'key: value' lines")
+
+
+def _leaves(key: str, item: Node) -> Iterator[Ignored]:
+    """Yield an unknown key, or each key of an unknown section."""
+    if isinstance(item, dict):
+        for inner, value in item.items():
+            yield from _leaves(f"{key}.{inner}", value)
+    else:
+        name, _, joined = key.partition(":")  # without a space, the value is a part of its key
+        yield Ignored(f"key {name}", name, joined or (item.value if isinstance(item, Scalar) else item))
 
 
 def _value(flag: Flag, key: str, item: Node) -> Value | None:

@@ -16,7 +16,9 @@ _ON_BOTH_PORTS: Final = (
 _CLIENT: Final = "discovery-config.client"
 
 
-def _port(port: str, flag_prefix: str) -> dict[str, str]:
+def keys_of_port(port: str) -> dict[str, str]:
+    """Return the setting of each TLS key for ``client`` or ``peer``."""
+    flag_prefix = "peer-" if port == "peer" else ""
     section, fields = f"{port}-transport-security", f"{port.title()}TLSInfo"
     return {
         # Go's own name is the key of a field without a tag. etcd overwrites most others with the section.
@@ -31,8 +33,8 @@ def _port(port: str, flag_prefix: str) -> dict[str, str]:
 
 
 _IRREGULAR: Final = {
-    **_port("client", ""),
-    **_port("peer", "peer-"),
+    **keys_of_port("client"),
+    **keys_of_port("peer"),
     "discovery-config.token": "discovery-token",
     **{
         f"{_CLIENT}.{key}": f"discovery-{key}"

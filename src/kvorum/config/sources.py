@@ -6,7 +6,7 @@ error. Source of behaviour: etcd ``server/etcdmain/config.go`` and ``pkg/flags``
 """
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import fields
 from typing import Any, Final
 
@@ -18,6 +18,7 @@ from kvorum.config.file import ConfigFileError, parse_config_file
 from kvorum.config.flag_support import DEPRECATED, UNSUPPORTED
 from kvorum.config.flag_table import FLAGS, REMOVED, RENAMED_FLAGS, SETTINGS
 from kvorum.config.flags import IGNORED, Value, parse_command_line
+from kvorum.config.ignored import Ignored, refuse_ignored
 from kvorum.config.settings import DEFAULT_NAME, Config, ConfigError, ShadowedVariableError, flag_of
 from kvorum.config.stray_text import stray_text_warnings
 from kvorum.config.typos import character_hint, yaml_hint
@@ -61,9 +62,11 @@ def load(
     if line.rest:
         raise ConfigError(f"'{line.rest[0]}' is not a valid flag{character_hint(line.rest[0])}")
     path = str(line.values.get("config-file") or environment.get("ETCD_CONFIG_FILE", ""))
+    ignored: list[Ignored] = []
     if path:
+        ignored += _overridden(line.values, environment)
         _warn_of_stray_text({_source("config-file", line.values): path}, "", log)
-        in_file = _from_file(path, read_file, log)
+        in_file = _from_file(path, read_file, log, ignored)
         _warn_of_stray_text(dict(in_file.values()), "key ", log)
         given = {name: value for name, (_, value) in in_file.items()} | {"config-file": path}
         sources = {name: f"key {key}" for name, (key, _) in in_file.items()}
@@ -72,7 +75,7 @@ def load(
         _warn_of_stray_text(line.values, "flag --", log)
         variables = {flag.environment: environment.get(flag.environment) for flag in FLAGS.values()}
         _warn_of_stray_text(variables, "variable ", log)
-        given = {**line.values, **_from_environment(line.values, environment, log)}
+        given = {**line.values, **_from_environment(line.values, environment, log, ignored)}
         given = {name: value for name, value in given.items() if FLAGS[name].kind != IGNORED}
         sources = {name: _source(name, line.values) for name in given}
     others = {name: text for name, text in environment.items() if _OTHER_VARIABLES.fullmatch(name)}
@@ -80,14 +83,22 @@ def load(
     for name, reason in _leftovers(given).items():
         if path or name not in line.values:
             log.warn("setting has no effect", source=sources[name], reason=reason)
-            del given[name]
+            ignored.append(Ignored(sources[name], name, given.pop(name), "has no effect"))
     _resolve_renamed(given, sources, log)
     _resolve_gates(given, sources, log)
     _drop_zeros(given, log, from_file=bool(path))
     values = {name: flag.default_value for name, flag in {**FLAGS, **SETTINGS}.items()} | given
     _settle_defaults(values, given, from_file=bool(path))
     _advertise_default_host(values, default_host, log)
-    return _build(values, {name: sources[name] for name in given})
+    config = _build(values, {name: sources[name] for name in given})
+    refuse_ignored(config, ignored)
+    return config
+
+
+def _overridden(line: Mapping[str, Value], environment: Mapping[str, str]) -> Iterator[Ignored]:
+    for name, flag in FLAGS.items():
+        if value := line.get(name, environment.get(flag.environment)):
+            yield Ignored(_source(name, line), name, value, "is ignored beside a configuration file")
 
 
 def _warn_of_stray_text(values: Mapping[str, object], prefix: str, log: Logger) -> None:
@@ -99,10 +110,12 @@ def _source(name: str, line: Mapping[str, Value]) -> str:
     return f"flag --{name}" if name in line else f"variable {FLAGS[name].environment}"
 
 
-def _from_file(path: str, read_file: Callable[[str], bytes], log: Logger) -> dict[str, tuple[str, Value]]:
+def _from_file(
+    path: str, read_file: Callable[[str], bytes], log: Logger, ignored: list[Ignored]
+) -> dict[str, tuple[str, Value]]:
     try:
         data = read_file(path)
-        return parse_config_file(data, log.with_fields(path=path))
+        return parse_config_file(data, log.with_fields(path=path), ignored)
     except OSError as error:
         raise ConfigError(f"open {path}: {(error.strerror or str(error)).lower()}") from None
     except ConfigFileError as error:
@@ -110,7 +123,7 @@ def _from_file(path: str, read_file: Callable[[str], bytes], log: Logger) -> dic
 
 
 def _from_environment(
-    line: Mapping[str, Value], environment: Mapping[str, str], log: Logger
+    line: Mapping[str, Value], environment: Mapping[str, str], log: Logger, ignored: list[Ignored]
 ) -> dict[str, Value]:
     values: dict[str, Value] = {}
     used = {"ETCD_VERSION", "ETCD_UNSUPPORTED_ARCH"}  # neither sets a flag
@@ -147,6 +160,7 @@ def _from_environment(
             # Its value may be a secret, such as ETCD_ROOT_PASSWORD of some container images.
             shown = {"environment-variable": f"{variable}={HIDDEN}"}
             log.warn("unrecognized environment variable", shown | _nearest_variable(variable))
+            ignored.append(Ignored(f"variable {variable}", variable, environment[variable]))
     if problem:
         raise ConfigError(problem)
     return values
