@@ -149,3 +149,8 @@ def test_create_root_can_be_repeated(start_member: StartMember, kvorumctl: Run, 
         assert ctl("auth enable --create-root") == Done(0, b"Authentication Enabled\n", [])
     assert "authentication failed" in ctl("auth enable --create-root", password="old").error[0]
     assert (ctl("put a 1").status, ctl("put a 1", "", "").status) == (0, 1)
+
+
+def test_endpoints_that_were_meant_are_not_replaced_by_the_default(kvorumctl: Run) -> None:
+    assert "empty string is passed to --endpoints" in kvorumctl("--endpoints=", "user", "add").error[0]
+    assert "set ETCDCTL_ENDPOINTS" in kvorumctl("user", "add", variables={"ETCDCTL_ENDPOINT": "a:1"}).error[0]
