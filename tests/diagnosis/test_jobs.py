@@ -32,7 +32,7 @@ def test_files_that_cannot_be_reloaded_or_written(tmp_path, doctor):
     limits.touch()
     secret.write_text("s" * 64)
     flags = [f"--peer-cert-file={peer.cert}", f"--peer-key-file={peer.key}", f"--peer-crl-file={revoked}"]
-    flags += [f"--rate-limits={limits}", f"--audit-log={audit}"]
+    flags += [f"--peer-trusted-ca-file={authority.path}", f"--rate-limits={limits}", f"--audit-log={audit}"]
     flags += [f"--auth-token=jwt,sign-method=HS256,priv-key={secret}"]
     member = Member(process.kvorum(), tmp_path / "m", flags=flags, peer_scheme="https")
     with member, Client(member.endpoint) as client:

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, final
 
-from kvorum.base.urls import Url, is_loopback
+from kvorum.base.urls import Url
 from kvorum.config.settings import Config
 from kvorum.member.start.files import make_private
 from kvorum.net.sockets import ListenError
@@ -17,6 +17,7 @@ from kvorum.net.tls.files import readable_by_others, unusable_certificates
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.net.tls.names import check_cipher_suites
+from kvorum.net.tls.open_doors import refuse_open_doors, refuse_unused_certificate
 from kvorum.telemetry.logging import Logger
 
 
@@ -56,8 +57,12 @@ class Security:
         self._serve_peers(peer_info)
         self.client_info: Final = self._with_certificate("client", config.client_tls, config.client_ports)
         self._serve_clients(self.client_info)
-        _refuse_open_doors("peer", peer_info, config.listen_peer_urls)
-        _refuse_open_doors("client", self.client_info, config.client_ports)
+        try:
+            refuse_open_doors("peer", peer_info, config.listen_peer_urls)
+            refuse_open_doors("client", self.client_info, config.client_ports)
+            refuse_unused_certificate(self.client_info, config.client_ports, config.listen_metrics_urls)
+        except TlsError as error:
+            raise SecurityError("refusing to start without protection", error) from None
 
     def log_client_tls(self) -> None:
         """Log the TLS settings of the client ports."""
@@ -157,25 +162,6 @@ class Security:
                     "a certificate cannot be used; issue it again, or remove it from the file",
                     {"file": path, "certificate-number": number, "error": reason},
                 )
-
-
-def _refuse_open_doors(kind: str, info: TlsInfo, urls: Sequence[Url]) -> None:
-    """Refuse ``--client-cert-auth`` or its twin for peers where it would not take effect."""
-    if not (info.client_cert_auth and urls):
-        return
-    twin = "peer-" if kind == "peer" else ""
-    exposed = [url for url in urls if not (url.secure or url.is_unix or is_loopback(url.host))]
-    if not any(url.secure for url in urls):
-        problem = f"has no effect, because no {kind} URL has TLS; write https in the URLs, or remove the flag"
-    elif exposed:
-        problem = f"has no effect at {exposed[0]}; write https or a loopback address, or remove the flag"
-    elif not info.trusted_ca_file:
-        problem = f"needs --{twin}trusted-ca-file, which says whose certificates count"
-    else:
-        return
-    raise SecurityError(
-        "refusing to start without protection", TlsError(f"--{twin}client-cert-auth {problem}")
-    )
 
 
 def _require_certificate(info: TlsInfo, urls: Sequence[Url]) -> None:

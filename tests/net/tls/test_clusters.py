@@ -166,7 +166,7 @@ def test_self_signed_certificates(programs: Sequence[str], tmp_path: Path) -> No
     kinds = {"kvorum": process.kvorum, "etcd": process.etcd}
     cluster = Cluster(
         tmp_path,
-        (*LOOSE, "--auto-tls", "--peer-auto-tls", "--peer-cert-allowed-cn=unchecked"),
+        (*LOOSE, "--auto-tls", "--peer-auto-tls"),
         credentials=grpc.ssl_channel_credentials(),
         ctl_flags=("--insecure-skip-tls-verify", "--insecure-transport=false"),
     )

@@ -7,6 +7,7 @@ import socket
 import ssl
 import threading
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -129,12 +130,38 @@ def test_a_half_done_renewal(member: Member, authority: Authority, client_pair: 
     wait_until(lambda: shown(member, context) == renewed, "the new certificate")
 
 
+def watching(member, context):
+    """Return a connection on which a watch of the key ``a`` has been created."""
+    raw = socket.create_connection(("127.0.0.1", member.client_port), 60)
+    connection = context.wrap_socket(raw, server_hostname="localhost")
+    body = b'{"create_request": {"key": "YQ=="}}'
+    connection.sendall(
+        b"POST /v3/watch HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
+    )
+    received = b""
+    while b"created" not in received:
+        received += connection.recv(1000) or pytest.fail(f"no watch: {received}")
+    return connection
+
+
 def test_revoked_while_it_runs(
     member: Member, authority: Authority, client_pair: Pair, revoked: Path
 ) -> None:
     context = authority.context(client_pair)
     assert shown(member, context) is not None
-    authority.revoke([client_pair], Encoding.PEM, "revoked")
+    with (
+        watching(member, context) as revoked_watch,
+        watching(member, authority.context(authority.issue("kept"))) as kept_watch,
+    ):
+        authority.revoke([client_pair], Encoding.PEM, "revoked")
+        with suppress(ConnectionError, ssl.SSLError):
+            while revoked_watch.recv(1000):  # until the member closes the connection
+                pass
+        with Client(member.endpoint, credentials=authority.credentials(authority.issue("writer"))) as writer:
+            writer.put(b"a", b"b")
+        received = b""
+        while b"events" not in received:
+            received += kept_watch.recv(1000) or pytest.fail("another client's connection was closed")
     wait_until(lambda: shown(member, context) is None, "a refusal")
     member.wait_log(f"transport: certificate serial {client_pair.serial_hex} revoked")
     revoked.write_bytes(b"not a list")

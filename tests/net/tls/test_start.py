@@ -174,6 +174,11 @@ def test_errors_of_flags_newer_than_etcd_3_5(
 TRUSTED = [*SERVED, "--trusted-ca-file=authority.pem"]
 OPEN_DOORS = [
     ([*SERVED, "--client-cert-auth"], "needs --trusted-ca-file"),
+    (["--client-crl-file=crl"], "--client-crl-file needs --trusted-ca-file"),
+    (["--client-cert-allowed-hostname=a"], "needs --trusted-ca-file"),
+    ([*PEER_SERVED, "--peer-cert-allowed-cn=a"], "--peer-cert-allowed-cn needs --peer-trusted-ca-file"),
+    (["--listen-client-urls=http://0.0.0.0:1"], "--cert-file has no effect"),
+    (["--auto-tls", "--listen-client-urls=http://0.0.0.0:1"], "--auto-tls has no effect"),
     (["--auto-tls", "--client-cert-auth"], "needs --trusted-ca-file"),
     ([*PEER_SERVED, "--peer-client-cert-auth"], "needs --peer-trusted-ca-file"),
     (["--peer-client-cert-auth", "--peer-trusted-ca-file=authority.pem"], "no peer URL has TLS"),

@@ -88,6 +88,29 @@ class ServerTls:
         """Whether a client's certificate must be valid for the client's address (on the peer port)."""
         self.advice: Callable[[bytes], bytes] = lambda _: b""
         """Returns further text for the refusal of a request in plain HTTP."""
+        self._open: Final[dict[asyncio.Transport, tuple[Certificate, ...]]] = {}
+
+    def admit(
+        self, transport: asyncio.Transport, shown: tuple[Certificate, ...], host: str
+    ) -> Callable[[], None] | None:
+        """Record a connection with the certificates that it has shown. Returns what to call at its end."""
+        uncount = self.connected.add(shown, host)
+        if not self.info.crl_file:
+            return uncount
+        self._open[transport] = shown
+
+        def forget() -> None:
+            del self._open[transport]
+            if uncount is not None:
+                uncount()
+
+        return forget
+
+    def close_revoked(self) -> None:
+        """Close the connections whose certificates were revoked. An unreadable list closes none."""
+        for transport, shown in list(self._open.items()):
+            if self.revoked.latest.revocation(shown):
+                transport.abort()
 
     def _load_revoked(self) -> RevocationList:
         return RevocationList.load(self.info.crl_file) if self.info.crl_file else RevocationList(frozenset())
@@ -604,6 +627,6 @@ class PendingHandshake(asyncio.Protocol):
         known[CERTIFICATE_NAME] = self._certificates[0].common_name if self._certificates else None
         if isinstance(ssl_context, ServerContext) and ssl_context.names_users and self._certificates:
             known[EXTRA_INFO] = self._certificates[0].common_name
-        on_lost = self._queue.tls.connected.add(self._certificates, self._address.rsplit(":", 1)[0])
+        on_lost = self._queue.tls.admit(transport, self._certificates, self._address.rsplit(":", 1)[0])
         lane = lanes().vital if self._queue.endpoint == "peer" else lanes().input
         TlsTransport(transport, channel, known, lane, on_lost).begin(self._queue.make_protocol())

@@ -38,9 +38,11 @@ class RevocationList:
             return RevocationList(frozenset(), "x509: malformed crl")
 
     def refusal(self, certificates: tuple[Certificate, ...]) -> str:
-        """Return why these certificates are refused, or "" if none is revoked."""
-        if self.problem:
-            return self.problem
+        """Return why a new connection with these certificates is refused, or "" if it is not."""
+        return self.problem or self.revocation(certificates)
+
+    def revocation(self, certificates: tuple[Certificate, ...]) -> str:
+        """Return which of these certificates the list names, or "" if it names none."""
         for certificate in certificates:
             if certificate.serial in self._serials:
                 return f"transport: certificate serial {certificate.serial_hex} revoked"

@@ -107,6 +107,8 @@ class ExpiryMonitor:
             if stale is None or not stale.done() or stale.result():
                 await self.reload()
             self.check(time.time())
+            for _, tls in self._ports:
+                tls.close_revoked()
 
     def _has_stale_source(self) -> bool:
         return any(map(FileSource.is_stale, self._sources))
