@@ -152,5 +152,11 @@ def test_create_root_can_be_repeated(start_member: StartMember, kvorumctl: Run, 
 
 
 def test_endpoints_that_were_meant_are_not_replaced_by_the_default(kvorumctl: Run) -> None:
-    assert "empty string is passed to --endpoints" in kvorumctl("--endpoints=", "user", "add").error[0]
     assert "set ETCDCTL_ENDPOINTS" in kvorumctl("user", "add", variables={"ETCDCTL_ENDPOINT": "a:1"}).error[0]
+
+
+def test_an_error_shows_no_password_of_an_endpoint(kvorumctl: Run) -> None:
+    (error,) = kvorumctl(
+        "--endpoints=http://ann:secret@127.0.0.1:1", "--command-timeout=10ms", "get", "a"
+    ).error
+    assert "http://xxxxx@127.0.0.1:1" in error

@@ -16,7 +16,7 @@ from kvorum.config.flags import BOOL, Flag
 from kvorum.runtime import garbage
 from kvorum.runtime.system.process_name import show_command_line
 from kvorum.runtime.system.standard_streams import open_standard_streams
-from kvorum.telemetry.redaction import HIDDEN, without_secrets
+from kvorum.telemetry.redaction import HIDDEN, without_credentials, without_secrets
 from kvorum.tools.cli.arguments import CommandNode, ParsedCommand, find_command, parse, values_of
 from kvorum.tools.cli.completion import COMPLETE, candidates
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
@@ -197,7 +197,7 @@ def program_name(names: Sequence[str]) -> str:
 
 
 def _say_error(text: str) -> None:
-    say(f"{coloured('Error:', 'red', sys.stderr)} {harmless_text(text, sys.stderr)}\n")
+    say(f"{coloured('Error:', 'red', sys.stderr)} {harmless_text(without_credentials(text), sys.stderr)}\n")
 
 
 def say(text: str) -> None:

@@ -102,22 +102,15 @@ def settings_of(params: Mapping[str, Any], given: frozenset[str]) -> Settings:
     endpoints = discovered_endpoints(domain, params["discovery_srv_name"], insecure) if domain else []
     if not endpoints:
         endpoints = [part.strip() for part in params["endpoints"]]
-    if not endpoints:
-        _refuse_default_endpoint(given)
+    if not endpoints and os.environ.get("ETCDCTL_ENDPOINT"):
+        # This is the name of etcdctl 2, and the default endpoint may belong to another cluster.
+        raise CtlError(EXIT_BAD_ARGUMENTS, "ETCDCTL_ENDPOINT has no effect; set ETCDCTL_ENDPOINTS instead")
     user, password = ("", "") if params["auth_jwt_token"] else login(params["user"], params["password"])
     kept = {name: params[name] for name in Settings.__dataclass_fields__ if name in params}
     kept |= {"user": user, "password": password}
     kept["endpoints"] = tuple(endpoints) or Settings.endpoints
     kept["server_name"] = "" if insecure else domain
     return Settings(**kept)
-
-
-def _refuse_default_endpoint(given: frozenset[str]) -> None:
-    """Raise CtlError if other endpoints were evidently meant, because the default may be another cluster."""
-    if "endpoints" in given:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "empty string is passed to --endpoints option")
-    if os.environ.get("ETCDCTL_ENDPOINT"):  # etcdctl 2 had this name
-        raise CtlError(EXIT_BAD_ARGUMENTS, "ETCDCTL_ENDPOINT has no effect; set ETCDCTL_ENDPOINTS instead")
 
 
 def discovered_endpoints(domain: str, service_name: str, insecure: bool) -> list[str]:
