@@ -29,7 +29,7 @@ KEY: Final = f"{HIDDEN}/7"
 V2_ROOT: Final = {"user": "root", "password": "secret"}
 READS: Final = [name for name in (*table.READS, *table.FILES) if name != "simulate"]
 """The simulator does not use the cluster. With its low priority, it is slow on a busy machine."""
-FOR_ALL: Final = ("readable", "check_yaml", "transaction_code")
+FOR_ALL: Final = ("readable", "check_yaml", "read_import", "transaction_code")
 """Calls that need no login, because they ask no member."""
 FOR_USERS: Final = (
     "revision_at",
@@ -111,6 +111,7 @@ def fields(guarded: Member) -> dict[str, dict[str, Any]]:
         "revision_at": {"time": 2**50},
         "revision_times": {"revisions": [{"revision": 2}]},
         "slow": {},
+        "read_import": {"file": "W10=", "encoding": "", "leased": ""},
         "plan_delete plan_import delete_batch import_batch export": many,
         "plan_copy copy_batch": copy,
         "transaction transaction_code": steps,

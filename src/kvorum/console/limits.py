@@ -85,7 +85,9 @@ SIZED_RANGES: Final = 600
 SELECTED_ROWS: Final = 10_000
 """Keys and branches in one selection. Each takes at least one read."""
 IMPORTED_KEYS: Final = 4096
-"""Keys of a file in one call of its preview. ``static/bulk/import.js`` has the same number."""
+"""Keys of a file in one call of its preview."""
+IMPORTED_BYTES: Final = 4 * 1024 * 1024
+"""Their size, which must fit into ``CALL_BYTES``."""
 NEW_PREFIX_BYTES: Final = 4096
 """The new prefix of copied keys. A preview keeps it once for each key of a slice."""
 SAMPLE_KEYS: Final = 5

@@ -61,6 +61,7 @@ READS: Final[dict[str, CallHandler]] = {
     "request_limits": bulk_plan.request_limits,
     "plan_delete": bulk_plan.plan_delete,
     "plan_copy": bulk_plan.plan_copy,
+    "read_import": bulk_plan.read_import,
     "plan_import": bulk_plan.plan_import,
     # Search, Deleted keys, Watch
     "search": search.search,

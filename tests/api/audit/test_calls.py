@@ -220,4 +220,5 @@ def test_certificates_and_a_client_that_leaves(tmp_path):
         trail.says("KV/Put", keys=[put("b")], result="OK", late=True, certificate="app\x1b[2J")
         done = ctl(first, *authority.ctl_flags(app), "audit", "a")
         assert 'certificate="app\\x1b[2J"' in done.stdout
-        assert (done.returncode, done.stderr) == (0, 'Member "m1": it runs without --audit-log.\n')
+        assert done.returncode == 1
+        assert done.stderr.startswith('Member "m1": it runs without --audit-log.\n')

@@ -1,6 +1,7 @@
 """Export, and changes to many keys: previews, and the transactions that follow them."""
 
 import json
+from base64 import b64encode
 from collections import Counter
 from typing import Any
 
@@ -194,3 +195,13 @@ def test_a_user_with_few_permissions_stays_within_lowered_limits(
         with pytest.raises(RefusedCallError, match="permission denied"):
             rename(console, "z/", "secret/", login=login)
         assert Preview(console, "delete", login, selected=branches("z/")).write() == 51
+
+
+def test_a_file_is_read_as_kvorumctl_reads_it(console: Console) -> None:
+    def read(encoding: str) -> Any:
+        file = b64encode('{"key": "name", "value": "blue"}'.encode("utf-16")).decode()
+        with console.stream("read_import", file=file, encoding=encoding, leased="") as messages:
+            return next(iter(messages))
+
+    assert "does not say whether it is text or Base64" in read("")["message"]
+    assert read("text")["items"] == [{"key": "name", "value": "blue"}]

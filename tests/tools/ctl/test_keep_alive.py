@@ -42,7 +42,7 @@ def member_that_answers(*script):
 def test_renewals_continue_after_an_error(kvorumctl, error):
     with member_that_answers(6, error, 1, 0) as endpoint:
         done = kvorumctl("--endpoints", endpoint, "lease", "keep-alive", "1")
-    assert (done.status, done.stdout.count(b"keepalived")) == (0, 2)
+    assert (done.status, done.stdout.count(b"keepalived")) == (2, 2)
 
 
 def test_the_first_renewal_waits_for_a_working_leader(kvorumctl):

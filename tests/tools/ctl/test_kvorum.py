@@ -251,4 +251,4 @@ def test_export_import_history_and_diff(member: Member, kvorumctl: Run) -> None:
         keys_only = kvorumctl(*where, "import", stdin=b'{"key":"ZS8x","version":1}\n')
         assert (keys_only.status, client.get(b"e/1")) == (3, b"x\xff")
     broken = kvorumctl(*where, "import", stdin=b'{"key":"x"}\n')
-    assert (broken.status, broken.error[0].partition(": ")[2][:28]) == (3, "line 1 is not an exported ke")
+    assert (broken.status, broken.error[0].partition(": ")[2][:19]) == (3, "line 1 does not say")

@@ -90,7 +90,6 @@ def test_leases(compare: Callable[..., bytes]) -> None:
     compare("lease", "revoke", "{id}")
     compare("lease", "timetolive", "{id}")
     compare("get", "leased", "--prefix")
-    compare("lease", "keep-alive", "{id}")
     compare("lease", "revoke", "{id}")
 
 

@@ -204,15 +204,11 @@ def test_a_failed_command_has_the_error_of_etcdctl(
         assert locking.returncode == status
 
 
-@pytest.mark.parametrize(("flags", "status"), [((), 0), (("--once",), 2)])
-def test_a_stream_of_renewals_that_ends_without_an_answer(
-    start: Start, flags: Sequence[str], status: int
-) -> None:
-    """The statuses are those of etcdctl."""
-
+@pytest.mark.parametrize("flags", [(), ("--once",)])
+def test_a_stream_of_renewals_that_ends_without_an_answer(start: Start, flags: Sequence[str]) -> None:
     async def run() -> int:
         async with serving(lambda served, stream, _: served.reply(stream)) as (endpoint, _):
             renewing = start([endpoint], "lease", "keep-alive", *flags, "7")
             return await asyncio.to_thread(renewing.wait, WAIT_SECONDS)
 
-    assert asyncio.run(run()) == status
+    assert asyncio.run(run()) == 2

@@ -27,6 +27,7 @@ from tests.tools.ctl.conftest import Run
 pytestmark = pytest.mark.long
 
 DENIED = "permission denied"
+PARTIAL = {"note": "only the keys that your user may read", "status": 1}
 BUSY_CHANGES = 2100
 """More than etcd sends to a watch in two rounds."""
 CASES = {}
@@ -41,10 +42,10 @@ class Caller:
     is_kvorum: bool
     start: int
 
-    def lines(self, *words, stdin=b"", note=""):
-        """Return the output of a command that must succeed, with nothing but ``note`` on stderr."""
+    def lines(self, *words, stdin=b"", note="", status=0):
+        """Return the output of a command that must have this status, with nothing but ``note`` on stderr."""
         done = self.run(*words, stdin=stdin)
-        assert done.status == 0, done.error
+        assert done.status == status, done.error
         assert [note in line for line in done.error] == [True] * bool(note), done.error
         return done.stdout.decode().splitlines()
 
@@ -111,7 +112,7 @@ def check_history(caller):
 @case
 def check_ls(caller):
     assert [line.split() for line in caller.lines("ls", "app/")] == [["-", "app/a"]]
-    listed = caller.lines("ls", note="" if caller.is_root else "Only the keys that your user may read")
+    listed = caller.lines("ls", **{} if caller.is_root else PARTIAL)
     names = [line.split()[1] for line in listed]
     assert names == (["app-busy", "app/", "one", "secret/"] if caller.is_root else ["app/", "one"])
     if not caller.is_root:
@@ -120,7 +121,7 @@ def check_ls(caller):
 
 @case
 def check_du(caller):
-    (answer,) = map(json.loads, caller.lines("du", "-w", "json"))
+    (answer,) = map(json.loads, caller.lines("du", "-w", "json", **{} if caller.is_root else PARTIAL))
     assert (answer["total"]["keys"], answer["is_partial"]) == ((4, False) if caller.is_root else (2, True))
     text = "\n".join(caller.lines("du", "app/"))
     assert ("history and deleted keys are missing" in text) != caller.is_kvorum
@@ -130,7 +131,7 @@ def check_du(caller):
 
 def exported(caller, *words):
     records = map(json.loads, caller.lines("export", "--text", *words))
-    return {record["key"]: record["value"] for record in records}
+    return {record["key"]: record["value"] for record in records if record["count"]}
 
 
 @case
@@ -265,12 +266,19 @@ def test_history_through_a_proxy_ends_with_the_cause(kvorum, kvorumctl, tmp_path
     assert "a gRPC proxy cannot" in done.error[-1]
 
 
-def test_a_learner_says_that_it_does_not_know_the_other_members(kvorumctl, tmp_path):
+def test_a_result_that_lacks_members_is_an_error(kvorumctl, tmp_path):
     with forming(tmp_path, [process.kvorum()]) as cluster:
         learner = cluster.join(process.kvorum(), [f"--audit-log={tmp_path / 'audit.log'}"], learner=True)
         for command in ("audit", "slow", "top"):
             done = kvorumctl("--endpoints", learner.endpoint, command)
             assert "a learner does not list the other members" in f"{done.stdout} {done.error}", command
+            assert done.status == 1, command
+        with Client(cluster.members[0].endpoint) as client:
+            client.members.remove(next(one.id for one in client.members.list() if one.is_learner))
+            client.members.add([f"http://127.0.0.1:{free_port()}"], learner=True)
+        for command in ("endpoint health", "endpoint status", "endpoint hashkv", "scrub"):
+            done = kvorumctl("--endpoints", cluster.members[0].endpoint, *command.split(), "--cluster")
+            assert (done.status, "have not started" in done.error[-1]) == (1, True), command
 
 
 WORDS = {"history": ["k"], "diff": ["--rev=1"], "revert": ["k", "--to-revision=1", "--yes"]}
@@ -288,7 +296,7 @@ def test_a_command_ends_with_the_cause_if_no_member_answers(command, kvorumctl):
         *command.split(),
         *WORDS.get(command, ()),
     )
-    done = kvorumctl(*words, stdin=b'{"key": "aw==", "value": ""}')
+    done = kvorumctl(*words, stdin=b'{"text": {"k": ""}}')
     assert done.status == 1
     assert "connection refused" in f"{done.stdout} {done.error}"
 

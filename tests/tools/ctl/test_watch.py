@@ -15,16 +15,16 @@ from tests.support.process import Member
 from tests.support.waiting import wait_until
 
 
-async def idle_watch(client, key):
+async def idle_watch(client, key, start=1):
     """Return a watch that has read one event and later progress. It reconnects when it is read again."""
-    watch = ResponseWatch(client._session, pb.WatchCreateRequest(key=key, start_revision=1), 30)
+    watch = ResponseWatch(client._session, pb.WatchCreateRequest(key=key, start_revision=start), 30)
     await watch.next_response()
     for _ in range(6):
         await watch._receive()
     return watch
 
 
-def test_a_watch_skips_no_write_after_a_restore(tmp_path, monkeypatch):
+def test_a_watch_skips_no_write_after_a_restore_and_outlasts_a_compaction(tmp_path, monkeypatch):
     async def run(member):
         async with asyncio.timeout(120), AsyncClient(member.endpoint, timeout=60) as client:
             await client.put("kept", "old")
@@ -44,11 +44,24 @@ def test_a_watch_skips_no_write_after_a_restore(tmp_path, monkeypatch):
             for keys in (["kept"], ["lost"] * 4 + ["kept"]):  # below the old revision, and then beyond it
                 for key in keys:
                     await client.put(key, "new")
-                assert (await kept.pop().next_response()).events[0].kv.mod_revision == 3
-                with pytest.raises(FutureRevisionError, match="restore of a backup"):
-                    await lost.pop().next_response()
+                for watch in (kept.pop(), lost.pop()):
+                    with pytest.raises(FutureRevisionError, match="restore of a backup"):
+                        await watch.next_response()
             await client.compact(5)
-            assert (await kept.pop().next_response()).compact_revision == 5
+            with pytest.raises(FutureRevisionError, match="restore of a backup"):
+                await kept.pop().next_response()
+
+            quiet = await idle_watch(client, b"kept", 8)
+            for _ in range(3):
+                revision = (await client.put("other", "new")).revision
+            while quiet._confirmed < revision:
+                await quiet._receive()
+            await client.compact(revision)
+            member.kill()
+            member.start()
+            await client.get("kept")
+            await client.put("kept", "last")
+            assert (await quiet.next_response()).events[0].kv.value == b"last"
 
     monkeypatch.setattr(limits, "PROGRESS_SECONDS", 0.05)
     flags = ["--watch-progress-notify-interval=100ms"]

@@ -7,6 +7,7 @@ Like etcd's client, it tries all endpoints until one connects, and gives each ca
 import asyncio
 import time
 from collections.abc import Coroutine, Iterator
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, final
 
 from google.protobuf.message import Message
@@ -222,10 +223,16 @@ class Client:
         self._check_size(pb.WatchRequest(create_request=request))
         return ResponseWatch(self._session, request, self._seconds)
 
-    def responses(self, watch: "ResponseWatch") -> Iterator[pb.WatchResponse]:
-        """Yield the responses until the member cancels the watch. The last one says why. Raises CallError."""
+    def responses(
+        self, watch: "ResponseWatch", idle_seconds: float | None = None
+    ) -> Iterator[pb.WatchResponse]:
+        """Yield the responses until the member cancels the watch. The last one says why. Raises CallError.
+
+        After ``idle_seconds`` without a response, an empty one is yielded.
+        """
+        read = watch.next_response if idle_seconds is None else partial(watch.poll, idle_seconds)
         try:
-            while not (response := self.run(watch.next_response())).canceled:
+            while not (response := self.run(read())).canceled:
                 yield response
         except CallError as error:
             if self._session._token is None:  # the login has failed

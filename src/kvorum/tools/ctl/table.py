@@ -100,7 +100,7 @@ COMMANDS: Final = (
     _C("du", "[PREFIX]", "Print the space that prefixes and keys use.", space.run_du, space.du_options,
        needs_full_name=True),
     _C("export", "[PREFIX]", "Print keys as lines of JSON.", transfer.run_export, transfer.export_options),
-    _C("import", "", "Put exported keys, which are read from stdin.", transfer.run_import,
+    _C("import", "", "Put the keys of a file, which is read from stdin.", transfer.run_import,
        transfer.import_options),
     _C("history", "KEY", "Print all changes of a key.", transfer.run_history, transfer.history_options),
     _C("diff", "[PREFIX]", "Print which keys differ since a revision.", transfer.run_diff,

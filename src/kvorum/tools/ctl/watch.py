@@ -19,8 +19,7 @@ _RETRY_SECONDS: Final = 0.2
 class ResponseWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
     """A watch that returns whole responses. Like etcdctl, it waits for its first member without a limit.
 
-    It resumes after the last response that it has returned, never after progress that it has asked for by
-    itself. A restored cluster may have reused those revisions, and no check reveals that in every case.
+    It resumes as its base class does.
     """
 
     def __init__(self, session: ClientSession, request: pb.WatchCreateRequest, seconds: float) -> None:
@@ -29,11 +28,13 @@ class ResponseWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
             max_bytes=session._settings.max_message_bytes, timeout_seconds=seconds,
         )  # fmt: skip
         self._create.CopyFrom(request)
+        self._create.progress_notify = True  # with an old etcd, only these let it outlast a compaction
         self._next = request.start_revision
         self._shows_notifications: Final = request.progress_notify
         self._asked = 0
         """The user's requests for progress that have no response yet."""
         self._response: pb.WatchResponse | None = None
+        self._polled: asyncio.Task[pb.WatchResponse] | None = None
 
     async def next_response(self) -> pb.WatchResponse:
         """Return events, progress that the user wants, or the final cancellation. Raises EtcdError."""
@@ -46,24 +47,26 @@ class ResponseWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
         response, self._response = self._response, None
         return response
 
+    async def poll(self, seconds: float) -> pb.WatchResponse:
+        """Return the next response, or an empty one after some time. The watch goes on meanwhile."""
+        task = self._polled = self._polled or asyncio.create_task(self.next_response())
+        await asyncio.wait([task], timeout=seconds)
+        if not task.done():
+            return pb.WatchResponse()
+        self._polled = None
+        return task.result()
+
     async def ask_progress(self) -> None:
         """Request a progress notification, as soon as there is a stream."""
         self._asked += 1
         self.request_progress()
 
     async def _first_revision(self) -> int:
-        self._reached = min(self._reached, self._next - 1)  # a restore of a later revision loses no event
         try:
             await super()._first_revision()
         except FutureRevisionError as error:
             raise FutureRevisionError(error.code, _RESTORED) from None
         return min(self._next, MAX_INT64)  # a broken member may send any number
-
-    def _note_progress(self, revision: int) -> None:
-        super()._note_progress(revision)
-        if self._asked and self._confirmed:
-            self._next = max(self._next, self._confirmed + 1)
-        self._confirmed = 0
 
     def _error_of(self, cancellation: pb.WatchResponse) -> EtcdError:
         self._response = cancellation

@@ -2,6 +2,7 @@
 
 import json
 from functools import partial
+from urllib.request import Request, urlopen
 
 import pytest
 
@@ -18,7 +19,9 @@ MANY = b"".join(b'{"key":"k%04d","value":"v"}\n' % number for number in range(15
 
 @pytest.fixture(scope="module")
 def member(tmp_path_factory):
-    with Member(process.kvorum(), tmp_path_factory.mktemp("import") / "data") as running:
+    with Member(
+        process.kvorum(), tmp_path_factory.mktemp("import") / "data", flags=["--enable-v2"]
+    ) as running:
         yield running
 
 
@@ -34,31 +37,26 @@ def ctl(kvorumctl, member, client):
     return partial(kvorumctl, "--endpoints", member.endpoint)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
-def test_each_form_brings_the_same_keys(encoding, ctl, client, member):
+def test_each_form_brings_the_same_keys(ctl, client, member):
     for key, value in VALUES.items():
         client.put(key, value)
     response = Etcdctl(member.endpoint).run("get", "", "--prefix", "-w", "json").stdout
-    for text, *flags in [
-        (ctl("export").stdout.decode(),),
-        (ctl("export", "--text").stdout.decode(), "--text"),
-        (response,),
-        (json.dumps(json.loads(response), indent=2),),
+    for text in [
+        ctl("export").stdout.decode(),
+        ctl("export", "--text").stdout.decode(),
+        response,
+        json.dumps(json.loads(response), indent=2),
     ]:
         client.delete(b"\0", b"\0")
-        done = ctl("import", *flags, stdin=text.replace("\n", "\r\n \r\n").encode(encoding))
+        done = ctl("import", stdin=text.encode())
         assert (done.stdout, done.error) == (b"imported keys: 3\n", [])
         assert {key: client.get(key) for key in VALUES} == VALUES
 
 
-@pytest.mark.parametrize(
-    "last",
-    [b'{"key":"a"', b'{"key":"a"}', b'{"key":"","value":""}', b'{"key":"a","value":1}', b"\xff", b"7",
-     b'{"key":"\\ud800","value":""}', b'{"kvs":[]}', pytest.param(b"[" * 100_000, id="deep")],
-)  # fmt: skip
+@pytest.mark.parametrize("last", [b'{"key":"a"', b'{"key":"a"}', b"\xff"])
 def test_a_mistake_in_the_last_line_writes_nothing(last, ctl):
     done = ctl("import", "--text", stdin=MANY + b"\n" + last)
-    assert (done.status, ctl("export").stdout) == (3, b"")
+    assert (done.status, ctl("export").stdout) == (3, b'{"count":0}\n')
     assert done.error[0].startswith("Error: line 1502 ")
     assert done.error[0].endswith("no keys were written")
 
@@ -69,24 +67,34 @@ def test_a_later_failure_says_how_many_keys_were_written(ctl):
         "the first 1500 of 1501 keys were written",
         "Error: etcdserver: request is too large",
     ]
-    assert (done.status, ctl("export", "--text").stdout) == (1, MANY)
+    assert (done.status, ctl("export").stdout.count(b"\n")) == (1, 1500)
 
 
-def test_input_that_looks_like_the_other_form_is_reported(ctl):
-    assert "looks like text" in ctl("import", stdin=b'{"key":"name","value":"blue"}').error[0]
-    assert "add --text" in ctl("import", stdin=b'{"key":"colour","value":"blue"}').error[0]
-    assert not ctl("import", stdin=b'{"key":"YWJj","value":"YWIK"}').error
-    assert "in Base64" in ctl("import", "--text", stdin=ctl("export").stdout).error[0]
-
-
-def test_the_last_value_of_a_key_counts(ctl, client):
-    done = ctl("import", "--text", stdin=b'[{"key":"a","value":"1"},{"key":"a","value":"2"}]')
-    assert ("is repeated" in done.error[0], client.get(b"a")) == (True, b"2")
-
-
-def test_incomplete_responses_are_reported(ctl, client):
+@pytest.mark.parametrize("form", [(), ("--text",)])
+def test_a_leased_key_needs_a_decision(form, ctl, client):
     client.put(b"a", b"1")
-    client.put(b"b", b"2")
-    get = partial(ctl, "get", "", "--prefix", "-w", "json")
-    assert (ctl("import", stdin=get("--keys-only").stdout).status, client.get(b"a")) == (3, b"1")
-    assert "only a part" in ctl("import", stdin=get("--limit=1").stdout).error[0]
+    client.put(b"lock", b"", lease=client.grant(600).ID)
+    exported = ctl("export", *form).stdout
+    client.delete(b"\0", b"\0")
+    assert ("--leased=skip" in ctl("import", stdin=exported).error[0], client.get(b"a")) == (True, None)
+    done = ctl("import", "--leased=skip", stdin=exported)
+    assert (done.stdout, client.get(b"lock")) == (b"imported keys: 1\nskipped keys with a lease: 1\n", None)
+
+
+def test_only_a_complete_export_replaces_a_file(ctl, tmp_path):
+    file = tmp_path / "keys"
+    assert ctl("export", f"--output={file}").status == 0
+    assert ctl("export", f"--output={file}", "--rev=99999").status == 1
+    assert list(tmp_path.iterdir()) == [file]
+    assert ctl("import", stdin=file.read_bytes()).stdout == b"imported keys: 0\n"
+
+
+def test_v2_keys_are_not_left_out_silently(ctl, member):
+    key = f"{member.url}/v2/keys/old"
+    urlopen(Request(key, b"value=1", method="PUT")).close()
+    try:
+        for words in (["export"], ["make-mirror", member.endpoint]):
+            assert "--without-v2" in ctl(*words).error[0]
+        assert ctl("export", "--without-v2").status == ctl("export", "app/").status == 0
+    finally:
+        urlopen(Request(key, method="DELETE")).close()

@@ -86,7 +86,32 @@ def test_a_mirror_cannot_skip_a_compaction(members: list[Member], kvorumctl: Run
         source.compact(source.put(b"x", b"2").header.revision)
     words = ("--endpoints", members[0].endpoint, "make-mirror", "--rev=2", members[1].endpoint)
     done = kvorumctl(*words)
-    assert (done.status, done.error) == (
-        1,
-        ["Error: etcdserver: mvcc: required revision has been compacted"],
-    )
+    assert done.status == 1
+    assert "has been compacted; to make the destination equal again" in done.error[0]
+    assert "has only reached revision" in kvorumctl(*words, "--rev=99999").error[0]
+
+
+def test_a_new_run_deletes_keys_only_on_request(members: list[Member], kvorumctl: Run) -> None:
+    words = ("make-mirror", "--prefix=new/", "--dest-prefix=copy/", members[1].endpoint)
+    with Client(members[0].endpoint) as source, Client(members[1].endpoint) as target:
+        target.delete(b"copy/", b"copy0")
+        put_all(source, [b"new/a"])
+        put_all(target, [b"copy/deleted", b"outside"])
+        done = kvorumctl("--endpoints", members[0].endpoint, *words)
+        assert (done.status, target.get(b"copy/a")) == (1, None)
+        assert '"copy/deleted"); add --extra-keys=delete' in done.error[0]
+        onto_itself = ("--prefix=new/", "--no-dest-prefix", "--extra-keys=delete", members[0].endpoint)
+        assert (
+            "same ID" in kvorumctl("--endpoints", members[0].endpoint, "make-mirror", *onto_itself).error[0]
+        )
+        with Waiting("kvorumctl", members[0], *words, "--extra-keys=keep"):
+            wait_mirrored(target, {b"copy/a": b"old", b"copy/deleted": b"old"})
+        with Waiting("kvorumctl", members[0], *words, "--extra-keys=delete") as mirror:
+            wait_mirrored(target, {b"copy/a": b"old"})
+            assert target.get(b"outside") == b"old"
+            source.put(b"new/b", b"1")
+            wait_mirrored(target, {b"copy/a": b"old", b"copy/b": b"1"})
+            target.delete(b"copy/b")  # as a restore would
+            assert mirror.process.wait(120) == 1
+            assert mirror.process.stderr is not None
+            assert b'has lost the last change of "copy/b"' in mirror.process.stderr.read()

@@ -100,7 +100,7 @@ def test_a_user_gets_only_the_keys_that_it_may_read(ctl):
     eve = partial(ctl, "--user", "eve:secret")
     listed = eve("ls", "/registry/")
     assert rows(listed) == [["5091", "/registry/pods/"], ["1", "/registry/secrets/"]]
-    assert listed.error == ["Only the keys that your user may read are counted."]
+    assert (listed.status, "only the keys that your user may read" in listed.error[0]) == (1, True)
     space = json.loads(eve("du", "-w", "json").stdout)
     assert (space["total"]["keys"], space["is_partial"], space["most_versions"]) == (5092, True, [])
     for command in ("ls", "du"):

@@ -5,6 +5,8 @@ which the page adds up. A batch has the ``items`` of one transaction. The page k
 them to ``bulk_write.py`` one by one. So the console keeps no state, and a compaction does no harm.
 """
 
+import asyncio
+from base64 import b64decode
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, final
@@ -16,7 +18,15 @@ from kvorum.console.clusters import PageCall
 from kvorum.console.pages.keys.bulk_write import new_name
 from kvorum.console.pages.keys.selection import SelectedKeys
 from kvorum.console.txn_limits import HEADER_BYTES, OPERATION_BYTES, txn_limits
+from kvorum.diagnosis.key_files import ImportChoices, KeyFile, KeyFileError
 from kvorum.diagnosis.scan import scan
+
+_ADVICE: Final = {
+    "encoding": "; choose its encoding above",
+    "leased": "; choose above what to do with such keys",
+    "partial": "; you can accept a partial file above",
+    "empty_values": "; you can accept missing values above",
+}
 
 
 async def request_limits(call: PageCall) -> Answer:
@@ -114,6 +124,32 @@ async def plan_copy(call: PageCall) -> AsyncGenerator[Answer, None]:
             plan.add(item, _Cost(2, size, 1), kv.key, kv.key)
         yield plan.message()
     yield plan.message(is_last=True)
+
+
+async def read_import(call: PageCall) -> AsyncGenerator[Answer, None]:
+    """Yield the ``items`` of a ``file`` in Base64, in parts for ``plan_import``, if it has no mistake."""
+    choices = ImportChoices(
+        call.choice("encoding", ("", "text", "base64")),
+        call.choice("leased", ("", "skip", "permanent")),
+        call.flag("partial"),
+        call.flag("empty_values"),
+    )
+    try:
+        file = await asyncio.to_thread(KeyFile, b64decode(call.data("file"), validate=True), choices)
+    except KeyFileError as error:
+        raise ConsoleError("invalid", f"{error}{_ADVICE.get(error.choice, '')}") from None
+    except ValueError:
+        raise ConsoleError("invalid", "file is not in Base64") from None
+    items: list[Answer] = []
+    size = 0
+    for key in sorted(file.values):
+        added = len(key) + len(file.values[key])
+        if len(items) == limits.IMPORTED_KEYS or size + added > limits.IMPORTED_BYTES:
+            yield {"items": items, "skipped": file.skipped}
+            items, size = [], 0
+        items.append({"key": key, "value": file.values[key]})
+        size += added
+    yield {"items": items, "skipped": file.skipped}
 
 
 async def plan_import(call: PageCall) -> AsyncGenerator[Answer, None]:

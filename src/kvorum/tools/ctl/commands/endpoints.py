@@ -40,38 +40,54 @@ def hashkv_options() -> list[Flag]:
     return [*endpoint_options(), Flag("rev", INT, "0", "hash up to this revision")]
 
 
-def cluster_endpoints(session: Session, params: Params) -> Sequence[str]:
-    """Return the given endpoints, or those of all members with ``--cluster``."""
+def cluster_endpoints(session: Session, params: Params, unstarted: set[int] | None = None) -> Sequence[str]:
+    """Return the given endpoints, or those of all members with ``--cluster``.
+
+    ``unstarted`` gets the IDs of the members that have no endpoint yet.
+    """
     if not params["cluster"]:
         return session.settings.endpoints
     try:
-        response = member_list(session)
+        return _urls(member_list(session), unstarted)
     except CallError as error:
         raise CtlError(
             EXIT_ERROR, f"failed to fetch endpoints from etcd cluster member list: {error.message}"
         ) from None
+
+
+def _urls(response: pb.MemberListResponse, unstarted: set[int] | None) -> list[str]:
+    if unstarted is not None:
+        unstarted.update(member.ID for member in response.members if not member.clientURLs)
     return [url for member in response.members for url in member.clientURLs]
 
 
-def _inspected(session: Session, params: Params) -> Sequence[str]:
+def check_started(unstarted: set[int]) -> None:
+    """Raise CtlError if the output lacks members."""
+    if unstarted:
+        names = ", ".join(f"{number:x}" for number in sorted(unstarted))
+        raise CtlError(EXIT_ERROR, f"the result lacks the members that have not started yet: {names}")
+
+
+def _inspected(session: Session, params: Params, unstarted: set[int]) -> Sequence[str]:
     """Return the same endpoints. If the given ones have different clusters, ``--cluster`` means them all."""
     try:
-        return cluster_endpoints(session, params)
+        return cluster_endpoints(session, params, unstarted)
     except CtlError as error:
         if MIXED_CLUSTERS not in error.message:
             raise
     finally:
         session.client.allow_mixed_clusters()
-    return [*dict.fromkeys(url for each in session.settings.endpoints for url in _listed_at(session, each))]
+    listed = (_listed_at(session, each, unstarted) for each in session.settings.endpoints)
+    return [*dict.fromkeys(url for urls in listed for url in urls)]
 
 
-def _listed_at(session: Session, endpoint: str) -> list[str]:
+def _listed_at(session: Session, endpoint: str, unstarted: set[int]) -> list[str]:
     """Return the client URLs of an endpoint's cluster, or the endpoint itself, to show why it has failed."""
     try:
         response = session.call("Cluster/MemberList", pb.MemberListRequest(), pb.MemberListResponse, endpoint)
     except CallError:
         return [endpoint]
-    return [url for member in response.members for url in member.clientURLs]
+    return _urls(response, unstarted)
 
 
 def member_list(session: Session, *, linearizable: bool = True) -> pb.MemberListResponse:
@@ -83,12 +99,14 @@ def member_list(session: Session, *, linearizable: bool = True) -> pb.MemberList
 def run_health(session: Session, words: Words, params: Params) -> None:
     """Check that each endpoint can commit a read and has no alarm."""
     printer = session.printer
-    endpoints = _inspected(session, params)
+    unstarted: set[int] = set()
+    endpoints = _inspected(session, params, unstarted)
     with ThreadPoolExecutor(_AT_ONCE) as pool:
         healths = list(pool.map(lambda endpoint: _health(session.settings, endpoint), endpoints))
     printer.health(healths)
     if any(item.error for item in healths):
         raise CtlError(EXIT_ERROR, "unhealthy cluster")
+    check_started(unstarted)
 
 
 def _health(settings: Settings, endpoint: str) -> Health:
@@ -121,7 +139,8 @@ def _alarms(client: Client) -> str:
 def run_status(session: Session, words: Words, params: Params) -> None:
     """Print each endpoint's status."""
     statuses, failed = [], False
-    for endpoint in _inspected(session, params):
+    unstarted: set[int] = set()
+    for endpoint in _inspected(session, params, unstarted):
         try:
             status = session.call("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse, endpoint)
             statuses.append((endpoint, status))
@@ -131,13 +150,15 @@ def run_status(session: Session, words: Words, params: Params) -> None:
     session.printer.statuses(statuses)
     if failed:
         raise CtlError(EXIT_ERROR)
+    check_started(unstarted)
 
 
 def run_hashkv(session: Session, words: Words, params: Params) -> None:
     """Print the hash of each endpoint's keys."""
     hashes, failure = [], ""
     request = pb.HashKVRequest(revision=params["rev"])
-    for endpoint in _inspected(session, params):
+    unstarted: set[int] = set()
+    for endpoint in _inspected(session, params, unstarted):
         try:
             answer = session.call("Maintenance/HashKV", request, pb.HashKVResponse, endpoint)
             hashes.append((endpoint, answer))
@@ -147,3 +168,4 @@ def run_hashkv(session: Session, words: Words, params: Params) -> None:
     session.printer.hashes(hashes)
     if failure:
         raise CtlError(EXIT_ERROR, failure)
+    check_started(unstarted)

@@ -90,7 +90,7 @@ def run_list(session: Session, words: Words, params: Params) -> None:
 
 
 def run_keep_alive(session: Session, words: Words, params: Params) -> None:
-    """Renew a lease once, or until it expires."""
+    """Renew a lease once, or until it is gone, which is an error."""
     if len(words) != 1:
         raise CtlError(EXIT_BAD_ARGUMENTS, "lease keep-alive command needs lease ID as argument")
     number = _lease(words[0])
@@ -109,6 +109,7 @@ def run_keep_alive(session: Session, words: Words, params: Params) -> None:
         raise CtlError(EXIT_BAD_CONNECTION, "the member has ended the stream without renewing the lease")
     if printer.format == "simple":
         printer.line(f"lease {response_format.lease_id(number)} expired or revoked.")
+    raise CtlError(EXIT_BAD_CONNECTION, ERR_LEASE_NOT_FOUND.message)
 
 
 def steady_renewals(

@@ -6,6 +6,7 @@ A broken stream is reopened at any endpoint, and continues where it ended. Sourc
 
 import os
 import shlex
+import sys
 import threading
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
@@ -17,7 +18,13 @@ from kvorum.errors import CANCELLED
 from kvorum.proto import kv_pb2 as mvccpb
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.arguments import CommandNode, parse, values_of
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, EXIT_INVALID_INPUT, CtlError
+from kvorum.tools.cli.errors import (
+    EXIT_BAD_ARGUMENTS,
+    EXIT_ERROR,
+    EXIT_INTERRUPTED,
+    EXIT_INVALID_INPUT,
+    CtlError,
+)
 from kvorum.tools.ctl.child import run_child
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
@@ -137,7 +144,11 @@ def _interactive(session: Session) -> None:
             problem = f"EOF (standard input has ended {where}; --interactive needs it to stay open)"
             raise CtlError(EXIT_INVALID_INPUT, f"error reading watch request line: {problem}")
         text = os.fsdecode(line[:-1])
-        words = shlex.split(text)
+        try:
+            words = shlex.split(text)
+        except ValueError as error:
+            session.streams.error(f"Invalid command: {text} ({error})\n")
+            continue
         if not words:
             session.streams.error(f"Invalid command: {text} (watch and progress supported)\n")
         elif words[0] == "progress":
@@ -161,6 +172,10 @@ def _begin(session: Session, words: Sequence[str], command: CommandNode) -> "Res
         except CallError as error:
             if error.status != CANCELLED:  # the input has ended
                 session.streams.error(f"watch was canceled ({error.message})\n")
+        except (CtlError, OSError) as error:  # the command or the output has failed
+            if isinstance(error, OSError):
+                print(f"Error: cannot write the output: {error}", file=sys.stderr, flush=True)
+            os._exit(EXIT_ERROR)  # nothing else interrupts the main thread's read on every system
 
     threading.Thread(target=follow, daemon=True).start()
     return watch

@@ -1,8 +1,12 @@
 """``make-mirror``: copy keys to another cluster, and then every change, until the command is interrupted.
 
 Unlike etcdctl, the command survives when either cluster is away for a while. Repeating a write to the
-destination is harmless, because the writes are in the order of the source's revisions. Source of behaviour:
-etcdctl ``command/make_mirror_command.go``, ``client/v3/mirror``.
+destination is harmless, because the writes are in the order of the source's revisions.
+
+The mirror stores nothing of its own. So a new run cannot tell a key that the source has deleted meanwhile
+from one that others have written to the destination, and the user must decide.
+
+Source of behaviour: etcdctl ``command/make_mirror_command.go``, ``client/v3/mirror``.
 """
 
 import dataclasses
@@ -14,10 +18,11 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, TypeVar, final
 
+from kvorum.base.golang import quote
 from kvorum.base.key_range import prefix_end
 from kvorum.client.transport.ends import is_from_learner, is_unavailable
 from kvorum.config.flags import BOOL, INT, STRING, UINT, Flag
-from kvorum.errors import ERR_COMPACTED
+from kvorum.errors import ERR_COMPACTED, ERR_TOO_MANY_OPS, OUT_OF_RANGE, PERMISSION_DENIED, UNIMPLEMENTED
 from kvorum.proto import kv_pb2 as mvccpb
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
@@ -37,6 +42,13 @@ _TRANSACTION_BYTES: Final = 1 << 20
 """Members accept requests of 1.5 MiB."""
 _REPORT_SECONDS: Final = 30.0
 _RETRY_SECONDS: Final = 0.2
+_IDLE_SECONDS: Final = 5.0
+"""How often a mirror without changes checks its destination."""
+_CHECK_SECONDS: Final = 1.0
+"""How often a busy one does. A restore takes longer."""
+_CHECKED_KEYS: Final = 4
+_COPY_AGAIN: Final = "to make the destination equal again, restart with --extra-keys=delete and without --rev"
+WITHOUT_V2: Final = Flag("without-v2", BOOL, "false", "copy all v3 keys although v2 keys are left out")
 
 
 def mirror_options() -> list[Flag]:
@@ -52,6 +64,8 @@ def mirror_options() -> list[Flag]:
         ),
         Flag("dest-prefix", STRING, "", "put this in place of --prefix at the destination"),
         Flag("no-dest-prefix", BOOL, "false", "remove --prefix at the destination"),
+        Flag("extra-keys", STRING, "", "what to do with keys that only the destination has: delete, keep"),
+        WITHOUT_V2,
         Flag("dest-cert", STRING, "", "certificate of this client for the destination"),
         Flag("dest-key", STRING, "", "private key for --dest-cert"),
         Flag("dest-cacert", STRING, "", "trusted CAs for the destination"),
@@ -68,6 +82,10 @@ def run_mirror(session: Session, words: Words, params: Params) -> None:
     if params["no_dest_prefix"] and params["dest_prefix"]:
         problem = "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one"
         raise CtlError(EXIT_BAD_ARGUMENTS, problem)
+    if params["extra_keys"] not in ("", "delete", "keep"):
+        raise CtlError(EXIT_BAD_ARGUMENTS, "--extra-keys takes delete or keep")
+    if params["extra_keys"] == "delete" and params["rev"] > 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "--extra-keys=delete needs a full copy: leave out --rev")
     user, password = login(params["dest_user"], params["dest_password"], "Destination Password: ")
     settings = dataclasses.replace(
         session.settings,
@@ -85,18 +103,38 @@ def run_mirror(session: Session, words: Words, params: Params) -> None:
     prefix = os.fsencode(params["prefix"])
     new_prefix = b"" if params["no_dest_prefix"] else os.fsencode(params["dest_prefix"]) or prefix
     with Client(settings) as client:
-        copy = Copy(session, client, prefix, new_prefix, params["max_txn_ops"])
+        mirror = _Mirror(session, client, prefix, new_prefix, params)
         ended = threading.Event()
-        threading.Thread(target=copy.report, args=(ended,), daemon=True).start()
+        threading.Thread(target=mirror.report, args=(ended,), daemon=True).start()
         try:
-            copy.changes(params["rev"] if params["rev"] > 1 else copy.present_keys() + 1)
+            mirror.run(params["rev"], without_v2=params["without_v2"])
+        except CallError as error:
+            if error.status == OUT_OF_RANGE:  # the source was compacted or restored
+                error.message += f"; {_COPY_AGAIN}"
+            elif error.details == ERR_TOO_MANY_OPS.message:
+                error.message += "; set --max-txn-ops to the limit of the destination"
+            raise
         finally:
             ended.set()
 
 
-@final
+def refuse_v2_keys(client: Client) -> None:
+    """Raise CtlError if a copy of all keys would lack v2 keys. Only members of Kvorum report them."""
+    from kvorum.diagnosis import inspect, limits, other_data  # imported here, because few runs need them
+
+    try:
+        vitals = client.run(inspect.vitals(client.for_recipes(), None, limits.SIZES_SECONDS))
+    except CallError as error:
+        if error.status == UNIMPLEMENTED:
+            return
+        raise
+    if count := sum(one.records for one in vitals.other_data if one.kind == other_data.V2_KEYS):
+        problem = f"the cluster has v2 keys ({count}), which only a backup can copy"
+        raise CtlError(EXIT_ERROR, f"{problem}; add --without-v2 to leave them out")
+
+
 class Copy:
-    """Reads from the session's cluster and writes to ``destination``, with another prefix.
+    """Writes events to ``destination``, with another prefix.
 
     A call to a cluster that is unavailable is retried for ``patience_seconds``.
     """
@@ -119,38 +157,6 @@ class Copy:
         self.copied = 0
         """Number of written changes."""
 
-    def report(self, ended: threading.Event) -> None:
-        """Print the number of copied changes from time to time, until the command ends."""
-        while not ended.wait(_REPORT_SECONDS):
-            self._session.printer.line(str(self.copied))
-            self._session.streams.flush()
-
-    def present_keys(self) -> int:
-        """Copy all keys as they are at one revision, and return the revision."""
-        revision = 0
-        with ProgressLine("Copying keys") as progress:
-            for page in key_pages(
-                lambda request: self._patiently(self._session.range, request), self._prefix
-            ):
-                revision = revision or page.header.revision
-                progress.total = progress.total or page.count
-                pairs = (mvccpb.KeyValue(key=pair.key, value=pair.value) for pair in page.kvs)
-                self.copy([mvccpb.Event(kv=pair) for pair in pairs])
-                progress.add(len(page.kvs))
-        return revision
-
-    def changes(self, revision: int) -> None:
-        """Copy all changes from a revision on."""
-        key, range_end = self._prefix or b"\0", prefix_end(self._prefix) or b"\0"
-        request = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=revision)
-        source, reason = self._session.client, ""
-        for response in source.responses(source.watch(request)):
-            if response.compact_revision:
-                raise CtlError(EXIT_ERROR, ERR_COMPACTED.message)
-            self.copy(response.events)
-            reason = response.cancel_reason and f" ({response.cancel_reason})"
-        raise CtlError(EXIT_ERROR, f"the watch was cancelled by the server{reason}")
-
     def copy(self, events: Sequence[mvccpb.Event]) -> None:
         """Write events to the destination. Each revision is a transaction, a large one several."""
         operations: list[pb.RequestOp] = []
@@ -166,16 +172,23 @@ class Copy:
         if operations:
             self._write(operations)
 
+    def _renamed(self, key: bytes) -> bytes:
+        if not (renamed := self._new_prefix + key.removeprefix(self._prefix)):
+            raise CtlError(EXIT_ERROR, f"the key {quote(key)} would be empty at the destination")
+        return renamed
+
     def _operation(self, event: mvccpb.Event) -> pb.RequestOp:
-        key = self._new_prefix + event.kv.key.removeprefix(self._prefix)
+        key = self._renamed(event.kv.key)
         if event.type == mvccpb.Event.PUT:
             return pb.RequestOp(request_put=pb.PutRequest(key=key, value=event.kv.value))
         return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
 
     def _write(self, operations: list[pb.RequestOp]) -> None:
-        request = pb.TxnRequest(success=operations)
-        self._patiently(partial(self._destination.call, "KV/Txn", response=pb.TxnResponse), request)
+        self._patiently(self._send, operations)
         self.copied += len(operations)
+
+    def _send(self, operations: list[pb.RequestOp]) -> pb.TxnResponse:
+        return self._destination.call("KV/Txn", pb.TxnRequest(success=operations), pb.TxnResponse)
 
     def _patiently(self, call: Callable[[Q], R], request: Q) -> R:
         """Make a call that can be repeated. While the cluster is away, try again."""
@@ -191,3 +204,117 @@ class Copy:
                     self._session.streams.error(f"trying again: {error.message}\n")
                 told = True
             time.sleep(_RETRY_SECONDS)
+
+
+@final
+class _Mirror(Copy):
+    """Keeps the destination equal to the session's cluster, or raises CtlError."""
+
+    def __init__(
+        self, session: Session, destination: Client, prefix: bytes, new_prefix: bytes, params: Params
+    ) -> None:
+        super().__init__(session, destination, prefix, new_prefix, params["max_txn_ops"])
+        self._extra_keys: Final[str] = params["extra_keys"]
+        self._read_source: Final = partial(self._patiently, session.range)
+        self._written: dict[bytes, tuple[int, bool]] = {}
+        """The last written keys, each with its revision at the destination, and whether it must exist."""
+        self._checked_at = 0.0
+
+    def report(self, ended: threading.Event) -> None:
+        """Print the number of copied changes from time to time, until the command ends."""
+        while not ended.wait(_REPORT_SECONDS):
+            self._session.printer.line(str(self.copied))
+            self._session.streams.flush()
+
+    def run(self, first_revision: int, *, without_v2: bool) -> None:
+        """Copy the present keys unless a revision is given, and then all changes."""
+        source = self._read_source(pb.RangeRequest(key=self._prefix or b"\0", count_only=True)).header
+        if first_revision > source.revision + 1:
+            problem = f"the source has only reached revision {source.revision}, as after a restore"
+            raise CtlError(EXIT_ERROR, f"{problem}; {_COPY_AGAIN}")
+        if first_revision <= 1:
+            if not self._prefix and not without_v2:
+                self._patiently(refuse_v2_keys, self._session.client)
+            if self._extra_keys != "keep":
+                self._remove_extra_keys(source)
+            self._copy_keys(source.revision)
+            first_revision = source.revision + 1
+        self._follow(first_revision)
+
+    def _remove_extra_keys(self, source: pb.ResponseHeader) -> None:
+        """Delete the keys that only the destination has, if the user has asked for that."""
+        extra: set[bytes] = set()
+        read = partial(self._patiently, self._read_destination)
+        for page in key_pages(read, self._new_prefix, keys_only=True):
+            extra.update(pair.key for pair in page.kvs)
+            may_be_source = page.header.cluster_id == source.cluster_id
+        if not extra:
+            return
+        for page in key_pages(self._read_source, self._prefix, source.revision, keys_only=True):
+            extra.difference_update(self._renamed(pair.key) for pair in page.kvs)
+        if extra and not self._extra_keys:
+            raise CtlError(
+                EXIT_ERROR,
+                f"the destination has keys that the source lacks or has deleted ({len(extra)}, such as"
+                f" {quote(min(extra))}); add --extra-keys=delete or --extra-keys=keep; no keys were written",
+            )
+        is_nested = self._prefix != self._new_prefix and any(key.startswith(self._prefix) for key in extra)
+        if may_be_source and is_nested:
+            problem = "both clusters have the same ID, so --extra-keys=delete might delete the source's keys"
+            raise CtlError(EXIT_ERROR, f"{problem}; choose a --dest-prefix that does not overlap --prefix")
+        names = (self._prefix + key.removeprefix(self._new_prefix) for key in sorted(extra))
+        self.copy([mvccpb.Event(type=mvccpb.Event.DELETE, kv=mvccpb.KeyValue(key=key)) for key in names])
+
+    def _copy_keys(self, revision: int) -> None:
+        with ProgressLine("Copying keys") as progress:
+            for page in key_pages(self._read_source, self._prefix, revision):
+                progress.total = progress.total or page.count
+                pairs = (mvccpb.KeyValue(key=pair.key, value=pair.value) for pair in page.kvs)
+                self.copy([mvccpb.Event(kv=pair) for pair in pairs])
+                progress.add(len(page.kvs))
+
+    def _follow(self, revision: int) -> None:
+        key, range_end = self._prefix or b"\0", prefix_end(self._prefix) or b"\0"
+        source = self._session.client
+        watch = source.watch(pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=revision))
+        for response in source.responses(watch, _IDLE_SECONDS):
+            if response.compact_revision:
+                raise CallError(ERR_COMPACTED.code, ERR_COMPACTED.message)
+            if not response.events and not response.canceled:
+                self._patiently(self._check_destination, ())
+            self.copy(response.events)
+        reason = response.cancel_reason and f" ({response.cancel_reason})"
+        raise CtlError(EXIT_ERROR, f"the watch was cancelled by the server{reason}")
+
+    def _send(self, operations: list[pb.RequestOp]) -> pb.TxnResponse:
+        self._check_destination(operations)
+        response = super()._send(operations)
+        for operation in operations[-_CHECKED_KEYS:]:
+            key = operation.request_put.key or operation.request_delete_range.key
+            self._written.pop(key, None)
+            self._written[key] = response.header.revision, operation.HasField("request_put")
+        self._written = dict([*self._written.items()][-_CHECKED_KEYS:])
+        return response
+
+    def _check_destination(self, following: Sequence[pb.RequestOp]) -> None:
+        """Raise CtlError if the last writes are gone. An earlier attempt may have run ``following``."""
+        for operation in following:
+            if (key := operation.request_delete_range.key) in self._written:
+                self._written[key] = self._written[key][0], False
+        if self._extra_keys == "keep" or time.monotonic() < self._checked_at + _CHECK_SECONDS:
+            return
+        for key, (revision, must_exist) in self._written.items():
+            found = self._read_destination(pb.RangeRequest(key=key, keys_only=True))
+            is_old = found.kvs[0].mod_revision < revision if found.kvs else must_exist
+            if is_old or found.header.revision < revision:
+                problem = f"the destination has lost the last change of {quote(key)}, as after a restore"
+                raise CtlError(EXIT_ERROR, f"{problem}; {_COPY_AGAIN}")
+        self._checked_at = time.monotonic()
+
+    def _read_destination(self, request: pb.RangeRequest) -> pb.RangeResponse:
+        try:
+            return self._destination.call("KV/Range", request, pb.RangeResponse)
+        except CallError as error:
+            if error.status == PERMISSION_DENIED:
+                error.message += "; the mirror reads its destination, unless --extra-keys=keep is given"
+            raise

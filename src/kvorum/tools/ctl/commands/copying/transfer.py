@@ -1,28 +1,29 @@
 """``export``, ``import``, ``history`` and ``diff``, which etcdctl does not have.
 
-Exported keys are lines of JSON, as from ``kvorumutl dump keys -w json``. So keys of a stopped member can be
-imported, too.
+``diagnosis/key_files.py`` describes the files.
 """
 
 import os
+import tempfile
 from base64 import b64encode
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import suppress
 from itertools import count, islice
 from typing import Final, final
 
 from kvorum.base.golang import MAX_INT64, json_text, quote
 from kvorum.client import CompactedError, KeyRange, prefix
-from kvorum.config.flags import BOOL, INT, Flag
+from kvorum.config.flags import BOOL, INT, STRING, Flag
 from kvorum.diagnosis import replay
+from kvorum.diagnosis.key_files import EMPTY_EXPORT, ImportChoices, KeyFile, KeyFileError, exported_line
 from kvorum.diagnosis.times import TimeRange, spans_of
 from kvorum.errors import DEADLINE_EXCEEDED, UNAVAILABLE
 from kvorum.proto import kv_pb2 as mvccpb
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, CtlError
+from kvorum.runtime.system.file_sync import sync_file, sync_name
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INVALID_INPUT, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
-from kvorum.tools.ctl.commands.copying.exported_keys import ExportedKeys, exported_line
-from kvorum.tools.ctl.commands.copying.mirror import MOST_OPERATIONS, Copy
+from kvorum.tools.ctl.commands.copying.mirror import MOST_OPERATIONS, WITHOUT_V2, Copy, refuse_v2_keys
 from kvorum.tools.ctl.commands.keys import Params, Words, key_pages
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
@@ -32,6 +33,12 @@ _IMPORT_TIMEOUTS: Final = 6
 """``import`` retries a write for this multiple of ``--command-timeout``, which outlasts an election."""
 _RESUMPTIONS: Final = 3
 """How often ``history`` continues after its watch has broken."""
+_ADVICE: Final = {
+    "encoding": "say which it is with --text or --base64",
+    "leased": "add --leased=skip to leave out such keys, or --leased=permanent to import them",
+    "partial": "add --partial to import it anyway",
+    "empty_values": "add --empty-values if the values are really empty",
+}
 
 
 def export_options() -> list[Flag]:
@@ -39,12 +46,20 @@ def export_options() -> list[Flag]:
     return [
         Flag("rev", INT, "0", "export the keys at this revision"),
         Flag("text", BOOL, "false", "print keys and values as text instead of Base64"),
+        Flag("output", STRING, "", "write to this file, and replace it only with a complete export"),
+        WITHOUT_V2,
     ]
 
 
 def import_options() -> list[Flag]:
     """Return the flags of ``import``."""
-    return [Flag("text", BOOL, "false", "read keys and values as text instead of Base64")]
+    return [
+        Flag("text", BOOL, "false", "the keys and values are text"),
+        Flag("base64", BOOL, "false", "the keys and values are in Base64"),
+        Flag("leased", STRING, "", "skip the keys that had a lease, or make them permanent: skip, permanent"),
+        Flag("partial", BOOL, "false", "accept input that has only a part of the exported keys"),
+        Flag("empty-values", BOOL, "false", "give an empty value to keys that have none in the input"),
+    ]
 
 
 def history_options() -> list[Flag]:
@@ -65,21 +80,66 @@ def diff_options() -> list[Flag]:
 
 def run_export(session: Session, words: Words, params: Params) -> None:
     """Print the keys with a prefix, all at one revision."""
-    with ProgressLine("Exporting keys", is_hidden=session.streams.columns() > 0) as progress:
-        for page in key_pages(session.range, _prefix(words), _revision(params, "rev")):
-            progress.total = progress.total or page.count
-            for pair in page.kvs:
-                session.printer.line(exported_line(pair, is_text=params["text"]))
+    lines = _exported_lines(session, _prefix(words), params)
+    if params["output"]:
+        _save(lines, params["output"])
+    else:
+        for line in lines:
+            session.printer.line(line)
+
+
+def _exported_lines(session: Session, start: bytes, params: Params) -> Iterator[str]:
+    total, is_hidden = 0, not params["output"] and session.streams.columns() > 0
+    with ProgressLine("Exporting keys", is_hidden=is_hidden) as progress:
+        for page in key_pages(session.range, start, _revision(params, "rev")):
+            if not total and not start and not params["without_v2"]:
+                refuse_v2_keys(session.client)
+            progress.total = total = total or page.count
+            yield from (exported_line(pair, total, is_text=params["text"]) for pair in page.kvs)
             progress.add(len(page.kvs))
+    if not total:
+        yield EMPTY_EXPORT
+
+
+def _save(lines: Iterator[str], name: str) -> None:
+    """Write to a file of its own, because two runs may overlap. It gets the name only when it is complete."""
+    path, part = os.path.realpath(name), ""
+    if os.path.exists(path) and not os.path.isfile(path):
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"--output {name} is not a regular file")
+    try:
+        descriptor, part = tempfile.mkstemp(".part", f"{os.path.basename(path)}.", os.path.dirname(path))
+        with open(descriptor, "wb") as file:
+            file.writelines(f"{line}\n".encode() for line in lines)
+            file.flush()
+            sync_file(descriptor)
+        os.replace(part, path)
+        sync_name(path)
+    except OSError as error:
+        raise CtlError(EXIT_ERROR, f"cannot write {name}: {(error.strerror or str(error)).lower()}") from None
+    finally:
+        if os.path.exists(part):
+            os.unlink(part)
+
+
+def _read_keys(session: Session, params: Params) -> KeyFile:
+    encodings = [name for name in ("text", "base64") if params[name]]
+    if len(encodings) > 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "--text and --base64 cannot be set at the same time")
+    if params["leased"] not in ("", "skip", "permanent"):
+        raise CtlError(EXIT_BAD_ARGUMENTS, "--leased takes skip or permanent")
+    choices = ImportChoices("".join(encodings), params["leased"], params["partial"], params["empty_values"])
+    try:
+        return KeyFile(session.streams.read(), choices)
+    except KeyFileError as error:
+        parts = (str(error), _ADVICE.get(error.choice), "no keys were written")
+        raise CtlError(EXIT_INVALID_INPUT, "; ".join(filter(None, parts))) from None
 
 
 def run_import(session: Session, words: Words, params: Params) -> None:
-    """Check all exported keys on stdin, then put them. They get no lease."""
+    """Check all keys on stdin, then put them."""
     if words:
         raise CtlError(EXIT_BAD_ARGUMENTS, "import reads stdin and takes no arguments")
-    keys = ExportedKeys(session.streams.read(), is_text=params["text"])
-    for warning, place in keys.warnings.items():
-        session.streams.error(f"Warning: {place} {warning}\n")
+    keys = _read_keys(session, params)
     patience_seconds = _IMPORT_TIMEOUTS * session.settings.command_timeout.seconds
     copy = Copy(session, session.client, b"", b"", MOST_OPERATIONS, patience_seconds)
     events = (mvccpb.Event(kv=mvccpb.KeyValue(key=key, value=value)) for key, value in keys.values.items())
@@ -95,6 +155,8 @@ def run_import(session: Session, words: Words, params: Params) -> None:
         session.streams.error(f"the first {copy.copied} of {len(keys.values)} keys were written{unsure}\n")
         raise
     session.printer.line(f"imported keys: {copy.copied}")
+    if keys.skipped:
+        session.printer.line(f"skipped keys with a lease: {keys.skipped}")
 
 
 def run_history(session: Session, words: Words, params: Params) -> None:

@@ -64,6 +64,8 @@ def run_audit(session: Session, words: Words, params: Params) -> None:
         _print(session, trail)
     if not any(member.is_searched for member in trail.members):
         raise CtlError(EXIT_ERROR, "no member has responded with an audit log")
+    if any(member.problem for member in trail.members):
+        raise CtlError(EXIT_ERROR, "the result is incomplete, because lines of some members may be missing")
 
 
 def _print(session: Session, trail: audit.AuditTrail) -> None:

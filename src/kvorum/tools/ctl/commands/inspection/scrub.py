@@ -11,7 +11,7 @@ from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_E
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.cli.text_table import render
 from kvorum.tools.ctl.client import Client
-from kvorum.tools.ctl.commands.endpoints import cluster_endpoints
+from kvorum.tools.ctl.commands.endpoints import check_started, cluster_endpoints
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
@@ -27,7 +27,8 @@ def run_scrub(session: Session, words: Words, params: Params) -> None:
     printer = session.printer
     if printer.format not in ("simple", "table", "json"):
         raise CtlError(EXIT_BAD_FEATURE, f"{printer.format} not supported as output format")
-    results = [_scrub(session, endpoint) for endpoint in cluster_endpoints(session, params)]
+    unstarted: set[int] = set()
+    results = [_scrub(session, endpoint) for endpoint in cluster_endpoints(session, params, unstarted)]
     if printer.format == "json":
         printer.line(json.dumps(results))
     else:
@@ -42,6 +43,7 @@ def run_scrub(session: Session, words: Words, params: Params) -> None:
         raise CtlError(EXIT_ERROR, "the scrub has found damage; kvorumctl doctor says what to do")
     if any(one["failures"] for one in results):
         raise CtlError(EXIT_ERROR, "the scrub is incomplete")
+    check_started(unstarted)
 
 
 def _scrub(session: Session, endpoint: str) -> dict[str, Any]:

@@ -40,6 +40,8 @@ def run_slow(session: Session, words: Words, params: Params) -> None:
         _print_summary(session, found, len(shown))
     if all(member.problem for member in found.members):
         raise CtlError(EXIT_ERROR, "no member has responded with its slow requests")
+    if any(member.problem for member in found.members):
+        raise CtlError(EXIT_ERROR, "the result is incomplete, because some members are missing")
 
 
 def _print_table(session: Session, shown: list[SlowRequest]) -> None:

@@ -16,14 +16,14 @@ from kvorum.diagnosis import limits, other_data
 from kvorum.diagnosis.listing import Level, LevelRow
 from kvorum.diagnosis.readable import intersection, readable_parts
 from kvorum.diagnosis.space import Space, Survey, Usage, described, measure
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CtlError
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
 _SHOWN_KEY_BYTES: Final = 200
 _SEPARATOR: Final = Flag("separator", STRING, "/", "the separator between the levels of a key")
-_PARTIAL: Final = "Only the keys that your user may read are counted.\n"
+_PARTIAL: Final = "the result is incomplete, because it has only the keys that your user may read"
 _NO_HISTORY: Final = (
     "The history and deleted keys are missing, because only members of Kvorum report their sizes.\n"
     "VERSIONS counts the changes since a key was created, also those that a compaction has removed."
@@ -73,8 +73,8 @@ def run_ls(session: Session, words: Words, params: Params) -> None:
                 session.printer.line(f"{row.keys or '-':>9}  {_shown(row.key)}")
     if is_json:
         session.streams.out((opening if is_first else b"") + b"]}\n")
-    elif is_partial:
-        session.streams.error(_PARTIAL)
+    if is_partial:
+        raise CtlError(EXIT_ERROR, _PARTIAL)
 
 
 def run_du(session: Session, words: Words, params: Params) -> None:
@@ -100,10 +100,10 @@ def run_du(session: Session, words: Words, params: Params) -> None:
     if session.printer.format == "json":
         more = {"is_partial": is_partial, "other_data": [one._asdict() for one in others]}
         session.printer.line(json_text(described(space, _base64) | more))
-        return
-    _print_space(space, others, session.printer.line)
+    else:
+        _print_space(space, others, session.printer.line)
     if is_partial:
-        session.streams.error(_PARTIAL)
+        raise CtlError(EXIT_ERROR, _PARTIAL)
 
 
 def _print_space(space: Space, others: Sequence[other_data.OtherData], say: Callable[[str], None]) -> None:

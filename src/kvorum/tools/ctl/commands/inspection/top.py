@@ -56,6 +56,8 @@ def run_top(session: Session, words: Words, params: Params) -> None:
     else:
         for line in _lines(reports, by, params["sort"], params["limit"] or _ROWS):
             session.printer.line(line)
+    if reports.problems:
+        raise CtlError(EXIT_ERROR, "the result is incomplete, because some members are not counted")
 
 
 def _checked_columns(words: Words, params: Params) -> list[str]:

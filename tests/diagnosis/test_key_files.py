@@ -1,0 +1,91 @@
+"""A file of keys is read as it or the user says, or refused."""
+
+import pytest
+
+from kvorum.diagnosis.key_files import ImportChoices, KeyFile, KeyFileError, exported_line
+from kvorum.proto.kv_pb2 import KeyValue
+
+VALUES = {b"a": 'gr\u00fcn "\u2028\r\n'.encode(), b"b": b"", b"c\xff": b"\xfe\0\1"}
+RECORD = '{"key":"YQ==","create_revision":2,"mod_revision":2,"version":1,"value":"MQ=="}'
+"""As release 0.3.0 exports it."""
+NO_VALUE = RECORD.replace(',"value":"MQ=="', "")
+LEASED = RECORD.replace("}", ',"lease":"7"}')
+ONE = {b"a": b"1"}
+
+
+def read(text, **choices):
+    return KeyFile(text.encode(), ImportChoices(**choices)).values
+
+
+def exported(is_text):
+    pairs = [KeyValue(key=key, value=value, mod_revision=2) for key, value in VALUES.items()]
+    return "".join(f"{exported_line(pair, len(pairs), is_text=is_text)}\n" for pair in pairs)
+
+
+@pytest.mark.parametrize("is_text", [False, True])
+def test_an_export_is_read_whole_or_not_at_all(is_text):
+    text = exported(is_text)
+    for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-be"):
+        joined = text.replace("\n", "\r\n \r\n").encode(encoding) * 2
+        assert KeyFile(joined, ImportChoices()).values == VALUES
+    for length in range(len(text) - 1):
+        with pytest.raises(KeyFileError):
+            read(text[:length])
+
+
+@pytest.mark.parametrize(
+    ("text", "choice", "answer", "values"),
+    [
+        ('{"key":"name","value":"blue"}', "encoding", "text", {b"name": b"blue"}),
+        ('{"kvs":[{"key":"YQ==","value":"MQ=="}]}', "encoding", "base64", ONE),
+        ('{"key":"a","value_base64":"MQ=="}', "encoding", "text", ONE),
+        (
+            exported(False).replace('"/gAB"', '"live"'),
+            "encoding",
+            "base64",
+            VALUES | {b"c\xff": b"\x96+\xde"},
+        ),
+        (LEASED, "leased", "skip", {}),
+        (LEASED, "leased", "permanent", ONE),
+        ("", "partial", True, {}),
+        (exported(True).split("\n")[1], "partial", True, {b"b": b""}),
+        (f'{{"kvs":[{RECORD}],"more":true}}', "partial", True, ONE),
+        (f'{{"kvs":[{RECORD}],"count":2}}', "partial", True, ONE),
+        (f'{{"kvs":[{NO_VALUE}],"count":1}}', "empty_values", True, {b"a": b""}),
+    ],
+)
+def test_the_user_decides_what_a_file_leaves_open(text, choice, answer, values):
+    with pytest.raises(KeyFileError) as refusal:
+        read(text)
+    assert refusal.value.choice == choice
+    assert read(text, **{choice: answer}) == values
+
+
+def test_files_that_say_what_they_hold():
+    assert read(RECORD) == read(f"[{RECORD}]") == read('{"text": {"a": "1"}}') == ONE
+    assert read('{"header":{"revision":1}}') == read('{"count":0}') == {}
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ('{"text": {"a": true}}', "not a string"),
+        ('{"text": {"a": 8080}}', "not a string"),
+        ('{"text": {"a": "1", "a": "2"}}', "'a' is repeated"),
+        ('{"text": {"a": "1"}} {"text": {"a": "2"}}', "repeats the key"),
+        ('{"text": {"": "1"}}', "empty key"),
+        ('{"text": {"a": "\\ud800"}}', "not valid Unicode"),
+        ('{"text": {}, "b": "2"}', "unknown field 'b'"),
+        ('{"txet": {"a": "1"}}', "unknown field 'txet'"),
+        ('{"key": "a", "value": "1", "ttl": 5}', "unknown field 'ttl'"),
+        ('{"key": "a", "value": "1", "value_base64": ""}', "needs either"),
+        ('{"header": {}, "count": 3}', "--count-only"),
+        (RECORD, "says that it is base64"),
+        ("{}", "no value"),
+        ("7", "not a JSON object"),
+        pytest.param("[" * 100_000, "valid JSON", id="deep"),
+    ],
+)
+def test_a_mistake_is_named(text, cause):
+    with pytest.raises(KeyFileError, match=cause):
+        read(text, encoding="text")
