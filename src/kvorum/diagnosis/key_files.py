@@ -145,7 +145,8 @@ class KeyFile:
                 raise KeyFileError(f"{place} has no value, as after --keys-only", "empty_values")
             record["value"] = ""
         key, value = _field(record, "key", encoding, place), _field(record, "value", encoding, place)
-        if "crc32" in record and not self._choices.encoding and record["crc32"] != zlib.crc32(key + value):
+        is_changed = "crc32" in record and _number(record, "crc32", place) != zlib.crc32(key + value)
+        if is_changed and not self._choices.encoding:
             raise KeyFileError(f"{place} was changed after its export, and may not be Base64", "encoding")
         if count := _number(record, "count", place):
             self._counts[count] += 1

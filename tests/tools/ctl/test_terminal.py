@@ -97,7 +97,7 @@ def test_verify_and_a_redirected_export_show_their_progress(start_member: StartM
 
     member = start_member(process.kvorum())
     export = ("ctl", "--endpoints", member.endpoint, "export")
-    assert shown(*export) == ""
+    assert shown(*export) == '{"count":0}\n'
     assert "\rExporting keys" in shown(*export, setup="import os; os.dup2(os.pipe()[1], 1)")
     member.stop()
     verified = shown("utl", "verify", str(member.data_dir))

@@ -12,6 +12,10 @@ it, the command gets SIGTERM, and SIGKILL a fifth of `--ttl` later. On Linux, so
 do its descendants. The exit status is then 1. Choose a `--ttl` that outlasts
 the outages which the command should survive. If kvorumctl itself is killed or
 paused, the command runs on, and only the fencing token protects other owners.""",
+    "import": """\
+The input is an export, the output of `get -w json`, or keys written by hand:
+`{"text": {"/app/colour": "green", "/app/port": "8080"}}`. Nothing is written
+unless all of it is valid.""",
     "txn": """\
 The input has three blocks, and each of them ends with an empty line:
 
@@ -53,7 +57,7 @@ EXAMPLES: Final = {
     "ls": ("kvorumctl ls /app/",),
     "du": ("kvorumctl du /app/ --limit 5",),
     "export": ("kvorumctl export /app/ --output keys.jsonl",),
-    "import": ("kvorumctl import < keys.jsonl", """echo '{"text": {"/app/size": "9"}}' | kvorumctl import"""),
+    "import": ("kvorumctl import < keys.jsonl",),
     "history": ("kvorumctl history /app/colour",),
     "diff": ("kvorumctl diff /app/ --rev 2",),
     "revert": ("kvorumctl revert /app/ --to-revision 2 --dry-run",),

@@ -54,8 +54,8 @@ def ctl(kvorumctl, member):
     return partial(kvorumctl, "--endpoints", member.endpoint, "--user", "root:secret")
 
 
-def rows(done):
-    assert done.status == 0, done.error
+def rows(done, status=0):
+    assert done.status == status, done.error
     return [line.split() for line in done.stdout.decode().splitlines()]
 
 
@@ -99,8 +99,8 @@ def test_du_names_the_key_whose_history_fills_the_quota(ctl, member):
 def test_a_user_gets_only_the_keys_that_it_may_read(ctl):
     eve = partial(ctl, "--user", "eve:secret")
     listed = eve("ls", "/registry/")
-    assert rows(listed) == [["5091", "/registry/pods/"], ["1", "/registry/secrets/"]]
-    assert (listed.status, "only the keys that your user may read" in listed.error[0]) == (1, True)
+    assert rows(listed, 1) == [["5091", "/registry/pods/"], ["1", "/registry/secrets/"]]
+    assert "only the keys that your user may read" in listed.error[0]
     space = json.loads(eve("du", "-w", "json").stdout)
     assert (space["total"]["keys"], space["is_partial"], space["most_versions"]) == (5092, True, [])
     for command in ("ls", "du"):
