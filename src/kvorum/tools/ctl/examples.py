@@ -56,7 +56,7 @@ EXAMPLES: Final = {
     "make-mirror": ("kvorumctl make-mirror --prefix /app/ standby.example.com:2379",),
     "ls": ("kvorumctl ls /app/",),
     "du": ("kvorumctl du /app/ --limit 5",),
-    "export": ("kvorumctl export /app/ --output keys.jsonl",),
+    "export": ("kvorumctl export /app/ --text", "kvorumctl export /app/ --output keys.jsonl"),
     "import": ("kvorumctl import < keys.jsonl",),
     "history": ("kvorumctl history /app/colour",),
     "diff": ("kvorumctl diff /app/ --rev 2",),
