@@ -47,6 +47,12 @@ def test_output_to_a_full_disk_ends_with_an_error() -> None:
     assert (done.returncode, done.stderr) == (1, b"Error: cannot write the output: no space left on device\n")
 
 
+def test_a_short_write_is_no_success(tmp_path) -> None:
+    command = ["sh", "-c", 'ulimit -f 1; exec "$@" >"$0"', tmp_path / "help", sys.executable, "-u"]
+    done = subprocess.run([*command, "-m", "kvorum.tools.ctl.main", "--help"], stderr=subprocess.PIPE)
+    assert (done.returncode, done.stderr) == (1, b"Error: cannot write the output: file too large\n")
+
+
 def test_the_version_needs_no_other_packages() -> None:
     modules = imported("version")
     assert packages(modules) == {"kvorum"}

@@ -7,11 +7,12 @@ import sys
 from contextlib import suppress
 
 
-def open_standard_streams() -> None:
+def open_standard_streams(*, buffered: bool = False) -> None:
     """Open /dev/null for each standard stream that was closed at startup, as Go does.
 
     Otherwise the next opened file, perhaps the log, would get the stream's number and its output.
-    Also make stdout accept the characters that the locale's encoding lacks.
+    Also make stdout accept the characters that the locale's encoding lacks. With ``buffered``, give it a
+    buffer whatever the environment says.
     """
     for number in (0, 1, 2):
         try:
@@ -20,7 +21,8 @@ def open_standard_streams() -> None:
             os.open(os.devnull, os.O_RDWR)  # this gets the lowest free number, which is ``number``
     if sys.stdin is None:
         sys.stdin = os.fdopen(0, closefd=False)
-    if sys.stdout is None:
+    # With PYTHONUNBUFFERED, a write that only partly fits on the disk would pass for a complete one.
+    if sys.stdout is None or (buffered and isinstance(getattr(sys.stdout, "buffer", None), io.RawIOBase)):
         sys.stdout = os.fdopen(1, "w", closefd=False)
     if sys.stderr is None:
         sys.stderr = os.fdopen(2, "w", closefd=False)

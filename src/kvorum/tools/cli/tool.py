@@ -72,7 +72,7 @@ class Tool:
         Args:
             argv: The command line without the program's name, or None for the process's own.
         """
-        open_standard_streams()
+        open_standard_streams(buffered=argv is None)
         if argv is None:
             signal.signal(signal.SIGTERM, _terminate)
             garbage.own_process()
@@ -86,11 +86,11 @@ class Tool:
                 _say_error(error.message)
             return error.code
         except OSError as error:
-            if error.errno not in (errno.EPIPE, errno.ENOSPC):
+            if error.errno not in (errno.EPIPE, errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
                 raise
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # avoids a second error when Python flushes at exit
-            if error.errno == errno.ENOSPC:
-                _say_error(f"cannot write the output: {os.strerror(errno.ENOSPC).lower()}")
+            if error.errno != errno.EPIPE:
+                _say_error(f"cannot write the output: {os.strerror(error.errno).lower()}")
             return EXIT_ERROR
         except _Terminated:
             signal.signal(signal.SIGTERM, signal.SIG_DFL)

@@ -30,8 +30,8 @@ from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.client import Client
 from kvorum.tools.ctl.commands.keys import Params, Words, key_pages
 from kvorum.tools.ctl.errors import CallError
+from kvorum.tools.ctl.passwords import login
 from kvorum.tools.ctl.session import Session
-from kvorum.tools.ctl.settings import login
 
 Q = TypeVar("Q")
 R = TypeVar("R")
