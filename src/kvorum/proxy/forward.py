@@ -16,6 +16,7 @@ from contextlib import suppress
 from typing import Final, final
 from urllib.parse import urlencode
 
+from kvorum.api.http.access_control import BROWSER_MARKS
 from kvorum.client.transport.member_errors import MemberState, state_of, was_not_executed
 from kvorum.net.http1.client import SAFE_METHODS, HttpClient, Response, renewal
 from kvorum.net.http1.client_connection import NotSentError
@@ -32,7 +33,8 @@ _HOP_BY_HOP: Final = frozenset(
         "transfer-encoding", "upgrade",
     )
 )  # fmt: skip
-_OURS: Final = _HOP_BY_HOP | {"host", "content-length", "expect"}
+_OURS: Final = _HOP_BY_HOP | {"host", "content-length", "expect", *(name.decode() for name in BROWSER_MARKS)}
+"""The proxy has admitted a browser by its own ``--cors``, so the member must not judge it again."""
 _THEIRS: Final = _HOP_BY_HOP | {"content-length", "date"}
 _TRUE: Final = frozenset(("1", "t", "T", "true", "TRUE", "True"))
 _MOST_UNAVAILABLE: Final = 2

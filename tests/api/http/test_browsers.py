@@ -1,10 +1,10 @@
-"""A web page must not reach a store on its visitor's machine. All other clients are served."""
+"""A web page must not reach a store through its visitor's browser. All other clients are served."""
 
 import http.client
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import grpc
 import pytest
@@ -79,6 +79,8 @@ def test_a_foreign_page_cannot_change_anything(inside: Inside, headers: dict[str
             200,
         ),  # typed into the address bar
         ("/health", {"Host": "evil.example:2379"}, 200),
+        ("/v2/keys/", {"Host": "evil.example", "X-Forwarded-Proto": "https"}, 421),  # set by a script
+        ("/v2/keys/", {"Host": "balancer", "X-Forwarded-Proto": "https", "Sec-Fetch-Site": "none"}, 200),
     ],
 )
 def test_what_pages_may_read(inside: Inside, path: str, headers: dict[str, str], status: int) -> None:
@@ -103,6 +105,26 @@ def test_every_other_client_is_served(inside: Inside, headers: dict[str, str]) -
     assert ask(inside.endpoint, "GET", "/v2/keys/a", headers) == 200
 
 
+@pytest.mark.parametrize(
+    ("headers", "status"),
+    [
+        ({"Origin": "http://etcd.example:2379"}, 101),
+        ({"Origin": "ws://etcd.example", "User-Agent": "Python/3 websockets"}, 101),
+        ({"Origin": "http://evil.example"}, 403),
+        ({"Origin": "http://etcd.example:2379", "User-Agent": "Mozilla/5.0"}, 403),  # DNS rebinding
+        ({"Origin": "http://etcd.example:2379", "Accept-Language": "en"}, 403),
+    ],
+)
+def test_a_websocket_library_may_send_its_target_as_the_origin(
+    inside: Inside, headers: dict[str, str], status: int
+) -> None:
+    handshake = {
+        "Host": "etcd.example:2379", "Connection": "Upgrade", "Upgrade": "websocket",
+        "Sec-WebSocket-Version": "13", "Sec-WebSocket-Key": "AAAAAAAAAAAAAAAAAAAAAA==",
+    }  # fmt: skip
+    assert ask(inside.endpoint, "GET", "/v3/watch", handshake | headers) == status
+
+
 def test_no_flag_opens_the_peer_port_to_pages(tmp_path: Path) -> None:
     """A page could propose any entry there, such as one that disables authentication."""
     with running_inside(tmp_path, ("--cors=*", "--host-whitelist=*")) as inside:
@@ -113,13 +135,12 @@ def test_no_flag_opens_the_peer_port_to_pages(tmp_path: Path) -> None:
 
 
 def test_flags_allow_origins_and_hosts() -> None:
-    class Loopback:
-        def extra_info(self, name: str) -> Any:
-            return ("127.0.0.1", 2379)
+    class Connection:
+        def __init__(self, **info: object) -> None:
+            self._info = {"sockname": ("192.0.2.7", 2379), **info}
 
-    class Elsewhere:
-        def extra_info(self, name: str) -> Any:
-            return ("192.0.2.7", 2379)
+        def extra_info(self, name: str) -> object:
+            return self._info.get(name)
 
     ours, theirs = "https://ours.example", "https://theirs.example"
     for guard, allowed in (
@@ -130,10 +151,11 @@ def test_flags_allow_origins_and_hosts() -> None:
         (BrowserGuard((), ["*"]), (ours, theirs)),
         (BrowserGuard((), (), ["theirs.example"]), (theirs,)),
     ):
-        found = [origin for origin in (ours, theirs) if guard.allows(origin, origin[8:], Loopback())]
+        found = [origin for origin in (ours, theirs) if guard.allows(origin, origin[8:], Connection())]
         assert tuple(found) == allowed
-        assert guard.allows(theirs, "ours.example", Elsewhere())
-        assert guard.allows(theirs, "localhost:2379", Elsewhere()) == ("*" in guard._origins)
+        tls = Connection(ssl_object=True)
+        assert guard.allows(theirs, "theirs.example", tls)
+        assert guard.allows(theirs, "ours.example", tls) == ("*" in guard._origins)
 
 
 @pytest.mark.parametrize(

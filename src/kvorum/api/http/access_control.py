@@ -1,12 +1,12 @@
 """Access by host and origin for all HTTP/1.1 routes: ``--host-whitelist``, ``--cors``, and foreign web pages.
 
 ``AccessController`` implements etcd's two flags (``embed/serve.go``, ``accessController``). ``BrowserGuard``
-adds a protection that etcd lacks: it refuses requests that a foreign web page makes a browser send to a
-member on the same machine.
+adds a protection that etcd lacks: it refuses requests that a foreign web page makes a browser send.
 
-Any page can make its visitor's browser send requests to ``http://127.0.0.1:2379``. It can also make its own
-host name resolve to 127.0.0.1 (DNS rebinding, CVE-2018-5702); then it can read the answers, too. Such a
-request is refused unless ``--cors`` or ``--host-whitelist`` allows its origin or host.
+Any page can make its visitor's browser send requests to a member on loopback or in the visitor's network. It
+can also make its own host name resolve to the member (DNS rebinding, CVE-2018-5702); then it can read the
+answers, too. Such a request is refused unless ``--cors`` or ``--host-whitelist`` allows its origin or host.
+With TLS any host is allowed, because the browser has found the name in the server's certificate.
 
 Only browsers are refused. They are recognized by headers that a page's script can neither set nor remove:
 
@@ -15,7 +15,8 @@ Only browsers are refused. They are recognized by headers that a page's script c
 * With other requests they send ``Sec-Fetch-Site`` to localhost, and ``Accept-Language`` to any host.
 
 No client, proxy or probe of etcd sends these headers, so its ``Host`` may be anything: the name of a load
-balancer, ``host.docker.internal``, or a name that a gRPC library derives from its target.
+balancer, ``host.docker.internal``, or a name that a gRPC library derives from its target. The exception
+is WebSocket libraries, many of which send their target as ``Origin``.
 """
 
 from collections.abc import Callable, Collection, Iterable
@@ -31,7 +32,7 @@ _ORIGIN: Final = b"origin"
 _SITE: Final = b"sec-fetch-site"
 _MODE: Final = b"sec-fetch-mode"
 _LANGUAGE: Final = b"accept-language"
-_MARKS: Final = frozenset((_ORIGIN, _SITE, _MODE, _LANGUAGE))
+BROWSER_MARKS: Final = frozenset((_ORIGIN, _SITE, _MODE, _LANGUAGE))
 _HARMLESS: Final = ("/health", "/livez", "/readyz", "/version", "/metrics")
 """Endpoints for probes and dashboards. They expose no data."""
 _CREATES: Final = "/new"
@@ -67,15 +68,19 @@ class BrowserGuard:
 
     def refusal(self, request: HttpRequest) -> HttpResponse | None:
         """Return an error response if a foreign page caused the request, otherwise None."""
-        marks = {name: value for name, value in request.headers if name in _MARKS}
+        marks = {name: value for name, value in request.headers if name in BROWSER_MARKS}
         if not marks or self._any_origin:
             return None
         authority = request.header("host") or ""
-        if request.path.startswith(_HARMLESS) or not _is_local(request, authority):
+        if request.path.startswith(_HARMLESS):
             return None
+        # A script can set X-Forwarded-Proto, but browsers name the site only over TLS and to localhost.
+        has_tls = _has_tls(request) or (_SITE in marks and request.header("x-forwarded-proto") == "https")
         if _ORIGIN in marks:
             origin = marks[_ORIGIN].decode("latin-1")
-            return None if self._allows_origin(origin, authority) else _foreign_origin(origin)
+            if len(marks) == 1 and self._is_websocket_library(request, origin, authority):
+                return None
+            return None if self._allows_origin(origin, authority, has_tls) else _foreign_origin(origin)
         if _SITE in marks:
             is_visit = marks.get(_MODE) == b"navigate" and request.path != _CREATES
             if marks[_SITE] == b"cross-site" and not is_visit:
@@ -85,21 +90,28 @@ class BrowserGuard:
         elif request.path == _CREATES:  # Firefox names no site to ::ffff:127.0.0.1
             return _foreign_origin("of an unknown site")
         host = host_of(authority)
-        return None if self._allows_host(host) else _foreign_host(host)
+        return None if has_tls or self._allows_host(host) else _foreign_host(host)
 
     def allows(self, origin: str, authority: str, connection: TransportInfo) -> bool:
         """Return whether a gRPC call with this ``Origin`` may be answered."""
+        return self._any_origin or self._allows_origin(origin, authority, _has_tls(connection))
+
+    def _is_websocket_library(self, request: HttpRequest, origin: str, authority: str) -> bool:
+        """Return whether a program names its target as the origin. No page can set a handshake's headers."""
+        target = host_of(origin.rpartition("://")[2].rstrip("/")).lower()
         return (
-            self._any_origin or not _is_local(connection, authority) or self._allows_origin(origin, authority)
+            (request.header("upgrade") or "").lower() == "websocket"
+            and not (request.header("user-agent") or "").startswith("Mozilla/")
+            and (target == host_of(authority).lower() or target in self._hosts)
         )
 
-    def _allows_origin(self, origin: str, authority: str) -> bool:
+    def _allows_origin(self, origin: str, authority: str, has_tls: bool) -> bool:
         if origin in self._origins:
             return True
         _, _, page = origin.partition("://")
         if is_loopback(host_of(page)):
             return True
-        return page.lower() == authority.lower() and self._allows_host(host_of(authority))
+        return page.lower() == authority.lower() and (has_tls or self._allows_host(host_of(authority)))
 
     def _allows_host(self, host: str) -> bool:
         """Return whether the host is a name of this member, not a foreign name that resolves to it."""
@@ -133,7 +145,7 @@ class AccessController:
 
     def __call__(self, request: HttpRequest) -> HttpResponse | None:
         """Return an error response if the request is refused, otherwise None. OPTIONS is answered here."""
-        if not self._any_host and request.extra_info("ssl_object") is None:
+        if not self._any_host and not _has_tls(request):
             host = host_of(request.header("host") or "")
             if host not in self._hosts and not self._is_private(request):
                 return error_response(421, _unknown_host(host))
@@ -171,7 +183,7 @@ def refuse_browsers(request: HttpRequest) -> HttpResponse | None:
 
 def _has_marks(request: HttpRequest) -> bool:
     """Return whether a request has a header by which browsers are recognized."""
-    return any(name in _MARKS for name, _ in request.headers)
+    return any(name in BROWSER_MARKS for name, _ in request.headers)
 
 
 def host_of(authority: str) -> str:
@@ -183,20 +195,13 @@ def host_of(authority: str) -> str:
     return name if colon and authority.count(":") == 1 else authority
 
 
-def _is_local(connection: TransportInfo, authority: str) -> bool:
-    """Return whether the client runs on this machine: it uses a loopback connection or a loopback name.
-
-    The name matters if a container's port, or one forwarded by ``kubectl``, is published on loopback.
-    """
-    own = connection.extra_info("sockname")
-    if isinstance(own, tuple) and is_loopback(str(own[0])):
-        return True
-    return is_loopback(host_of(authority))
+def _has_tls(connection: TransportInfo) -> bool:
+    return connection.extra_info("ssl_object") is not None
 
 
 def _foreign_origin(origin: str) -> HttpResponse:
     text = (
-        f"A web page ({quote(origin)}) made a browser send this request to a member on the same machine.\n"
+        f"A web page ({quote(origin)}) made a browser send this request.\n"
         "Allow its origin with --cors if it should."
     )
     return error_response(403, text)
@@ -205,7 +210,7 @@ def _foreign_origin(origin: str) -> HttpResponse:
 def _foreign_host(host: str) -> HttpResponse:
     text = (
         f"A browser sent this request to {quote(host)}, which is not a name of this member: a web page may"
-        " have made the name resolve to this machine (CVE-2018-5702).\n"
+        " have made the name resolve to it (CVE-2018-5702).\n"
         f"Allow the name with --host-whitelist {quote(host)} if it should."
     )
     return error_response(421, text)
