@@ -165,27 +165,6 @@ def test_a_watch_from_now_gets_all_events_after_the_revision_of_its_creation() -
     asyncio.run(run())
 
 
-def test_a_user_without_permission_ends_no_watch_of_others() -> None:
-    async def run() -> None:
-        alice, bob, bobs_friend = (SimulatedCall(token) for token in ("alice", "bob", "bob"))
-        async with Scenario() as scenario:
-            for call in (alice, bob, bobs_friend):
-                await scenario.watch(call)
-            # The watch moved to another member, after alice had lost the permission.
-            scenario.respond(pb.WatchResponse(created=True, canceled=True, cancel_reason="permission denied"))
-            scenario.respond(event_response(6))
-            denied = pb.WatchResponse(
-                header={"revision": 9}, canceled=True, cancel_reason="permission denied"
-            )
-            scenario.respond(denied)
-        assert [one.canceled for one in alice.responses] == [False, True]
-        for call in (bob, bobs_friend):
-            assert [one.canceled for one in call.responses] == [False, False, True]
-            assert call.responses[-1].header.revision == 6
-
-    asyncio.run(run())
-
-
 def test_a_watch_from_now_does_not_join_one_of_a_future_revision() -> None:
     async def run() -> None:
         future, now = SimulatedCall(), SimulatedCall()

@@ -20,6 +20,7 @@ from typing import Final, final
 
 from kvorum import errors
 from kvorum.api.http.access_control import TransportInfo
+from kvorum.api.permits import Permits
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import GrpcCall
@@ -237,6 +238,7 @@ class Gate:
         "_position",
         "_quiet_until",
         "_timers",
+        "permits",
         "refusals",
         "users",
     )
@@ -264,6 +266,12 @@ class Gate:
         self._log: Final = log
         self._by_certificate: Final = by_certificate
         self._quiet_until = 0.0
+        self.permits: Final = Permits(self.users, self.name_of)
+        self.when_narrowed(self.permits.check)
+
+    def when_narrowed(self, check: Callable[[], None]) -> None:
+        """Call ``check`` while a change is applied by which a client may lose a permission."""
+        self._auth.when_narrowed.append(check)
 
     # --- identity -----------------------------------------------------------------------------------------
 
@@ -283,7 +291,7 @@ class Gate:
             TokenNotAppliedError: it does, and the call has to wait for that entry.
         """
         user = self.identify(call.request.fields, call.connection, call.peer, final=final, path=call.method)
-        call.user = user.username
+        call.user = user.username or call.user  # an open call keeps its user while authentication is off
         return user
 
     def _take_user(self, call: GrpcCall) -> Identity:
@@ -388,6 +396,14 @@ class Gate:
             raise errors.ERR_USER_EMPTY
         elif rule == KEYS and isinstance(call, UnaryCall):
             call.identity = user
+
+    def refuses_user(self, call: StreamCall, user: Identity) -> EtcdError | None:
+        """Return why a stream for any user must end. As for a new call, a certificate needs no account."""
+        if token_of(call.request.fields) is None and self._by_certificate:
+            user = self._certificate_user(call.request.fields, call.connection)
+        elif user.revision and self.users.readable_by(user.username) is None:
+            return errors.ERR_PERMISSION_DENIED()
+        return None if user.revision else errors.ERR_USER_EMPTY()
 
     def check_root(self, call: UnaryCall | StreamCall) -> None:
         """Refuse a call whose user lacks the role root."""

@@ -64,6 +64,9 @@ class Auth:
         when_up_to_date: Callable[[Read], None],
     ) -> None:
         self.store: Final = AuthStore(store, lambda: cluster.version)
+        self.store.on_narrowed = self._narrowed
+        self.when_narrowed: Final[list[Callable[[], None]]] = []
+        """The checks of open calls. They run as soon as a client may have lost a permission."""
         self.has_old_peers: Callable[[], bool] = lambda: False
         """As for ``SimpleTokens``."""
         self.tokens: Final[TokenProvider] = options.tokens or SimpleTokens(
@@ -102,6 +105,10 @@ class Auth:
         self.store.reload()
         if self.store.revision != revision:
             self.tokens.invalidate_all()
+
+    def _narrowed(self) -> None:
+        for check in self.when_narrowed:
+            call_back(self._log, check)
 
     def root(self) -> bytes:
         """Return the member's own identity (root), encoded; empty while auth is disabled."""

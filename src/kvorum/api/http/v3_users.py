@@ -19,6 +19,7 @@ class V3Users:
         self, gate: Gate, passwords: PasswordHasher, catch_up: Callable[[], Awaitable[None]]
     ) -> None:
         self.store: Final = gate.users
+        self.when_narrowed: Final = gate.when_narrowed
         self._gate: Final = gate
         self._passwords: Final = passwords
         self._catch_up: Final = catch_up

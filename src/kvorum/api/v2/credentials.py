@@ -381,6 +381,11 @@ class V2Access:
         """Whether the users of v2 are enabled."""
         return self._credentials.enabled
 
+    def when_v3_narrowed(self, check: Callable[[], None]) -> None:
+        """Call ``check`` whenever a change of v3's users may take the access to this API from a client."""
+        if self._v3 is not None:
+            self._v3.when_narrowed(check)
+
     def is_open(self) -> bool:
         """Return whether all requests are allowed."""
         return not self._credentials.enabled and (self._v3 is None or not self._v3.store.enabled)
@@ -435,11 +440,24 @@ class V2Access:
         """
         if not self.enabled:
             return await self._check_of_v3_root(request)
+        return self._check_of(await self._user(request), request, key, recursive)
+
+    def check_without_password(
+        self, request: HttpRequest, key: str, *, recursive: bool
+    ) -> Callable[[], bool]:
+        """Return the check for a request that begins while all are allowed, and may outlast that."""
+        name = None if request.header("authorization") else request.extra_info(COMMON_NAME)
+        return lambda: self._check_of(self._user_or_none(name), request, key, recursive)()
+
+    def _check_of(
+        self, user: User | None, request: HttpRequest, key: str, recursive: bool
+    ) -> Callable[[], bool]:
         write = request.method not in _READ
-        user = await self._user(request)
         is_guest = user is None and not request.header("authorization")
 
         def is_allowed() -> bool:
+            if not self.enabled:
+                return self.is_open()
             for name in self._roles_of(user) if user is not None else (GUEST,) * is_guest:
                 role = self._role_or_none(name)
                 if role is not None and role.allows(key, write=write, recursive=recursive):

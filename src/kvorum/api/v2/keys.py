@@ -35,6 +35,11 @@ class KeyOperations:
         self._polls: Final = polls
         self.check_undisputed: Final[Callable[[], None]] = v2.check_undisputed
 
+    def guard_polls(self, access: V2Access) -> None:
+        """Check the permissions of long polls again whenever users or roles change."""
+        self._v2.store.hub.on_users_changed = self._polls.end_forbidden
+        access.when_v3_narrowed(self._polls.end_forbidden)
+
     async def _list(self, request: HttpRequest, parsed: V2Request, is_allowed: IsAllowed) -> HttpResponse:
         """Answer a read of very many nodes."""
         try:
@@ -54,7 +59,7 @@ class KeyOperations:
     ) -> Coroutine[Any, Any, HttpResponse] | HttpResponse | None:
         """Run a request. Returns the response, a coroutine for it, or None if a callback responds later.
 
-        ``is_allowed`` is called again after a long read.
+        ``is_allowed`` is called again after a long read, and for a long poll whenever users or roles change.
         """
         request.free_content()
         v2, responses = self._v2, self._responses
@@ -68,7 +73,7 @@ class KeyOperations:
             return None
         try:
             if parsed.wait:
-                self._polls.begin(request, parsed)
+                self._polls.begin(request, parsed, is_allowed)
                 return None
             event = v2.get_if_short(parsed.path, parsed.recursive, parsed.sorted)
         except V2Error as error:
@@ -92,6 +97,7 @@ class KeysHandler:
         clock: Callable[[], int],
         max_form_bytes: int,
     ) -> None:
+        keys.guard_polls(access)
         self._keys: Final = keys
         self._responses: Final = responses
         self._access: Final = access
@@ -122,6 +128,10 @@ class KeysHandler:
     ) -> Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None:
         if not self._is_open():
             return self._checked(request, parsed, no_value)
+        if parsed.wait:
+            key = request.path[len(PREFIX) :]
+            is_allowed = self._access.check_without_password(request, key, recursive=parsed.recursive)
+            return self._keys.run(request, parsed, no_value, is_allowed)
         return self._keys.run(request, parsed, no_value, self._is_open)
 
     async def _after_quorum(self, request: HttpRequest, parsed: V2Request) -> HttpResponse | None:

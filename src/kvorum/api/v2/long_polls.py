@@ -11,13 +11,16 @@ If a streaming client doesn't read, its events stay in the watcher. Their values
 answers that are not read. A watcher with too many events is closed. Then the response ends, and the client
 continues from the last index that it has seen.
 
+A poll whose user loses the permission ends without an event, since its status has been sent. The client asks
+again, and is refused then.
+
     waiting --event--> writing --one event wanted--> ended
       |                  `--stream, client reads--> waiting
       `--client gone--> removed
 """
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, final
 from weakref import WeakValueDictionary
 
@@ -42,13 +45,15 @@ class LongPolls:
         self._responses: Final = responses
         self._scheduled: Final[deque[LongPoll]] = deque()
         """The polls with events to write, each at most once."""
+        self.open: Final[dict[LongPoll, Callable[[], bool]]] = {}
+        """All polls, each with the check of its permission."""
         self.lane: Final = lanes().events
         self._last: V2Event | None = None
         self._last_json = b""
         self._lengths: Final[WeakValueDictionary[int, LineLength]] = WeakValueDictionary()
         """Those of the long events that are being written, by the identity of the event."""
 
-    def begin(self, request: HttpRequest, parsed: V2Request) -> None:
+    def begin(self, request: HttpRequest, parsed: V2Request, is_allowed: Callable[[], bool]) -> None:
         """Start a long poll.
 
         Raises:
@@ -56,11 +61,18 @@ class LongPolls:
         """
         watcher = self._v2.watch(parsed.path, parsed.recursive, parsed.stream, parsed.since)
         poll = LongPoll(self, request, watcher)
-        request.on_cancel = watcher.remove
+        self.open[poll] = is_allowed
+        request.on_cancel = poll.remove
         self._responses.begin_stream(request, watcher.start_index)
         watcher.wake = poll.wake
         if watcher.events or watcher.closed:
             poll.wake()
+
+    def end_forbidden(self) -> None:
+        """End the polls whose users have lost the permission."""
+        for poll, is_allowed in list(self.open.items()):
+            if not is_allowed():
+                poll.forbid()
 
     def add(self, poll: "LongPoll") -> None:
         """Schedule a long poll's events for writing at the end of the turn, or in one of the next turns."""
@@ -140,6 +152,18 @@ class LongPoll:
         self._request.note_unsent(0)
         self.wake()
 
+    def remove(self) -> None:
+        """Stop watching."""
+        self._watcher.remove()
+        self._polls.open.pop(self, None)
+
+    def forbid(self) -> None:
+        """Drop the unsent events, which a snapshot may have brought together with the loss, and end."""
+        self.remove()
+        while self._watcher.take() is not None:
+            pass
+        self.wake()
+
     def abort(self) -> None:
         """End the response after an internal error, so that the client can retry."""
         if self._request.chunk_rest:
@@ -181,6 +205,6 @@ class LongPoll:
         return piece.encode()
 
     def _end(self, last: bytes) -> None:
-        self._watcher.remove()
+        self.remove()
         self._request.on_cancel = None
         self._request.end(last)

@@ -8,6 +8,7 @@ batch fails, if one of its leases needs a single request, or if its client does 
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final, final
 
 from kvorum.api.gate import Gate
@@ -43,6 +44,7 @@ class KeepAliveService:
     def keep_alive(self, call: StreamCall) -> None:
         """Serve a stream. Raises EtcdError: ERR_NO_LEADER, ERR_STOPPED."""
         self.streams.add(call)
+        self.gate.permits.add(call, partial(self.gate.refuses_user, call))
         call.listen(_KeepAliveStream(self, call))
 
 
@@ -87,6 +89,7 @@ class _KeepAliveStream(StreamListener):
     def ended(self) -> None:
         """Forget the stream."""
         self._service.streams.remove(self.call)
+        self._service.gate.permits.remove(self.call)
         self._leave_batch()
 
     def _take_requests(self) -> None:

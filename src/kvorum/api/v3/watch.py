@@ -7,6 +7,9 @@ the responses of all streams. It skips a client that does not read, until that c
 The hub limits the length of the queues. While a client doesn't read its responses, the member doesn't read
 the client's requests. If all queues together are too long, the streams that stay behind are ended.
 
+A watch ends when its user loses the permission. That is checked when users or roles change, not for each
+event (``api/permits.py``).
+
 If the client half-closes the stream, its watches go on, as in etcd. Source: etcd
 ``server/etcdserver/api/v3rpc/watch.go``.
 """
@@ -20,16 +23,24 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods, parse_streamed
 from kvorum.base import limits
-from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, INTERNAL, UNAVAILABLE
+from kvorum.errors import (
+    ERR_PERMISSION_DENIED,
+    ERR_REQUEST_TOO_MANY_REQUESTS,
+    ERR_USER_EMPTY,
+    INTERNAL,
+    UNAVAILABLE,
+)
 from kvorum.net.grpc.stream_call import StreamCall, StreamListener
 from kvorum.proto.rpc_pb2 import WatchCreateRequest, WatchRequest
 from kvorum.runtime import failpoint
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.timers import Timers
 from kvorum.server.observe.durations import WatchTimes
+from kvorum.state.auth.coverage import OPEN_END, Coverage
 from kvorum.state.watch.hub import WatchHub
 from kvorum.state.watch.response import LongResponse
 from kvorum.state.watch.stream import RESERVE, WatchStream
+from kvorum.state.watch.watcher import Watcher
 
 _ENDS_AT_ONCE: Final = 50
 """Watches of a closed stream that one step ends."""
@@ -51,9 +62,10 @@ class _Feed(StreamListener):
 
     ``blocked`` is True while the call accepts no more data, because the client does not read.
     ``is_paused`` is True while the member reads no requests, because the stream's queue is too long.
+    ``permitted`` is what the user could read at the last check, and includes the keys of all watches.
     """
 
-    __slots__ = ("_service", "blocked", "call", "is_paused", "stream")
+    __slots__ = ("_service", "blocked", "call", "is_paused", "permitted", "stream")
 
     def __init__(self, service: "WatchService", call: StreamCall, stream: WatchStream) -> None:
         self._service: Final = service
@@ -61,6 +73,7 @@ class _Feed(StreamListener):
         self.stream: Final = stream
         self.blocked = False
         self.is_paused = False
+        self.permitted: Coverage | None = None
 
     def readable(self) -> None:
         """Carry out the next request."""
@@ -100,6 +113,7 @@ class WatchService:
         self._is_checking = False
         self._hub.on_ready = self._flush_soon
         streams.before_stop = self._report_progress
+        gate.when_narrowed(self._end_forbidden)
 
     def register(self, server: Methods) -> None:
         """Register the service's method."""
@@ -146,7 +160,7 @@ class WatchService:
         responds_now = not (stream.ready or call.unread or stream.queued_bytes)
         if responds_now:
             stream.ready = True  # so that the hub schedules no flush
-        self._handle(call, stream, body)
+        self._handle(feed, body)
         if responds_now:
             stream.ready = False
             self._write(feed)
@@ -155,28 +169,65 @@ class WatchService:
             feed.is_paused = True
             call.pause()
 
-    def _handle(self, call: StreamCall, stream: WatchStream, body: bytes) -> None:
+    def _handle(self, feed: _Feed, body: bytes) -> None:
         """Carry out a request. Ignore one of an unknown kind."""
-        request = parse_streamed(WatchRequest, body)
+        request, stream = parse_streamed(WatchRequest, body), feed.stream
         kind = request.WhichOneof("request_union")
         if kind == "create_request":
-            self._create(call, stream, request.create_request)
+            self._create(feed, request.create_request)
         elif kind == "cancel_request":
             stream.cancel(request.cancel_request.watch_id)
         elif kind == "progress_request":
             stream.request_progress()
 
-    def _create(self, call: StreamCall, stream: WatchStream, asked: WatchCreateRequest) -> None:
+    def _create(self, feed: _Feed, asked: WatchCreateRequest) -> None:
+        call, stream, users = feed.call, feed.stream, self._gate.users
         key, range_end = asked.key, asked.range_end
         refusal = None
-        if self._gate.users.enabled and asked.start_revision >= 0:  # the hub refuses others, like etcd
+        if users.enabled and asked.start_revision >= 0:  # the hub refuses others, like etcd
             refusal = self._gate.watch_refusal(call, key, range_end)
         if not call.chain.authorized(call, key, range_end, refusal):
             stream.refuse(ERR_REQUEST_TOO_MANY_REQUESTS.message)
         elif refusal is not None:
             stream.refuse(refusal.go_text())
         else:
+            feed.permitted = users.readable_by(call.user) if users.enabled else None
             stream.create(asked, self._timers.time())
+
+    # --- permissions --------------------------------------------------------------------------------------
+
+    def _end_forbidden(self) -> None:
+        """End the watches whose users may no longer read their keys."""
+        if self._gate.users.enabled:
+            self._hub.deliver_gathered()
+            for feed in list(self._feeds.values()):
+                if feed.stream.live_watchers:
+                    self._check_watches(feed)
+
+    def _check_watches(self, feed: _Feed) -> None:
+        """Cancel a stream's forbidden watches.
+
+        If no other is left, the stream ends instead, because only then does Go's client report the reason.
+        """
+        call, stream, users = feed.call, feed.stream, self._gate.users
+        user = self._gate.permits.holder(call)
+        if not user.revision:  # a client that has a password logs in and resumes; any other is refused then
+            call.close(UNAVAILABLE, ERR_USER_EMPTY.message)
+            return
+        before, now = feed.permitted, users.readable_by(user.username)
+        feed.permitted = now
+        if before is not None and now is not None and now.equals(before):
+            return
+        forbidden = [
+            watcher.id
+            for watcher in stream.watchers.values()
+            if not watcher.ended and users.refuses_read(user, watcher.key, _range_end(watcher)) is not None
+        ]
+        if len(forbidden) == stream.live_watchers:
+            call.close(ERR_PERMISSION_DENIED.code, ERR_PERMISSION_DENIED.message)
+            return
+        for watch_id in forbidden:
+            stream.cancel(watch_id, ERR_PERMISSION_DENIED().go_text())
 
     # --- responses ----------------------------------------------------------------------------------------
 
@@ -273,6 +324,11 @@ class WatchService:
         feed.blocked = False
         self._ready.append(feed.stream)
         self._flush_soon()
+
+
+def _range_end(watcher: Watcher) -> bytes:
+    """Return the end of a watcher's range as in its request."""
+    return b"" if watcher.single else watcher.end or OPEN_END
 
 
 def _write_some(call: StreamCall, stream: WatchStream) -> int:

@@ -6,6 +6,9 @@ join a broadcast that is at this revision, or a current one that has not passed 
 revision. If the client gave none, the watcher starts after the revision that was the newest at its creation.
 So a broadcast can be reopened at any member at any time, and no event is lost or repeated.
 
+Only watchers with the same token share a broadcast. The proxy does not see changes of users and roles, so it
+relies on the member to end the watch of a user who has lost the permission.
+
 A watcher that starts in the past gets a broadcast of its own. This broadcast is merged into another one as
 soon as possible. After each delivery, the proxy looks for another broadcast of the same interval that has
 reached the same revision. If there is one, the watchers are moved to it, and their old broadcast is closed.
@@ -99,7 +102,7 @@ class WatchBroadcast:
         self.key: Final = first.key
         self.end: Final = first.end
         self.token: Final = first.token
-        """The token of the first watcher, with which the watch was created."""
+        """The token of all its watchers."""
         self.next_revision = first.next_revision
         self.created_revision = 0
         """The member's revision when it created the watch. Earlier events are from the past."""
@@ -116,10 +119,10 @@ class WatchBroadcast:
 
 @final
 class WatchBroadcasts:
-    """All broadcasts, by interval."""
+    """All broadcasts, by token and interval."""
 
     def __init__(self) -> None:
-        self._by_interval: Final[dict[tuple[bytes, bytes], list[WatchBroadcast]]] = {}
+        self._by_interval: Final[dict[tuple[str, bytes, bytes], list[WatchBroadcast]]] = {}
         self._made = self._open = 0
         self.watchers = 0
         """Number of watchers that have a broadcast."""
@@ -133,9 +136,9 @@ class WatchBroadcasts:
         """Number of watchers beyond the first of each broadcast."""
         return self.watchers - self._open
 
-    def next_revision(self, key: bytes, end: bytes) -> int:
+    def next_revision(self, token: str, key: bytes, end: bytes) -> int:
         """Return the highest next revision of an interval's current broadcasts; 1 without one."""
-        group = self._by_interval.get((key, end), ())
+        group = self._by_interval.get((token, key, end), ())
         return max((broadcast.next_revision for broadcast in group if broadcast.is_current), default=1)
 
     def add(self, watcher: ClientWatcher, *, from_now: bool = False) -> WatchBroadcast | None:
@@ -145,7 +148,7 @@ class WatchBroadcasts:
         now on. Then every current broadcast of the interval is suitable, even one that has already
         delivered newer revisions than the watcher's.
         """
-        group = self._by_interval.setdefault((watcher.key, watcher.end), [])
+        group = self._by_interval.setdefault((watcher.token, watcher.key, watcher.end), [])
         fitting = [
             broadcast
             for broadcast in group
@@ -185,7 +188,7 @@ class WatchBroadcasts:
         Returns True if another broadcast has taken over its watchers. The caller must then close this one.
         """
         broadcast.next_revision = max(broadcast.next_revision, next_revision)
-        group = self._by_interval[broadcast.key, broadcast.end]
+        group = self._by_interval[broadcast.token, broadcast.key, broadcast.end]
         for other in group:
             if other is not broadcast and other.next_revision == broadcast.next_revision:
                 other.is_current |= broadcast.is_current
@@ -211,10 +214,10 @@ class WatchBroadcasts:
     def check_invariants(self) -> None:
         """Assert the invariants in the module docstring."""
         count = 0
-        for (key, end), group in self._by_interval.items():
+        for (token, key, end), group in self._by_interval.items():
             assert group, "an interval has no broadcasts"
             for broadcast in group:
-                assert (broadcast.key, broadcast.end) == (key, end)
+                assert (broadcast.token, broadcast.key, broadcast.end) == (token, key, end)
                 assert broadcast.watchers, "a broadcast has no watchers"
                 for watcher in broadcast.watchers:
                     count += 1
@@ -223,11 +226,11 @@ class WatchBroadcasts:
         assert (count, len([*self])) == (self.watchers, self._open)
 
     def _drop(self, broadcast: WatchBroadcast) -> None:
-        group = self._by_interval[broadcast.key, broadcast.end]
+        group = self._by_interval[broadcast.token, broadcast.key, broadcast.end]
         group.remove(broadcast)
         self._open -= 1
         if not group:
-            del self._by_interval[broadcast.key, broadcast.end]
+            del self._by_interval[broadcast.token, broadcast.key, broadcast.end]
 
 
 def _join(broadcast: WatchBroadcast, watcher: ClientWatcher) -> None:

@@ -1,7 +1,7 @@
 """The Watch service of the v3 proxy: streams of clients, served by shared watches at the members.
 
 A *watcher* is one watch of a client. A *broadcast* is one watch at a member, whose events go to many watchers
-of the same keys (``watch_broadcast.py``).
+with the same keys and token (``watch_broadcast.py``).
 
 Before the proxy creates a watcher, it reads the watcher's keys with the client's token. A member refuses this
 read if the user lacks the permission, as with etcd's proxy. The response also contains the current revision.
@@ -31,6 +31,7 @@ from kvorum.errors import (
     ERR_AUTH_OLD_REVISION,
     ERR_COMPACTED,
     ERR_INVALID_AUTH_TOKEN,
+    ERR_PERMISSION_DENIED,
     ERR_REQUEST_TOO_LARGE,
     ERR_REQUEST_TOO_MANY_REQUESTS,
     UNAVAILABLE,
@@ -144,9 +145,9 @@ class WatchProxy:
             self._open(broadcast)
         self._metrics.watchers_shared = self._broadcasts.shared_watchers
 
-    def delivered_revision(self, key: bytes, end: bytes) -> int:
+    def delivered_revision(self, token: str, key: bytes, end: bytes) -> int:
         """Return the revision up to which a broadcast has delivered an interval's events; 0 without one."""
-        return self._broadcasts.next_revision(key, end) - 1
+        return self._broadcasts.next_revision(token, key, end) - 1
 
     def remove(self, watcher: ClientWatcher) -> None:
         """Stop sending events to a watcher."""
@@ -167,14 +168,8 @@ class WatchProxy:
             self._progress(broadcast, response)
 
     def handle_refusal(self, broadcast: WatchBroadcast, status: EtcdError) -> None:
-        """Handle an invalid token: its watchers end, and watchers with other tokens get a new broadcast."""
-        for watcher in self._broadcasts.dissolve(broadcast):
-            if watcher.token != broadcast.token:
-                self.add(watcher)
-            else:
-                _stream_of(watcher).ended(
-                    watcher, rpc_pb2.WatchResponse(canceled=True, cancel_reason=status.message)
-                )
+        """End the watchers of a broadcast whose token is invalid, or whose user has lost the permission."""
+        self._canceled(broadcast, rpc_pb2.WatchResponse(canceled=True, cancel_reason=status.go_text()))
 
     def _end_all(self, header: rpc_pb2.ResponseHeader) -> None:
         """End all watchers as compacted, which is the error after which every client reads its keys again."""
@@ -232,9 +227,7 @@ class WatchProxy:
             return
         compacted = response.compact_revision
         for watcher in self._broadcasts.dissolve(broadcast):
-            # The reason may not apply to this watcher: another user lacks the permission, or only the
-            # broadcast needed the compacted revisions.
-            if watcher.next_revision >= compacted if compacted else watcher.token != broadcast.token:
+            if 0 < compacted <= watcher.next_revision:  # only the broadcast needed the compacted revisions
                 self.add(watcher)
             else:
                 _stream_of(watcher).ended(watcher, response)
@@ -320,6 +313,9 @@ class _ClientStream:
             return
         if self._forget(watcher.id) is None:
             return
+        if not self._watchers and response.cancel_reason.endswith(ERR_PERMISSION_DENIED.message):
+            self._call.close(ERR_PERMISSION_DENIED.code, ERR_PERMISSION_DENIED.message)  # as a member does
+            return
         told = rpc_pb2.WatchResponse(
             header=response.header,
             watch_id=watcher.id,
@@ -389,7 +385,7 @@ class _ClientStream:
         The client gets all events after the revision in the response. Call it in the same turn as the write.
         """
         if not create.start_revision:
-            delivered = self._service.delivered_revision(key, end)
+            delivered = self._service.delivered_revision(self._token, key, end)
             response.header.revision = max(response.header.revision, delivered)
 
     def _begin(

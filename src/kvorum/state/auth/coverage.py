@@ -39,6 +39,10 @@ class Coverage:
         self._mark: Final = object()
         """Stands for this object in ``KeySet.covered``, which may be kept for longer."""
 
+    def equals(self, other: "Coverage") -> bool:
+        """Return whether both have the same keys."""
+        return self._begins == other._begins and self._ends == other._ends
+
     def _end_at(self, key: bytes) -> bytes | None:
         """Return the end of the range that contains the key, empty for no end, or None if no range does."""
         at = bisect_right(self._begins, key) - 1

@@ -56,6 +56,7 @@ WRITE: Final = int(Permission.Type.WRITE)
 READWRITE: Final = int(Permission.Type.READWRITE)
 _READ_KINDS: Final = (READ, READWRITE)
 _WRITE_KINDS: Final = (WRITE, READWRITE)
+_ALL_KEYS: Final = Coverage([(b"\0", OPEN_END)])
 
 
 @final
@@ -88,6 +89,7 @@ class AuthStore:
         "_roles",
         "_users",
         "enabled",
+        "on_narrowed",
         "revision",
     )
 
@@ -102,6 +104,8 @@ class AuthStore:
         self._by_roles: Final[dict[frozenset[str], UserPermissions]] = {}
         self.enabled = False
         self.revision = 0
+        self.on_narrowed: Callable[[], None] = lambda: None
+        """Called after each change that may have taken a permission from a client. It must not raise."""
         self.reload()
         if not self.revision:
             self._changed()
@@ -111,6 +115,7 @@ class AuthStore:
         self.enabled = self._auth.get(_ENABLED_KEY) == _ON
         self.revision = int.from_bytes(self._auth.get(_REVISION_KEY) or b"", "big")
         self._forget_permissions()
+        self.on_narrowed()
 
     def _changed(self) -> None:
         self.revision += 1
@@ -138,6 +143,7 @@ class AuthStore:
             raise errors.ERR_ROOT_ROLE_NOT_EXIST
         self._auth.put(_ENABLED_KEY, _ON)
         self.enabled = True
+        self.on_narrowed()
         return True
 
     def disable(self) -> bool:
@@ -223,6 +229,7 @@ class AuthStore:
         user = self.known_user(name)
         self._users.delete(key_of_name(user.name))
         self._changed()
+        self.on_narrowed()
         return user
 
     def change_password(self, name: str, password_hash: bytes) -> User:
@@ -269,6 +276,7 @@ class AuthStore:
             raise errors.ERR_ROLE_NOT_GRANTED
         self._without_role(user, role)
         self._changed()
+        self.on_narrowed()
 
     def _without_role(self, user: User, role: str) -> None:
         user.roles[:] = [each for each in user.roles if each != raw_bytes(role)]
@@ -307,6 +315,7 @@ class AuthStore:
             if raw_bytes(name) in user.roles:
                 self._without_role(user, name)
         self._changed()
+        self.on_narrowed()
 
     def grant_permission(self, name: str, permission: Permission) -> None:
         """Add a permission to a role, or change the type of an existing one for the same range.
@@ -323,7 +332,8 @@ class AuthStore:
         role = self.known_role(name)
         permissions = role.keyPermission
         at = bisect_left(permissions, permission.key, key=_key_of)
-        if at < len(permissions) and _keys_of(permissions[at]) == _keys_of(permission):
+        replaces = at < len(permissions) and _keys_of(permissions[at]) == _keys_of(permission)
+        if replaces:
             permissions[at].permType = permission.permType
         elif len(permissions) + 1 < go_sort.STABLE_FROM:
             pairs = [(each.key, each) for each in (*permissions, permission)]
@@ -333,6 +343,8 @@ class AuthStore:
             insort(permissions, permission, key=_key_of)
         self._put_role(role)
         self._changed()
+        if replaces:
+            self.on_narrowed()
 
     def revoke_permission(self, name: str, key: bytes, range_end: bytes) -> None:
         """Remove all permissions for exactly this range from a role.
@@ -350,6 +362,7 @@ class AuthStore:
             del permissions[at]
         self._put_role(role)
         self._changed()
+        self.on_narrowed()
 
     def _put_role(self, role: Role) -> None:
         self._roles.put(key_of_name(role.name), role.SerializeToString(deterministic=True))
@@ -369,6 +382,13 @@ class AuthStore:
                 access = self._by_roles[names] = UserPermissions(names, readable, writable)
             self._permissions[name] = access
         return access
+
+    def readable_by(self, name: str) -> Coverage | None:
+        """Return the keys that a user may read; None if the user does not exist."""
+        access = self._permissions_of(name)
+        if access is None:
+            return None
+        return _ALL_KEYS if access.is_root else access.readable
 
     def has_role(self, name: str, role: str) -> bool:
         """Return whether the user exists and has the role."""

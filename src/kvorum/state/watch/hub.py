@@ -244,7 +244,7 @@ class WatchHub:
         if len(changes) == 1:
             self._notify_change(revision, changes[0])
             return
-        self._deliver_gathered()
+        self.deliver_gathered()
         if len(changes) > self._work.changes or sum(map(len, changes)) > 2 * WATCH_CATCH_UP_BYTES:
             self.catch_up.add_new_revision(revision, untracked(list(changes)))
             return
@@ -274,9 +274,9 @@ class WatchHub:
         is_small = watchers <= most and len(subscriber_lists) <= GATHERED_LISTS
         if self._is_gathering and is_small and bound == self.queue_bytes:  # not under memory pressure
             while gathered.watchers > most or not gathered.add(event, subscriber_lists, deliverer):
-                self._deliver_gathered()
+                self.deliver_gathered()
             return
-        self._deliver_gathered()
+        self.deliver_gathered()
         batch = EventBatch(self.header(revision), [event], deliverer)
         if watchers > most:
             self._begin_delivery(deliverer.match_lazily(self.synced, batch))
@@ -285,15 +285,16 @@ class WatchHub:
             deliverer.block(deliverer.deliver(subscribers, batch, revision, bound), revision)
 
     def begin_gathering(self) -> None:
-        """Let the next revisions share responses. Until ``end_gathering``, only ``notify`` may be called."""
+        """Let the next revisions share responses. Call ``deliver_gathered`` before all but ``notify``."""
         self._is_gathering = True
 
     def end_gathering(self) -> None:
         """Queue the events that ``notify`` has gathered."""
         self._is_gathering = False
-        self._deliver_gathered()
+        self.deliver_gathered()
 
-    def _deliver_gathered(self) -> None:
+    def deliver_gathered(self) -> None:
+        """Queue the events that ``notify`` has gathered so far."""
         if not self.gathered.watchers:
             return
         deliverer = self.deliverer

@@ -201,7 +201,7 @@ class WatchStream:
         self.push(response.refused(hub.header(hub.revision), INVALID_WATCH_ID, reason))
         return INVALID_WATCH_ID
 
-    def cancel(self, watch_id: int) -> bool:
+    def cancel(self, watch_id: int, reason: str = "") -> bool:
         """End a watch and queue the response after its events. Returns False for an unknown ID."""
         watcher = self.watchers.pop(encode_id(watch_id), None)
         if watcher is None:
@@ -209,7 +209,10 @@ class WatchStream:
         hub = self._hub
         revision = hub.revision if watcher.ended else hub.sent_revision(watcher)
         self._forget(watcher)
-        self.push(response.canceled(hub.header(revision), watch_id))
+        header = hub.header(revision)
+        self.push(
+            response.failed(header, watch_id, reason) if reason else response.canceled(header, watch_id)
+        )
         self.answer_progress()
         return True
 

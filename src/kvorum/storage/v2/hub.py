@@ -25,6 +25,7 @@ from kvorum.storage.v2.errors import EVENT_INDEX_CLEARED, RAFT_INTERNAL, V2Error
 from kvorum.storage.v2.event import DELETE, EXPIRE, V2Event
 from kvorum.storage.v2.paths import is_hidden
 
+_USERS: Final = "/2/"
 _SCANNED_AT_ONCE: Final = 10_000
 """Events that are compared with watchers after a snapshot. Each takes up to 2 µs."""
 
@@ -193,7 +194,16 @@ class WatcherHub:
     counts their long keys. No key has more than ``most_parts`` parts.
     """
 
-    __slots__ = ("_watchers", "count", "deletion", "history", "long_keys", "most_parts", "requests_total")
+    __slots__ = (
+        "_watchers",
+        "count",
+        "deletion",
+        "history",
+        "long_keys",
+        "most_parts",
+        "on_users_changed",
+        "requests_total",
+    )
 
     def __init__(self, long_keys: Pool | None = None) -> None:
         self.history = EventHistory()
@@ -203,6 +213,8 @@ class WatcherHub:
         self.deletion: V2Event | None = None
         """A deletion whose watchers are being notified in steps. It is not in the history yet."""
         self.requests_total = 0
+        self.on_users_changed: Callable[[], None] = _nothing
+        """Called when the users or roles may have changed while there are watchers. It must not raise."""
         self._watchers: Final[dict[str, dict[V2Watcher, None]]] = {}
 
     def watch(self, key: str, recursive: bool, stream: bool, since: int, store_index: int) -> V2Watcher:
@@ -255,6 +267,8 @@ class WatcherHub:
                 break
             self.notify_at(key[:end], event, False)
         self.notify_at(key, event, False)
+        if key.startswith(_USERS):
+            self.on_users_changed()
 
     def notify_at(self, path: str, event: V2Event, deleted: bool) -> None:
         """Add an event to the watchers of ``path``. ``deleted``: the event has deleted ``path``, too."""
@@ -311,3 +325,4 @@ class WatcherHub:
                 if not watcher.stream:
                     self.remove(watcher)
             watcher.wake()
+        self.on_users_changed()

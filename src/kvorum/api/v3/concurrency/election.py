@@ -197,7 +197,8 @@ class ElectionService:
             )
             subscription = Subscription(self.queues.client.key_observers, prefix, leadership)
             try:
-                await self._send_leaders(call, prefix, leadership, subscription, woken)
+                with self.queues.client.while_permitted(call, prefix):
+                    await self._send_leaders(call, prefix, leadership, subscription, woken)
             except EtcdError as error:  # the stream ends without it, as in etcd; the client observes again
                 call.chain.authorized(call, prefix, b"", error)
             finally:

@@ -7,6 +7,7 @@ applied.
 
 import asyncio
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from copy import copy
 from dataclasses import dataclass
 from functools import partial
@@ -44,6 +45,7 @@ from kvorum.state.apply.applier import Result
 from kvorum.state.apply.decode import txn_of
 from kvorum.state.apply.operations import RangeOp
 from kvorum.state.apply.quick_decode import read_txn
+from kvorum.state.auth.identity import Identity
 
 T = TypeVar("T")
 
@@ -205,6 +207,17 @@ class LocalClient:
             EtcdError: as KV.Range.
         """
         self.gate.check_range(call, prefix, prefix_end(prefix) or b"\0")
+
+    def while_permitted(
+        self, call: UnaryCall | StreamCall, prefix: bytes, own_key: bytes = b""
+    ) -> AbstractContextManager[None]:
+        """End a call in the ``with`` block once its user may not read a prefix, or write ``own_key``."""
+        return self.gate.permits.hold(call, partial(self._refuses, prefix, own_key))
+
+    def _refuses(self, prefix: bytes, own_key: bytes, user: Identity) -> errors.EtcdError | None:
+        users = self.gate.users
+        refused = users.refuses_read(user, prefix, prefix_end(prefix) or b"\0")
+        return users.refuses_write(user, own_key) if refused is None and own_key else refused
 
     async def first_created(
         self, call: UnaryCall | StreamCall | None, prefix: bytes

@@ -129,7 +129,8 @@ class Queues:
                     return revision
             place.older = older
             if client.exists(*older):
-                await client.deletion(call, older[0])
+                with client.while_permitted(call, prefix, place.key):
+                    await client.deletion(call, older[0])
             await client.linearizable_read(call)
             older = None
 

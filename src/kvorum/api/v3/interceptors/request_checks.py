@@ -20,6 +20,7 @@ from kvorum.api.gate import (
     ROOT,
     RPC_RULES,
     STREAM_KEYS,
+    USER,
     Gate,
     TokenNotAppliedError,
     needs_right_data,
@@ -118,18 +119,22 @@ class RequestChecks(Interceptor):
             except EtcdError:
                 if self._rule != STREAM_KEYS:
                     raise
-        return _call_handler(call)
+        return self._call_handler(call)
 
     def _check_stream_again(self, call: StreamCall) -> Coroutine[Any, Any, None] | None:
         if self._rule != STREAM_KEYS:
             self._gate.check(self._rule, call, final=True)
-        return _call_handler(call)
+        return self._call_handler(call)
 
-
-def _call_handler(call: StreamCall) -> Coroutine[Any, Any, None] | None:
-    plan: CallPlan = call.request.plan
-    assert plan.stream_handler is not None
-    return plan.stream_handler(call)
+    def _call_handler(self, call: StreamCall) -> Coroutine[Any, Any, None] | None:
+        """Start the handler. The stream ends as soon as its rule would refuse the user."""
+        if self._rule == ROOT:
+            return self._gate.permits.serve(call, self._users.refuses_admin)
+        if self._rule == USER:
+            return self._gate.permits.serve(call, partial(self._gate.refuses_user, call))
+        plan: CallPlan = call.request.plan
+        assert plan.stream_handler is not None
+        return plan.stream_handler(call)
 
 
 def _is_linearizable(call: UnaryCall, message: bytes) -> bool:
