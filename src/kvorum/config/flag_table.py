@@ -33,7 +33,7 @@ _V2_HELP: Final = (
     "is given explicitly."
 )
 _CORS_HELP: Final = (
-    "Origins allowed for browsers (CORS). Pages of other sites need an explicit value, even `*`."
+    "Origins allowed for browsers (CORS), with ports. Pages of other sites need an explicit value, even `*`."
 )
 _HOSTS_HELP: Final = (
     "Host names allowed in requests without TLS. For browsers, only an explicit `*` allows all names."

@@ -11,7 +11,9 @@ import pytest
 
 from kvorum.api.http.access_control import BrowserGuard, host_of
 from kvorum.proto import rpc_pb2 as pb
+from tests.proxy.support import http_proxy
 from tests.support.inside import Inside, running_inside
+from tests.support.process import kvorum
 
 FORM: Final = {"Content-Type": "application/x-www-form-urlencoded"}
 PAGE: Final = {"Accept-Language": "en", "User-Agent": "Mozilla/5.0", "Referer": "http://evil.example/"}
@@ -209,3 +211,11 @@ def test_a_browser_does_not_cache_an_answer(
     with closing(http.client.HTTPConnection(inside.endpoint, timeout=20)) as connection:
         connection.request("GET", "/v2/keys/", headers={"Host": "[::ffff:7f00:1]:2379", **headers})
         assert connection.getresponse().getheader("Cache-Control") == caching
+
+
+@pytest.mark.long
+def test_the_v2_proxy_admits_pages_by_its_own_flags(inside: Inside, tmp_path: Path) -> None:
+    cluster = f"default={inside.member._ports.peer_urls[0]}"
+    with http_proxy(kvorum(), tmp_path, cluster, "--cors=https://ours.example:443") as url:
+        for origin, status in (("https://ours.example", 200), ("https://evil.example", 403)):
+            assert ask(url.removeprefix("http://"), "GET", "/v2/keys/", {**PAGE, "Origin": origin}) == status

@@ -22,10 +22,12 @@ from kvorum.proto.v3lock_pb2 import LockRequest
 from kvorum.state.auth.store import AuthStore
 from tests.proxy.support import grpc_proxy
 from tests.state.auth.users import AuthClient, Users, http_ask
+from tests.support.certificates import Authority
 from tests.support.client import Client
+from tests.support.clients.console import Console
 from tests.support.clients.streams import Bidi, KeepAliveCall, WatchCall
 from tests.support.inside import Inside, running_inside
-from tests.support.process import kvorum
+from tests.support.process import Member, kvorum
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -264,3 +266,37 @@ def test_long_polls_end_with_the_permissions_of_v2(tmp_path: Path) -> None:
         change("DELETE", "auth/enable")
         change("PUT", "keys/a", form={"value": "open"})
         assert b"open" in kept.readline()
+
+
+def test_the_user_of_a_certificate_keeps_a_watch_until_it_is_deleted(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    pair, own = authority.issue("root", common_name="root"), authority.issue("ann", common_name="ann")
+    flags = [f"--cert-file={pair.cert}", f"--key-file={pair.key}", f"--trusted-ca-file={authority.path}"]
+    with (
+        Member(
+            kvorum(), tmp_path / "d", flags=[*flags, "--client-cert-auth"], client_scheme="https"
+        ) as member,
+        Client(member.endpoint, credentials=authority.credentials(pair)) as roots,
+        Client(member.endpoint, credentials=authority.credentials(own)) as anns,
+        WatchCall(anns) as watch,
+    ):
+        root = AuthClient(roots)
+        for name in ("root", "ann"):
+            root.auth("UserAdd", name=name, options={"no_password": True})
+            root.auth("UserGrantRole", user=name, role="root")
+        watch.create(b"a")
+        root.auth("AuthEnable")
+        root.put(b"a", b"before")
+        watch.events(1)
+        LOSSES["user"](root, "ann")
+        watch.ends_with(DENIED)
+
+
+def test_the_console_shows_the_end(users: Users, root: AuthClient, name: str) -> None:
+    with (
+        Console("--endpoints", users.endpoint) as console,
+        console.stream("events", login=console.log_in(name, name), prefix="a") as messages,
+    ):
+        next(messages)
+        LOSSES["permission"](root, name)
+        assert list(messages)[-1]["error"] == "denied"

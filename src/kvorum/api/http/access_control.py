@@ -61,7 +61,7 @@ class BrowserGuard:
     def __init__(
         self, origins: Collection[str] = (), hosts: Collection[str] = (), own_hosts: Iterable[str] = ()
     ) -> None:
-        self._origins: Final = frozenset(origins)
+        self._origins: Final = _as_browsers_send(origins)
         self._hosts: Final = frozenset((*hosts, *own_hosts))
         self._any_origin: Final = ANY in self._origins
         self._any_host: Final = ANY in self._hosts
@@ -133,7 +133,7 @@ class AccessController:
         browsers: BrowserGuard | None = None,
     ) -> None:
         self._browsers: Final = browsers
-        self._origins: Final = frozenset(cors)
+        self._origins: Final = _as_browsers_send(cors)
         self._hosts: Final = frozenset(host_whitelist)
         self._any_origin: Final = not self._origins or ANY in self._origins
         self._any_host: Final = not self._hosts or ANY in self._hosts
@@ -193,6 +193,12 @@ def host_of(authority: str) -> str:
         return name if bracket and (not rest or rest.startswith(":")) else authority
     name, colon, _ = authority.partition(":")
     return name if colon and authority.count(":") == 1 else authority
+
+
+def _as_browsers_send(origins: Iterable[str]) -> frozenset[str]:
+    """Return the origins, also without their default ports. ``--cors`` needs them, browsers omit them."""
+    given = frozenset(origins)
+    return given | {each.removesuffix(":443" if each.startswith("https:") else ":80") for each in given}
 
 
 def _has_tls(connection: TransportInfo) -> bool:

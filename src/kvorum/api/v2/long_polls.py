@@ -156,6 +156,7 @@ class LongPoll:
         """Stop watching."""
         self._watcher.remove()
         self._polls.open.pop(self, None)
+        self._request.on_cancel = None
 
     def forbid(self) -> None:
         """Drop the unsent events, which a snapshot may have brought together with the loss, and end."""
@@ -206,5 +207,4 @@ class LongPoll:
 
     def _end(self, last: bytes) -> None:
         self.remove()
-        self._request.on_cancel = None
         self._request.end(last)
