@@ -135,8 +135,7 @@ class RangeStreams:
             raise EtcdError(errors.UNIMPLEMENTED, "RangeStream does not support revision filters")
         if not request.serializable:
             await self.reader.linearizable_read(request_bytes=len(body))
-        refuses = partial(self.gate.users.refuses_read, key=request.key, range_end=request.range_end)
-        with call.keeping(len(body)), self.gate.permits.hold(call, refuses):
+        with call.keeping(len(body)):
             del body
             await self._stream_range(call, request)
 
