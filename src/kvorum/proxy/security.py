@@ -13,6 +13,7 @@ from kvorum.net.tls.dial import ClientTls
 from kvorum.net.tls.expiry.monitor import CLIENT_PORT, ExpiryMonitor
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.tls.info import TlsInfo
+from kvorum.net.tls.open_doors import refuse_open_doors
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Metrics
 from kvorum.telemetry.problems import Problems
@@ -38,9 +39,10 @@ def serving_tls(config: Config, directory: Path, log: Logger) -> ServerTls | Non
         TlsError: A certificate or key file is invalid.
         OSError: The self-signed certificate cannot be created.
     """
+    info = config.client_tls
+    refuse_open_doors("client", info, config.listen_client_urls)
     if not any(url.secure for url in config.listen_client_urls):
         return None
-    info = config.client_tls
     if config.auto_tls and info.empty:
         hosts = [url.host for url in (*config.listen_client_urls, *config.advertise_client_urls)]
         info = own_certificate(info, directory / "clientCerts", hosts, config.self_signed_cert_validity, log)

@@ -72,6 +72,7 @@ class Auth:
         self.tokens: Final[TokenProvider] = options.tokens or SimpleTokens(
             timers.time, options.token_ttl_seconds, has_old_peers=lambda: self.has_old_peers()
         )
+        self.tokens.invalidate_all(self.store.revision)  # a restart forgets whose passwords have changed
         self.rescue_tokens: Final = SimpleTokens(timers.time, options.token_ttl_seconds)
         """They count only here, and only while the member's files are deleted."""
         self.applier: Final = AuthApplier(
@@ -104,7 +105,7 @@ class Auth:
         revision = self.store.revision
         self.store.reload()
         if self.store.revision != revision:
-            self.tokens.invalidate_all()
+            self.tokens.invalidate_all(self.store.revision)
 
     def _narrowed(self) -> None:
         for check in self.when_narrowed:

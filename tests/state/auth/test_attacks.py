@@ -346,25 +346,6 @@ def test_waiting_logins_keep_no_long_passwords(tmp_path: Path) -> None:
             call.cancel()
 
 
-def test_waiting_new_users_keep_no_long_passwords(tmp_path: Path) -> None:
-    with running_inside(tmp_path, ["--bcrypt-cost=13"]) as inside, Client(inside.endpoint) as client:
-        queue = inside.member._passwords._turns.waiting.queues
-        add = client.channel.unary_unary("/etcdserverpb.Auth/UserAdd")
-        bodies = [
-            pb.AuthUserAddRequest(name=f"u{number}", password="p" * 500_000).SerializeToString()
-            for number in range(30)
-        ]
-        tracemalloc.start()
-        try:
-            calls = [add.future(body, timeout=4 * WAIT_SECONDS) for body in bodies]
-            wait_until(lambda: inside.call(lambda: sum(map(len, queue.values()))) >= 20)
-            assert tracemalloc.get_traced_memory()[0] < 5_000_000
-        finally:
-            tracemalloc.stop()
-        for call in calls:
-            call.cancel()
-
-
 def test_a_deleted_users_token_is_rejected(v3: Inside) -> None:
     url = f"http://{v3.endpoint}/v2/members"
     users = Users(v3.endpoint)

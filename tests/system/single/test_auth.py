@@ -491,6 +491,31 @@ def test_signed_tokens_and_replaced_keys(tmp_path: Path) -> None:
         users.close()
 
 
+def test_a_signed_token_ends_with_its_password_or_user(tmp_path):
+    (tmp_path / "secret").write_text("s" * 64)
+    option = f"--auth-token=jwt,sign-method=HS256,priv-key={tmp_path / 'secret'}"
+    with Member(process.kvorum(), tmp_path / "d", flags=(CHEAP, option)) as member:
+        users = enable_at(member.endpoint)
+        root, alice = users.log_in("root"), users.log_in("alice")
+        root.auth("UserDelete", name="alice")
+        with refused_with(errors.ERR_INVALID_AUTH_TOKEN()):
+            alice.auth("UserGet", name="alice")
+        with pytest.raises(grpc.RpcError, match="password length exceeds 72 bytes"):
+            root.auth("UserChangePassword", name="root", password="é" * 37)
+        root.auth("UserChangePassword", name="root", password="é" * 36)
+        users.log_in("root", "é" * 36)
+        leaked = users.token_of("root")
+        users.with_metadata("token", leaked).auth("UserChangePassword", name="root", password="new")
+        for _ in range(2):
+            with refused_with(errors.ERR_INVALID_AUTH_TOKEN()):
+                users.with_metadata("token", leaked).auth("RoleAdd", name="mine")
+            users.close()
+            member.restart()
+            users = Users(member.endpoint)
+        users.log_in("root", "new").auth("RoleAdd", name="mine")
+        users.close()
+
+
 @pytest.mark.parametrize(
     ("option", "text"),
     [

@@ -267,10 +267,13 @@ class AuthService:
 
 
 def _take_password(request: _WithPassword) -> tuple[_WithPassword, str]:
-    """Return a request without its password, and the part of the password that counts.
+    """Return a request without its password, and the password.
 
-    Thousands of calls may wait, and the rest of a long password would need memory.
+    Raises:
+        EtcdError: bcrypt would ignore the end of the password. The text is that of etcd 3.7.
     """
-    password = request.password[:MAX_PASSWORD_BYTES]
+    password = request.password
+    if len(password.encode()) > MAX_PASSWORD_BYTES:
+        raise EtcdError(errors.UNKNOWN, f"bcrypt: password length exceeds {MAX_PASSWORD_BYTES} bytes")
     request.password = ""
-    return type(request).FromString(request.SerializeToString()), password
+    return request, password

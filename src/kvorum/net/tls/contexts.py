@@ -114,7 +114,7 @@ def _prepare(context: ssl.SSLContext, info: TlsInfo) -> None:
 
 
 def _authorities(context: ssl.SSLContext, info: TlsInfo, purpose: ssl.Purpose) -> "Authorities":
-    """Return the authorities in the file, or the machine's own if no file is given.
+    """Return the authorities in the file, or without a file the machine's own, which prove no client.
 
     OpenSSL gets them too: a server's alerts depend on them, and it completes the own chain with them. A
     client's context gets no roots, because OpenSSL might send the wrong one of two with one name.
@@ -123,9 +123,7 @@ def _authorities(context: ssl.SSLContext, info: TlsInfo, purpose: ssl.Purpose) -
     from kvorum.net.tls.trust.chains import Authorities
 
     if not info.trusted_ca_file:
-        if purpose == ssl.Purpose.CLIENT_AUTH:
-            context.load_default_certs(purpose)
-        return Authorities(machine_authorities(purpose))
+        return Authorities(machine_authorities(purpose) if purpose == ssl.Purpose.SERVER_AUTH else [])
     certificates = read_certificates(info.trusted_ca_file)
     with_roots = purpose == ssl.Purpose.CLIENT_AUTH
     given = [link.der for link in map(ChainLink, certificates) if with_roots or link.subject != link.issuer]

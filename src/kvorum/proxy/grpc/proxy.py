@@ -227,6 +227,8 @@ class GrpcProxy:
             min_version=str(values["tls-min-version"]),
             max_version=str(values["tls-max-version"]),
         )
+        if info.crl_file and not info.trusted_ca_file:
+            raise TlsError("--client-crl-file needs --trusted-ca-file, which says whose certificates count")
         if info.empty and not info.trusted_ca_file:
             if not values["auto-tls"]:
                 return None

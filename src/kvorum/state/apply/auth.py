@@ -212,7 +212,7 @@ class AuthApplier:
 
     def _disable(self, _body: bytes, _parsed: object) -> tuple[int, bytes]:
         if self.store.disable():
-            self._tokens.invalidate_all()
+            self._tokens.invalidate_all(self.store.revision)
             self._log.info("disabled authentication")
         return self._revision(), b""
 
@@ -279,7 +279,7 @@ class AuthApplier:
         if self.store.enabled and name == ROOT:
             self._log.error("cannot delete 'root' user", user_name=name)
         user = self.store.delete_user(name)
-        self._tokens.invalidate_user(name)
+        self._tokens.invalidate_user(name, self.store.revision)
         self._log.info("deleted a user", user_name=name, user_roles=list(map(text, user.roles)))
         return self._revision(), b""
 
@@ -291,7 +291,7 @@ class AuthApplier:
         if not user.options.no_password:
             hashed = yield from self._password(request.password, request.hashedPassword)
         self.store.change_password(name, hashed)
-        self._tokens.invalidate_user(name)
+        self._tokens.invalidate_user(name, self.store.revision)
         self._log.info("changed a password of a user", user_name=name, user_roles=list(map(text, user.roles)))
         return self._revision(), [b""]
 

@@ -170,6 +170,9 @@ class JwtTokens:
     def __init__(self, keys: JwtKeys, ttl_seconds: float, wall_clock: Callable[[], float]) -> None:
         self._ttl_seconds: Final = ttl_seconds
         self._wall_clock: Final = wall_clock
+        self._all_valid_from = 0
+        self._valid_from: Final[dict[str, int]] = {}
+        """Only calls for keys compare a token's revision, so a leaked one would keep its other rights."""
         self.keys = keys
 
     @property
@@ -186,6 +189,8 @@ class JwtTokens:
         try:
             identity, not_before, expires_at = _verify(self._keys, token)
         except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
+            return None
+        if identity.revision < self._valid_from.get(identity.username, self._all_valid_from):
             return None
         now = self._wall_clock()
         return None if now >= expires_at or now < not_before else identity
@@ -224,11 +229,14 @@ class JwtTokens:
         claims = {"username": username, "revision": revision, "exp": expires_at}
         return jwt.encode(claims, keys.signing, keys.method)
 
-    def invalidate_user(self, username: str) -> None:
-        """Do nothing: signed tokens are not stored."""
+    def invalidate_user(self, username: str, revision: int = 0) -> None:
+        """Refuse a user's tokens from before an auth revision."""
+        self._valid_from[username] = revision
 
-    def invalidate_all(self) -> None:
-        """Do nothing: signed tokens are not stored."""
+    def invalidate_all(self, revision: int = 0) -> None:
+        """Refuse all tokens from before an auth revision."""
+        self._all_valid_from = revision
+        self._valid_from.clear()
 
 
 _VERIFY_BY_HAND: Final[Any] = dict.fromkeys(

@@ -53,11 +53,11 @@ class TokenProvider(Protocol):
             EtcdError: this member cannot create tokens.
         """
 
-    def invalidate_user(self, username: str) -> None:
-        """Remove a user's tokens, after the user was deleted or has a new password."""
+    def invalidate_user(self, username: str, revision: int = 0) -> None:
+        """Remove a user's tokens, after the change with this auth revision has deleted it or its password."""
 
-    def invalidate_all(self) -> None:
-        """Remove all tokens, after authentication was disabled."""
+    def invalidate_all(self, revision: int = 0) -> None:
+        """Remove all tokens before an auth revision, as when authentication was disabled."""
 
 
 @final
@@ -156,12 +156,12 @@ class SimpleTokens:
         self._tokens[prefix] = _SimpleToken(Identity(username, revision), self._clock() + self._ttl_seconds)
         return token
 
-    def invalidate_user(self, username: str) -> None:
+    def invalidate_user(self, username: str, revision: int = 0) -> None:
         """Remove all tokens of a user."""
         for letters in [letters for letters, one in self._tokens.items() if one.user.username == username]:
             del self._tokens[letters]
 
-    def invalidate_all(self) -> None:
+    def invalidate_all(self, revision: int = 0) -> None:
         """Remove all tokens."""
         self._tokens.clear()
 
@@ -204,10 +204,10 @@ class NoTokens:
         """
         raise errors.ERR_AUTH_FAILED
 
-    def invalidate_user(self, username: str) -> None:
+    def invalidate_user(self, username: str, revision: int = 0) -> None:
         """Do nothing: tokens are disabled."""
 
-    def invalidate_all(self) -> None:
+    def invalidate_all(self, revision: int = 0) -> None:
         """Do nothing: tokens are disabled."""
 
 
