@@ -46,33 +46,35 @@ SPELLINGS = {
         *("Mon 2027-01-04 17:44:54 CET", "since Mon 2027-01-04 17:44:54 CET; 1h 5min ago"),
         *("Mon 04 Jan 2027 05:44:54 PM CET", "Mon Jan  4 05:44:54 PM CET 2027", "1799081094", "@1799081094"),
         *("2027-01-04 17:44:54+01", "2027-01-04 16:44:54 UTC", "16:44:54 UTC", "17:44:54", "today 17:44:54"),
-        *("2027/01/04 17:44:54", "04.01.2027, 17:44:54", "January 4, 2027 at 5:44:54\u202fp.m."),
-        *("Mon, 04 Jan 2027 16:44:54 GMT", "Mon Jan 04 2027 17:44:54 GMT+0100 (Central European Time)"),
-        *("20270104T164454Z", "2027-W01-1T16:44:54Z", "2027-01-04t16:44:54z", "2027-01-04_16:44:54utc"),
-        *("2027-01-04-16:44:54Z", ' "2027-01-04 17:44:54"\n', "\u201c2027-01-04\u00a017:44:54\u201d"),
-        *("2027-01-05 01:44:54 JST", "01:44:54 JST", "11:44:54 EST", "2027-01-04 22:14:54 Asia/Kolkata"),
-        *("18:44:54 UTC+2", "18:44:54 GMT +02:00", "13:44:54 \u221203:00", "15min 6s ago", "-15m6s"),
-        *("2027-01-04 22:14:54 +0530 IST", "2027-01-04 13:44:54 -0300 -03"),
+        *("Mon, 04 Jan 2027 16:44:54 GMT", "2027-01-04t16:44:54z", "2027-01-04 22:14:54 Asia/Kolkata"),
+        *(' "2027-01-04 17:44:54"\n', "\u201c2027-01-04\u00a017:44:54\u201d"),
+        *("13:44:54 \u221203:00", "15min 6s ago", "-15m6s"),
     ],
     "2027-01-04T16:44:54.250Z": [
         *("2027-01-04 17:44:54.250 +01:00", "2027-01-04T17:44:54.250+0100", "2027-01-04 17:44:54.250 CET"),
-        *("16:44:54.250 UTC", "2027-01-04 17:44:54.25+01", "2027-01-04T16:44:54.250000Z", "1799081094250"),
-        *("1.79908109425e+09", "2027-01-04 17:44:54.25 +0100 CET m=+0.012", "2027-01-04 17:44:54,250"),
+        *("16:44:54.250 UTC", "2027-01-04 17:44:54.25+01", "2027-01-04T16:44:54.250000Z"),
         # A time within a millisecond leaves that millisecond out.
         *("Jan 04 17:44:54.251300", "1799081094.251300", "2027-01-04T17:44:54,251000001+01:00"),
-        *("2027-01-04 05:44:54.251300 PM +01:00", "Mon Jan 04 17:44:54.2513 2027 CET"),
     ],
-    "2027-01-04T16:00:00Z": ["2027-01-04T16Z", "5pm", "16:00 UTC", "an hour ago", "60 Minutes ago", "-1h"],
+    "2027-01-04T16:00:00Z": ["2027-01-04 17:00", "16:00 UTC", "an hour ago", "60 Minutes ago", "-1h"],
     "2027-01-04T17:00:00Z": ["now", "18:00"],
-    "2027-01-03T13:00:00Z": ["yesterday 14:00", "14:00 yesterday", "1 day and 4 hours ago"],
+    "2027-01-03T13:00:00Z": ["yesterday 14:00", "1 day and 4 hours ago"],
     "2027-01-03T23:30:00Z": ["12:30 AM"],
     "2027-01-04T11:30:00Z": ["12:30 PM", "5.5h ago"],
-    "2026-12-31T22:59:00Z": ["Dec 31 23:59:00", "12/31/2026, 11:59:00\u202fPM", "31/12/2026, 23:59:00"],
+    "2026-12-31T22:59:00Z": ["Dec 31 23:59:00"],
     "2024-02-29T11:00:00Z": ["Feb 29 12:00:00"],
     "2026-10-25T00:30:00Z": ["2026-10-25 02:30 CEST", "2026-10-25 02:30 +02"],
     "2026-10-25T01:30:00Z": ["2026-10-25 02:30 CET"],
     "1970-01-01T00:00:00.001Z": ["@0", "0001-01-01T00:00:00Z", "1960-01-01 00:00"],
 }
+
+
+UNKNOWN_FORMATS = [
+    *("2024-03-05_10-15", "2024-03-05T10-15", "2024-03-05 10-05", "2024-03-05_10-15-00", "2024-03-05-10-15"),
+    *("2024-03-05 10:15-30", "2027-01-04T16Z", "13.02 UTC", "2027-01-04T13:02.5Z", "2027-01-04", "yesterday"),
+    *("2027-01-04-05:00", "03/04/2026 10:00", "2026-02-30 10:00", "Sun 10:00", "10:00 11:00", "10:00 2026"),
+    *("10:00 +0100 JST", "10:00 +0060", "10:00 +130", "10:00 UTC+2", "Jan 04 10:00:00 host1"),
+]
 
 
 @pytest.mark.parametrize("meaning", SPELLINGS)
@@ -87,28 +89,13 @@ def test_each_spelling_gives_its_time(meaning):
         (" '' ", "is empty"),
         ("1234", "--to-revision"),
         ("20270104", "not a Unix time"),
-        ("13.02 UTC", "with a colon, as in 13:02"),
-        ("2027-01-04 13.02 UTC", "with a colon, as in 13:02"),
-        ("2027-01-04T13:02.5Z", "no time of day"),
-        ("2027-01-04", "no time of day"),
-        ("2027-01-04-05:00", "no time of day"),
-        ("yesterday", "no time of day"),
-        ("03/04/2026 10:00", "ambiguous; type 2026-03-04 or 2026-04-03"),
-        ("03/04/26 10:00", "not a date"),
-        ("2026-02-30 10:00", "not a date"),
-        ("Sun 10:00", "not a date"),
-        ("10:00 11:00", "not a date"),
-        ("Tue 2027-01-04 10:00", "is a Monday, not a Tuesday"),
-        ("13:00 AM", "no time of day 13:00 AM"),
+        *((text, "known format") for text in UNKNOWN_FORMATS),
+        ("Tue 2027-01-04 10:00", "is a Monday"),
+        ("13:00 AM", "no time of day 13:00:00 AM"),
         ("10:61", "no time of day 10:61"),
-        ("10:00 IST", r"IST is ambiguous; type \+01:00 or \+02:00 or \+05:30"),
-        ("2026-07-01 10:00 CST", "CST is ambiguous"),
+        ("10:00 IST", "has CET at that time, not IST; give the offset"),
         ("2026-07-01 10:00 CET", "has CEST at that time, not CET"),
-        ("10:00 +0100 JST", "contradict"),
-        ("10:00 +0060", "not a valid offset"),
-        ("10:00 +130", "not a valid offset"),
-        ("Jan 04 10:00:00 host1", "'host1' is neither"),
-        ("10:00 Europe/Berln", "'Europe/Berln' is neither"),
+        ("10:00 Europe/Berln", "does not know the zone Europe/Berln"),
         ("2026-10-25 02:30", r"twice.*\+02:00 for the first time or \+01:00 for the second"),
         ("2026-03-29 02:30", "never occurred"),
         ("10 minutes", "type '10 minutes ago'"),
@@ -149,12 +136,10 @@ def test_gmt_is_not_british_summer_time(set_zone):
     assert parse_time("2026-07-01 10:00 GMT", NOW) == ms("2026-07-01T10:00Z")
 
 
-def test_an_offset_that_repeats_tz_with_its_inverted_sign_is_ambiguous(set_zone):
+def test_utc_is_ambiguous_if_tz_gives_the_local_zone_that_name(set_zone):
     set_zone("UTC+2")
     assert parse_time("10:00", NOW) == ms("2027-01-04T12:00Z")
-    with pytest.raises(ValueError, match=r"ambiguous; type -02:00 or \+02:00"):
-        parse_time("10:00 UTC+2", NOW)
-    with pytest.raises(ValueError, match=r"ambiguous; type -02:00 or \+00:00"):
+    with pytest.raises(ValueError, match="UTC is ambiguous"):
         parse_time("Mon Jan  4 10:00:00 UTC 2027", NOW)
 
 
@@ -181,7 +166,7 @@ def test_what_date_prints_is_read_back(set_zone, zone):
 def test_a_printed_time_is_read_back_unless_it_occurs_twice(set_zone, zone):
     set_zone(zone)
     draw = random.Random(zone)
-    with_zone = ["%Y-%m-%dT%H:%M:%S.%f%z", "%a %Y-%m-%d %H:%M:%S.%f %Z", "%B %d, %Y %I:%M:%S.%f %p %Z"]
+    with_zone = ["%Y-%m-%dT%H:%M:%S.%f%z", "%a %Y-%m-%d %H:%M:%S.%f %Z", "%a %b %d %I:%M:%S.%f %p %Z %Y"]
     for _ in range(40):
         # Half of the times are near the end of daylight saving time in Europe.
         near_change = ms("2026-10-24T23:00Z") + draw.randrange(4 * 3_600_000)

@@ -1,18 +1,15 @@
-"""The value of ``--to-time``: a time as people copy it from logs and programs, or type it.
+"""The value of ``--to-time``, in the few formats that the manual lists.
 
-Every word must be understood, and a text with two readings is refused. General parsers such as dateutil
-guess instead: they drop unknown zones and weekdays, invert ``GMT+2``, and read ``-10m`` as 00:10. So this
-module only cuts the text into a date, a time of day and a zone, and leaves the calendar to `datetime` and
-the zones to `zoneinfo`.
+General parsers guess. dateutil drops unknown zones and weekdays, and ``datetime.fromisoformat`` reads
+``2024-03-05_10-15`` as ten o'clock in the zone -15:00. So the zone is cut off, and the rest must fit a format.
 """
 
 import math
 import os
 import re
 from contextlib import suppress
-from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
+from datetime import UTC, date, datetime, timedelta, tzinfo
 from fractions import Fraction
-from functools import cache
 from typing import Final
 
 from kvorum.base.utc import time_text, utc_time
@@ -20,9 +17,7 @@ from kvorum.base.utc import time_text, utc_time
 _EXAMPLES: Final = "type a time such as '2026-12-29 10:15:00', '2026-12-29T10:15:00Z' or '10 minutes ago'"
 _USE_OFFSET: Final = "give the offset from UTC, as in '2026-12-29 10:15:00 +01:00'"
 _DAY: Final = 86_400
-_UTC_NAMES: Final = ("Z", "UT", "UTC", "GMT")
-_WEEKDAYS: Final = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
-_MONTHS: Final = "january february march april may june july august september october november december"
+_UTC_NAMES: Final = ("Z", "UTC", "GMT")
 _UNITS: Final = {
     "ms|msecs?|milliseconds?": Fraction(1, 1000),
     "s|secs?|seconds?": Fraction(1),
@@ -31,24 +26,20 @@ _UNITS: Final = {
     "d|days?": Fraction(_DAY),
     "w|weeks?": Fraction(7 * _DAY),
 }
-
-_DECORATION: Final = (
-    r"^since "  # systemctl status
-    r"|;[\w .]+ ago$"
-    r"|(?<=Z) \([-+\d:. ]+\)$"  # the local time that our tools add
-    r"| m=[+-][\d.]+$"  # Go's monotonic clock
-    r"|(?<=GMT[+-]\d{4}) \([^()]+\)$"  # JavaScript's name of the zone
-)
 _AMOUNT: Final = rf"(\d+(?:\.\d+)?|an?(?= )) ?({'|'.join(_UNITS)})(?![a-z])(?:,? and |,? )?"
-_ISO: Final = (
-    r"(\d{4}-?(?:\d\d-?\d\d|W\d\d-?\d?))(?:[^\d+-]|-(?=.*[-+A-Z]))"
-    r"(\d\d)(?::?(\d\d)(?::?(\d\d(?:[.,]\d+)?))?)?(?![\d:.,])(.*)"
+_DECORATION: Final = r"^since |;[\w .]+ ago$|(?<=Z) \([-+\d:. ]+\)$"
+"""What ``systemctl status`` and our own tools print around a time."""
+_PARTS: Final = (
+    r"(?P<date>.*?)(?:^| |(?<=\d)T)(?P<clock>\d\d?:\d\d)(?:(?P<seconds>:\d\d)(?:[.,](?P<fraction>\d+))?)?"
+    r"(?P<half> [AP]M)? ?(?P<zone>[+-](?:0\d|1[0-4])(?::?[0-5]\d)?|[A-Z]+(?:/[-+\w/]+)?)?(?P<year> \d{4})?"
 )
-_CLOCK: Final = (
-    r"(?<![^ ,])(\d\d?)(?::(\d\d)(?::(\d\d)(?:[.,](\d+))?)?|(?= ?[ap]\.?m\b))(?![\d:]|[.,]\d)"
-    r"(?: ?([ap])\.?m\b\.?)?"
+_DATES: Final = (
+    "%Y-%m-%d",  # logs, the tools, the console and PostgreSQL
+    "%a %Y-%m-%d",  # systemctl status
+    "%a %b %d %Y",  # date
+    "%a %d %b %Y",  # date, in some locales
+    "%a, %d %b %Y",  # date -R
 )
-_OFFSET: Final = r"(?:UTC|GMT)?([+-])([01]?\d|2[0-3])(?:(?::|(?<=\d\d))([0-5]\d)(?::?([0-5]\d))?)?"
 
 
 def parse_time(text: str, now_ms: int) -> int:
@@ -77,12 +68,10 @@ def _seconds(text: str, now_ms: int) -> Fraction:
     """Return the exact time in seconds since 1970."""
     if text.lower() == "now":
         return Fraction(now_ms, 1000)
-    if re.fullmatch(r"@\d+([.,]\d+)?|\d{10}([.,]\d+)?|\d\.\d+e\+09", text):
+    if re.fullmatch(r"@\d+([.,]\d+)?|\d{10}([.,]\d+)?", text):
         return Fraction(text.removeprefix("@").replace(",", "."))
-    if re.fullmatch(r"\d{13}", text):
-        return Fraction(int(text), 1000)
     if text.isdigit():
-        raise ValueError(f"this number is not a Unix time; use --to-revision for a revision, or {_EXAMPLES}")
+        raise ValueError(f"this is not a Unix time in seconds; use --to-revision for a revision, or {_EXAMPLES}")
     if relative := re.fullmatch(r"- ?(.+)|(.+) ago", text, re.IGNORECASE):
         return Fraction(now_ms, 1000) - _duration(relative[1] or relative[2])
     if re.fullmatch(f"(?:{_AMOUNT})+", text, re.IGNORECASE):
@@ -103,141 +92,54 @@ def _duration(text: str) -> Fraction:
 
 
 def _calendar_time(text: str, now: int) -> Fraction:
-    if iso := re.fullmatch(_ISO, text, re.IGNORECASE):
-        with suppress(ValueError):  # a date that does not exist is reported below
-            day = date.fromisoformat(iso[1].upper())
-            text = f"{day} {iso[2]}:{iso[3] or '00'}:{iso[4] or '00'}{iso[5]}"
-    clock = re.search(_CLOCK, text, re.IGNORECASE)
-    if clock is None:
-        if dotted := re.search(r"(?<![\d.:-])(\d\d?)\.(\d\d)(?![\d.])", text):
-            raise ValueError(
-                f"{dotted[0]} may be a date, a time of day or a fraction of an hour; "
-                f"write a time of day with a colon, as in {dotted[1]}:{dotted[2]}"
-            )
-        raise ValueError(f"it has no time of day in the form 10:15 or 10:15:00.250; {_EXAMPLES}")
-    rest = re.sub(r"\b(UTC|GMT) (?=[+-])", r"\1", text[clock.end() :], flags=re.IGNORECASE)
-    words = f"{text[: clock.start()]} {rest}".replace(",", " ").split()
-    words = [word for word in words if word.lower() not in ("at", "on")]
-    zone_words = [word for word in words if _is_zone(word)]
-    zone, abbreviation = _zone(zone_words, now)
-    day = _date([word.lower() for word in words if word not in zone_words], _shown(now, zone).date())
-    wall = int(datetime.combine(day, _time_of_day(clock), UTC).timestamp())
-    return _instant(wall, zone, abbreviation) + Fraction(f"0.{clock[4] or 0}")
+    parts = re.fullmatch(_PARTS, text, re.IGNORECASE)
+    if parts is None:
+        raise ValueError(f"this is not a known format; {_EXAMPLES}")
+    zone, abbreviation = _zone(parts["zone"] or "")
+    day = _date((parts["date"] + (parts["year"] or "")).lower(), _shown(now, zone).date())
+    clock = parts["clock"] + (parts["seconds"] or ":00") + (parts["half"] or "")
+    time_of_day = _read(clock, "%I:%M:%S %p" if parts["half"] else "%H:%M:%S")
+    if time_of_day is None:
+        raise ValueError(f"there is no time of day {clock}")
+    wall = int(datetime.combine(day, time_of_day.timetz()).timestamp())
+    return _instant(wall, zone, abbreviation) + Fraction(f"0.{parts['fraction'] or 0}")
 
 
-def _time_of_day(clock: re.Match[str]) -> time:
-    hour, minute, second = (int(part or 0) for part in clock.group(1, 2, 3))
-    if hour not in (range(1, 13) if clock[5] else range(24)) or minute > 59 or second > 59:
-        raise ValueError(f"there is no time of day {clock[0]}; type one such as 16:15:00 or 4:15:00 PM")
-    if clock[5]:
-        hour = hour % 12 + (12 if clock[5] in "pP" else 0)
-    return time(hour, minute, second)
+def _read(text: str, form: str) -> datetime | None:
+    with suppress(ValueError):
+        return datetime.strptime(text, form).replace(tzinfo=UTC)
+    return None
 
 
-def _weekday(word: str) -> str:
-    """Return the weekday that a word in lower case names or abbreviates, if any."""
-    return next((name for name in _WEEKDAYS if len(word) >= 3 and name.startswith(word)), "")
-
-
-def _date(words: list[str], today: date) -> date:
-    text = " ".join(word for word in words if not _weekday(word))
-    if not words or text in ("today", "yesterday"):
-        return _check_weekday(today - timedelta(days=text == "yesterday"), words)
-    formats = ["%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y", "%d/%m/%Y", "%m/%d/%Y"]
-    named = ["%b %d %Y", "%B %d %Y", "%d %b %Y", "%d %B %Y"]
-    readings = _readings(text, formats + named)
-    if len(readings) > 1:
-        raise ValueError(f"the order of day and month is ambiguous; type {readings[0]} or {readings[1]}")
-    if readings:
-        return _check_weekday(readings[0], words)
-    # Tomorrow's date comes from a log in another zone rather than from last year, and is refused as future.
+def _date(text: str, today: date) -> date:
+    if text in ("", "today", "yesterday"):
+        return today - timedelta(days=text == "yesterday")
+    for form in _DATES:
+        if found := _read(text, form):
+            if form.startswith("%a") and text[:3] != f"{found:%a}".lower():  # strptime ignores the weekday
+                raise ValueError(f"{found.date()} is a {found:%A}; correct the date or the weekday")
+            return found.date()
+    # journalctl prints no year. Tomorrow's date comes from a log in another zone, and is refused as future.
     for year in range(today.year + 1, today.year - 8, -1):
-        for day in _readings(f"{text} {year}", named):
-            if day <= today + timedelta(days=1):
-                return _check_weekday(day, words)
-    raise ValueError(f"{' '.join(words)!r} is not a date; {_EXAMPLES}")
+        if (found := _read(f"{text} {year}", "%b %d %Y")) and found.date() <= today + timedelta(days=1):
+            return found.date()
+    raise ValueError(f"{text!r} is not a date in a known format; {_EXAMPLES}")
 
 
-def _readings(text: str, formats: list[str]) -> list[date]:
-    found = set()
-    for form in formats:
-        with suppress(ValueError):
-            found.add(datetime.strptime(text, form).replace(tzinfo=UTC).date())
-    return sorted(found)
-
-
-def _check_weekday(day: date, words: list[str]) -> date:
-    actual = _WEEKDAYS[day.weekday()]
-    for named in map(_weekday, words):
-        if named not in ("", actual):
-            raise ValueError(
-                f"{day} is a {actual.title()}, not a {named.title()}; correct the date or omit the weekday"
-            )
-    return day
-
-
-def _is_zone(word: str) -> bool:
-    """Return whether a word can only be a zone, because it is no part of a date."""
-    word = word.lower()
-    is_month = any(word in (name, name[:3]) for name in _MONTHS.split())
-    return not (word[0].isdigit() or is_month or _weekday(word) or word in ("today", "yesterday"))
-
-
-def _zone(words: list[str], now: int) -> tuple[tzinfo | None, str]:
-    """Return the zone that the words name, and the abbreviation that it must have at the time, if any."""
-    if not words:
-        return _local_zone(), ""
-    if len(words) == 1 and "/" in words[0] and (named := _named_zone(words[0])):
-        return named, ""
-    name = words[0].upper()
-    if len(words) == 1 and name.isalpha() and name not in _UTC_NAMES:
-        local = _local_zone()
-        if name in _abbreviations(local, now):
-            return local, name
-    # Go prints both an offset and an abbreviation.
-    offsets = set.intersection(*(_meanings(word, now) for word in words))
-    if not offsets:
-        raise ValueError(f"the zones {' and '.join(words)} contradict each other; keep only one")
-    if len(offsets) > 1:
-        choices = " or ".join(map(_offset_text, sorted(offsets)))
-        raise ValueError(f"the zone {name} is ambiguous; type {choices} in its place")
-    return timezone(timedelta(seconds=offsets.pop())), ""
-
-
-def _meanings(word: str, now: int) -> set[int]:
-    """Return the offsets from UTC, in seconds, that an offset or an abbreviation can stand for."""
+def _zone(word: str) -> tuple[tzinfo | None, str]:
+    """Return the zone that a word names, and the abbreviation that it must have at the time, if any."""
     name = word.upper()
-    setting = os.environ.get("TZ", "").upper()
     if name in _UTC_NAMES:
-        # With TZ=UTC+2, programs label their local time as UTC.
-        return {0, _offset(now, None)} if re.match(rf"{name}[-+\d]", setting) else {0}
-    if offset := re.fullmatch(_OFFSET, name):
-        seconds = 3600 * int(offset[2]) + 60 * int(offset[3] or 0) + int(offset[4] or 0)
-        if name[0].isalpha() and setting.endswith(name):
-            return {seconds, -seconds}  # in TZ, the sign has the opposite meaning
-        return {seconds if offset[1] == "+" else -seconds}
-    if name[0] in "+-":
-        raise ValueError(f"{word} is not a valid offset; {_USE_OFFSET}")
-    if name not in (known := _all_abbreviations(now)):
-        raise ValueError(f"{word!r} is neither part of a date nor a zone that this system knows; {_EXAMPLES}")
-    return known[name]
-
-
-@cache
-def _all_abbreviations(now: int) -> dict[str, set[int]]:
-    from zoneinfo import ZoneInfo, available_timezones  # imported late, because few calls need it
-
-    meanings: dict[str, set[int]] = {}
-    for key in available_timezones():
-        for name, offset in _abbreviations(ZoneInfo(key), now).items():
-            meanings.setdefault(name, set()).add(offset)
-    return meanings
-
-
-def _abbreviations(zone: tzinfo | None, now: int) -> dict[str, int]:
-    """Return the abbreviations that a zone has used in the past year, with their latest offsets."""
-    samples = (now - days * _DAY for days in range(360, -1, -90))
-    return {str(_shown(sample, zone).tzname()).upper(): _offset(sample, zone) for sample in samples}
+        if re.match(rf"{name}[-+]?0*[1-9]", os.environ.get("TZ", "").upper()):
+            raise ValueError(f"{name} is ambiguous, because TZ gives the local zone that name; {_USE_OFFSET}")
+        return UTC, ""
+    if name.startswith(("+", "-")):
+        return datetime.fromisoformat(f"2000-01-01T00:00{name}").tzinfo, ""
+    if "/" not in name:
+        return _local_zone(), name
+    if zone := _named_zone(word):
+        return zone, ""
+    raise ValueError(f"this system does not know the zone {word}; {_USE_OFFSET}")
 
 
 def _named_zone(key: str) -> tzinfo | None:
@@ -291,8 +193,7 @@ def _instant(wall: int, zone: tzinfo | None, abbreviation: str) -> int:
         if abbreviation not in names.values():
             actual = names[offsets[0]]
             raise ValueError(
-                f"the local zone has {actual} at that time, not {abbreviation}; "
-                f"type {actual}, or {_USE_OFFSET}"
+                f"the local zone has {actual} at that time, not {abbreviation}; {_USE_OFFSET}"
             )
         offsets = [offset for offset in offsets if names[offset] == abbreviation]
     if len(offsets) > 1:
