@@ -73,7 +73,7 @@ def test_the_command_of_the_manual_decrypts_each_file_with_age(running, tmp_path
     manual = (Path(__file__).parents[2] / "docs" / "operating" / "backups.md").read_text()
     (command,) = re.findall(r"```sh\n([^`]*age --decrypt[^`]*)```", manual)
     (tmp_path / "key.txt").write_text(key_file(SPARE))
-    (timeline,) = running.copy.iterdir()
+    (timeline,) = running.copy.glob("2*")
     identities, bodies = Identities([str(tmp_path / "key.txt")]), []
     files = TimelineFiles(open_store(str(running.copy)), timeline.name, identities=identities)
     for name in files.names():

@@ -49,7 +49,7 @@ def test_a_restart_on_seaweedfs_continues_the_timeline(s3, start, connect):
 
 
 def test_uploads_that_no_listing_shows_are_reported_until_one_does(s3, start):
-    s3.list_keys = lambda keys, start: []
+    s3.list_keys = lambda keys, start: [key for key in list_as_aws(keys, start) if "/changes/" not in key]
     member = start()
     wait_until(lambda: "archive-missing" in problems(member))
     s3.list_keys = list_as_aws

@@ -31,12 +31,14 @@ from kvorum.archive.planner import (
     RemoveExpired,
     Schedule,
     Situation,
+    State,
     TimelineListing,
     UploadChanges,
     UploadSnapshot,
     enough_bytes,
 )
 from kvorum.archive.precautions import Precautions
+from kvorum.archive.recipient_check import RecipientCheck
 from kvorum.archive.reports import FailureReports
 from kvorum.archive.restore.refused_learners import without_refused_learners
 from kvorum.archive.stores import ArchiveStore
@@ -64,6 +66,12 @@ _SYNC_POLL_SECONDS: Final = 0.01
 """The pause of an upload whose last entries are still being written to the member's log."""
 _LATE_SECONDS: Final = 2.5
 """A member confirms each second that it has all committed entries. Without that, it may apply old ones."""
+_FIRST_SNAPSHOT_SECONDS: Final = 3.0
+"""For so long, a new cluster's clients wait for an archive that is slow."""
+
+
+class _WrongRecipientError(ArchiveError):
+    """The member leaves the uploads to the others. The problem ``archive-recipient`` says why."""
 
 
 @dataclass(frozen=True)
@@ -95,6 +103,7 @@ class Archiver:
         confirmed: Callable[[], ClockReading | None],
         surroundings: Surroundings,
         precautions: Precautions | None = None,
+        recipient_check: RecipientCheck | None = None,
     ) -> None:
         """Begin to keep entries. ``confirmed`` gives a time whose committed entries have all been applied."""
         self._store: Final = store
@@ -107,6 +116,11 @@ class Archiver:
         self._confirmed: Final = confirmed
         self._surroundings: Final = surroundings
         self._precautions: Final = precautions
+        self._recipient_check: Final = recipient_check
+        self._refusal = ""
+        """Why the member's recipients were wrong at the last check, which is valid until the next time."""
+        self._next_recipient_check = 0.0
+        self._has_tried_snapshot: Final = asyncio.Event()
         self._beside: Final = surroundings.beside_loop
         self._reports: Final = FailureReports(node.problems)
         self._backlog: Final = Backlog(node.memory.archive)
@@ -223,6 +237,13 @@ class Archiver:
             )
         self._tick()
 
+    async def start_before_clients(self) -> None:
+        """Begin to upload. A new, lone member waits for its snapshot, so that each write can be restored."""
+        self.start()
+        if self.planner.note is None and self._node.store.revision == len(self._node.cluster.members) == 1:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._has_tried_snapshot.wait(), _FIRST_SNAPSHOT_SECONDS)
+
     def _own_timeline(self) -> str | None:
         return self.planner.note.timeline if self.planner.note else None
 
@@ -323,6 +344,9 @@ class Archiver:
         try:
             match action:
                 case ListTimeline(known):
+                    if known is None or self._refusal:
+                        with suppress(ArchiveError):  # the listing or the next upload reports that
+                            await self._check_recipients()
                     await self._list(known)
                 case UploadChanges(known, is_gap):
                     await self._upload_changes(known, is_gap)
@@ -337,10 +361,14 @@ class Archiver:
                     await self._record_steps()
         except EtcdError:
             cause = ""  # there is no quorum
+        except _WrongRecipientError:
+            self._failures_total, cause = self._failures_total + 1, ""
         except Exception as error:
             self._failures_total += 1
             is_expected = isinstance(error, ArchiveError | OSError | TransferError)
             cause = (str(error) if is_expected else "") or repr(error)
+        if cause is not None or isinstance(action, UploadSnapshot):
+            self._has_tried_snapshot.set()
         self.planner.ended(self._node.timers.time(), action, cause)
         self._decide()
 
@@ -414,6 +442,7 @@ class Archiver:
     async def _upload_changes(self, known: TimelineListing | None, is_gap: bool = False) -> bool:
         """Upload one file, if there is a request to upload. Without ``known``, it begins a timeline."""
         self._check_own_data()
+        await self._check_recipients()
         former = self.planner.note
         if known is None and former is None:  # otherwise a missing folder means that its disk is not mounted
             await self._beside(self._store.create)
@@ -453,6 +482,18 @@ class Archiver:
         if not integrity.may_upload:
             raise OSError(integrity.refusal().message)
 
+    async def _check_recipients(self) -> None:
+        """Leave the uploads to other members if this one would not encrypt them as they do."""
+        node, check = self._node, self._recipient_check
+        is_known = self.planner.state is State.UPLOADING and node.timers.time() < self._next_recipient_check
+        if check is not None and not is_known:
+            members, may_create = set(node.cluster.members), self.planner.note is None
+            self._refusal = await self._beside(partial(check.refusal, members, may_create))
+            self._next_recipient_check = node.timers.time() + self._options.schedule.max_lag_seconds
+            node.problems.update("archive-recipient", self._refusal)
+        if self._refusal:
+            raise _WrongRecipientError(self._refusal)
+
     def _new_timeline(self) -> str:
         tag = self._surroundings.random_hex(2)
         return names.new_timeline(self._node.cluster.id, self._clock.read().steady_ms, tag)
@@ -462,6 +503,7 @@ class Archiver:
         return min(limits.ARCHIVE_FILE_BYTES, self._node.memory.total // 16)
 
     async def _upload_snapshot(self, files: TimelineFiles) -> None:
+        await self._check_recipients()
         with self._backlog.recording() as states:
             exported = await self._source.open_with_v2()
         with closing(exported):
@@ -481,6 +523,7 @@ class Archiver:
 
     async def _record_hash(self, files: TimelineFiles) -> None:
         self._check_own_data()
+        await self._check_recipients()
         if (found := await hashes.compute(self._node, self._backlog)) is not None:
             tag = self._surroundings.random_hex(4)
             size = await self._beside(partial(hashes.write, files, found, tag))
@@ -488,7 +531,8 @@ class Archiver:
             self.planner.hashed(self._node.timers.time(), found.position.mark.entry, found.steps)
 
     async def _record_step(self, files: TimelineFiles, step: ClockStep) -> None:
-        await self._beside(partial(files.write, step.name, []))
+        if not self._refusal:  # otherwise the archive has no times of this member
+            await self._beside(partial(files.write, step.name, []))
         if step in self.clock_steps:
             self.clock_steps.remove(step)
 

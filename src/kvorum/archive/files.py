@@ -80,6 +80,10 @@ class TimelineFiles:
             self._body(name, public_keys, packed)
         return public_keys
 
+    def recipients_of(self, name: str) -> tuple[str, ...]:
+        """Return the public keys for which a file is encrypted."""
+        return self._fetch(name)[0]
+
     def _fetch(self, name: str) -> tuple[tuple[str, ...], bytes]:
         data = self._store.get(f"{self.name}/{name}")
         if data is None:

@@ -6,6 +6,7 @@
     TIMELINE/blocks/STATE-boot-STEP    the same; only release 0.2.0 wrote it
     TIMELINE/changes/HOUR/CHANGES      log entries
     TIMELINE/snapshots/SNAPSHOT        the description of a snapshot, written after its blocks
+    recipients/MEMBER-KEY              a public key for which a member encrypts (``recipient_check.py``)
 
 A *timeline* is the life of one cluster, from its start or its restoration on. No file is ever changed, and no
 two members write different entries under one name. So the store needs no locks and no conditional writes.

@@ -11,6 +11,7 @@ from kvorum.archive.errors import ArchiveError
 from kvorum.archive.names import cluster_of
 from kvorum.archive.planner import Schedule
 from kvorum.archive.precautions import Precautions, timelines_in
+from kvorum.archive.recipient_check import RecipientCheck
 from kvorum.archive.stores import open_store
 from kvorum.archive.surroundings import Surroundings, beside_loop
 from kvorum.base.procedures import restore_backup
@@ -111,4 +112,5 @@ class Archiving:
             confirmed=lambda: clock.confirmed,
             surroundings=Surroundings(),
             precautions=Precautions(self._store, (config.member_path, config.wal_path), marker),
+            recipient_check=RecipientCheck(self._store, self._recipients, node.position.member_id),
         )

@@ -193,7 +193,7 @@ class RunningMember:
         if archiving is not None:  # it uploads the last changes while the member still has its peers
             source = self._transport.callbacks.source
             self._archiver = archiving.archiver(node, self._parts.raft, source, clock, self.log)
-            add("archive", start=self._archiver.start, stop=self._archiver.stop)
+            add("archive", start=self._archiver.start_before_clients, stop=self._archiver.stop)
         self._add_auto_compaction()
         streams = self._serve()
         add("clients", start=self._serve_clients, stop=stop_clients)

@@ -57,7 +57,7 @@ KINDS: Final = {
     ),
     "archive-clock": Kind(
         "A step of the clock cannot be recorded in the archive",
-        f"Until it is, a restore to a time does not warn of that step. {_RETRIES}",
+        f"Until it is, a restore to a time does not know of that step. {_RETRIES}",
     ),
     "archive-damage": Kind(
         "A full snapshot in the archive is damaged",
@@ -104,6 +104,11 @@ KINDS: Final = {
         "The member cannot save its notes on the archive in its data directory",
         "Check the member's own disk and the file that the cause names. Uploads continue, but after a restart"
         f" the member may report a wrong lag or begin a new timeline. {_RETRIES}",
+    ),
+    "archive-recipient": Kind(
+        "The member uploads nothing, because it would not encrypt as the archive requires",
+        "Restart it with the --archive-recipient of the other members, which upload meanwhile. To stop"
+        " encrypting, give all members another --archive-url.",
     ),
     "archive-retention": Kind(
         "Expired files cannot be removed from the archive",

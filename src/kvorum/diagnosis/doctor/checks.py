@@ -272,7 +272,7 @@ class _Cluster:
         plain = [name_of(one) for one in archiving if not one.report.encrypts_archive]
         for name in plain if len(plain) < len(archiving) else ():
             summary = f"{name} does not encrypt the archive, although other members do"
-            evidence = "It has no --archive-recipient, and any member may upload."
+            evidence = "It has no --archive-recipient. A member of release 0.3.0 then uploads plain text."
             advice = "Restart it with the flag. kvorumutl archive verify counts the unencrypted files."
             yield Trouble("action", "archive-encryption", name, summary, evidence, advice)
 

@@ -31,6 +31,7 @@ from tests.support.process import Member
 
 PAGE = os.sysconf("SC_PAGESIZE")
 ARCHIVE_KEY = x25519.Identity.generate()
+RECIPIENT = f"--archive-recipient={ARCHIVE_KEY.to_public()}"
 LEASE = 77
 
 
@@ -139,7 +140,7 @@ def sample(tmp_path_factory):
     root = tmp_path_factory.mktemp("repair")
     archive, identity = root / "archive", root / "identity"
     identity.write_text(f"{ARCHIVE_KEY}\n")
-    flags = archiving(archive, "--bcrypt-cost=4", f"--archive-recipient={ARCHIVE_KEY.to_public()}")
+    flags = archiving(archive, "--bcrypt-cost=4", RECIPIENT)
     with Member(process.kvorum(), root / "whole", flags=flags) as member:
         with Client(member.endpoint) as client:
             wait_archived(archive, 1)

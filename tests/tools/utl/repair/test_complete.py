@@ -14,6 +14,7 @@ from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
 from tests.tools.utl.repair.conftest import (
     PAGE,
+    RECIPIENT,
     contents,
     copy,
     database_of,
@@ -126,15 +127,16 @@ def test_the_member_starts_with_its_ids_and_continues_its_archive(whole, repair,
     archive = copy(sample.archive, tmp_path / "archive")
     database_of(whole).unlink()
     report = repair(whole)
-    with Member(process.kvorum(), out, flags=archiving(archive)) as member:
+    with Member(process.kvorum(), out, flags=archiving(archive, RECIPIENT)) as member:
         Etcdctl(member.endpoint).run("--user=root:secret", "auth", "disable")
         with Client(member.endpoint) as client:
             header = client.put(b"after", b"the repair").header
         assert (header.member_id, header.cluster_id) == (report["member_id"], report["cluster_id"])
         assert header.revision == sample.contents.revision + 1
         assert len(wait_archived(archive, header.revision).spans) == 1
-    assert [each.files.name for each in read_timelines(str(archive))] == os.listdir(sample.archive)
-    assert f"-{header.cluster_id:x}-" in os.listdir(sample.archive)[0]
+    (timeline,) = sample.archive.glob("2*")
+    assert [each.files.name for each in read_timelines(str(archive))] == [timeline.name]
+    assert f"-{header.cluster_id:x}-" in timeline.name
 
 
 def test_the_last_write_before_a_kill_is_kept_with_a_separate_log(repair, out, tmp_path):

@@ -20,6 +20,7 @@ from tests.support.process import Member
 from tests.tools.utl.repair.conftest import (
     LEASE,
     PAGE,
+    RECIPIENT,
     contents,
     copy,
     database_of,
@@ -78,7 +79,10 @@ def test_an_older_value_does_not_reappear_and_clients_must_list_again(purged, re
     report = repair(purged)
     assert (names(report, "key"), names(report, "doubtful key")) == ({b"old/39"}, set())
     archive = copy(sample.archive, tmp_path / "archive")
-    with Member(process.kvorum(), out, flags=archiving(archive)) as member, Client(member.endpoint) as client:
+    with (
+        Member(process.kvorum(), out, flags=archiving(archive, RECIPIENT)) as member,
+        Client(member.endpoint) as client,
+    ):
         Etcdctl(member.endpoint).run("--user=root:secret", "auth", "disable")
         assert (client.get(b"old/39"), client.get(b"old/38")) == (None, value("old 98"))
         with pytest.raises(grpc.RpcError, match="compacted"):
@@ -118,7 +122,7 @@ def test_a_member_that_has_lost_its_whole_log_keeps_its_keys_and_ids(whole, repa
     shutil.rmtree(log_of(whole).parent)
     report = repair(whole)
     assert (report["result"], contents(out).keys) == ("incomplete", sample.contents.keys)
-    assert f"-{report['cluster_id']:x}-" in next(sample.archive.iterdir()).name
+    assert f"-{report['cluster_id']:x}-" in next(sample.archive.glob("2*")).name
 
 
 def test_a_lost_root_gets_a_new_password_and_authentication_stays_on(purged, repair, out):
