@@ -37,8 +37,15 @@ def clock_behind(folder, seconds):
 def a_later_moment():
     """Return a time that is after all that has happened, once it has passed."""
     moment = time.time_ns() // 1_000_000 + 1
-    wait_until(lambda: time.time_ns() // 1_000_000 > moment)
+    wait_until(lambda: time.time_ns() // 1_000_000 > moment + 5)
     return time_text(moment)
+
+
+def a_quiet_moment():
+    """Return a time that is further from each change than the inaccuracy of recorded times."""
+    moment = time.time() + 2
+    wait_until(lambda: time.time() > moment + 3, "the inaccuracy of recorded times has passed")
+    return time_text(int(1000 * moment))
 
 
 def candidates(refusal):
@@ -60,6 +67,25 @@ def revert(member, prefix, moment, *flags):
         "--endpoints", member.endpoint, "revert", prefix, "--to-time", moment, "--dry-run", *flags
     )
     return done.returncode, (done.stdout + done.stderr).decode()
+
+
+def test_revert_never_undoes_a_write_from_before_the_time(tmp_path):
+    """The first write of a new cluster is in the archive, too."""
+    folder = tmp_path / "archive"
+    with (
+        embed.Member(archive_url=folder.as_uri(), archive_max_lag="250ms") as member,
+        member.client() as client,
+    ):
+        client.put("key", "good")
+        close = a_later_moment()
+        client.put("key", "bad")
+        status, text = revert(member, "key", close)
+        assert 2 in candidates(text) if status else "compared with revision 2." in text, text
+        assert wait_archived(folder, 3).spans[0].start.revision == 1
+        assert "compared with revision 3." in revert(member, "key", a_later_moment())[1]
+        member.step_clock(HOUR)
+        client.put("key", "ahead")
+        assert "compared with revision 4." in revert(member, "key", "now")[1]
 
 
 def test_times_that_go_back_give_two_answers_unless_these_agree_on_the_prefix(tmp_path, kvorumutl):
@@ -132,22 +158,20 @@ def test_revert_names_the_candidates_when_the_clocks_of_members_disagree(tmp_pat
     (tmp_path / "sitecustomize.py").write_text(
         "import sys, time\n"
         "if any('m1-kvorum' in word for word in sys.orig_argv):\n"
-        f"    time.time_ns = lambda real=time.time_ns: real() - {HOUR} * 10**9\n"
+        f"    time.time_ns = lambda real=time.time_ns: real() + {HOUR} * 10**9\n"
     )
     with forming(tmp_path, [process.kvorum()] * 2, env=with_path(tmp_path)) as cluster:
         client, endpoints = cluster.client(cluster.members[1]), [one.endpoint for one in cluster.members]
         client.put(b"key", b"2")
         wait_recorded(endpoints[1])
-        moment = a_later_moment()
-        later = time.time() + 5
-        wait_until(lambda: time.time() > later, "the difference exceeds the inaccuracy of recorded times")
+        moment = a_quiet_moment()
         client.put(b"key", b"3")
 
         def refusal():
             done = kvorumctl("--endpoints", endpoints[1], "revert", "", "--to-time", moment, "--dry-run")
             return done.stderr if done.returncode else b""
 
-        assert b"the candidates are revision 2 to 3, because the members' clocks" in wait_until(refusal)
+        assert b"the candidates are revision 1 to 2, because the members' clocks" in wait_until(refusal)
 
 
 @pytest.mark.slow
@@ -157,9 +181,7 @@ def test_revert_follows_the_majority_of_the_clocks(error):
 
         def put(value):
             client.put("key", value)
-            recorded = time.time() + 4
-            wait_until(lambda: time.time() > recorded, "the inaccuracy of recorded times has passed")
-            return a_later_moment()
+            return a_quiet_moment()
 
         before = put("first")
         cluster.members[0].step_clock(error)

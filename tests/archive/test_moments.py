@@ -21,6 +21,7 @@ START = 1_700_000_000
 HOUR = 3600
 PUT = InternalRaftRequest(put=PutRequest(key=b"key")).SerializeToString()
 GRANT = InternalRaftRequest(lease_grant=LeaseGrantRequest(TTL=5)).SerializeToString()
+PUBLISH = InternalRaftRequest(cluster_member_attr_set={"member_ID": 1}).SerializeToString()
 
 
 def ms(second):
@@ -76,10 +77,16 @@ def test_the_choice_shows_both_revisions_in_both_zones(monkeypatch, request):
         ]
 
 
-def test_only_a_time_that_is_passed_twice_has_two_answers():
+def test_only_a_time_near_which_the_times_go_back_has_two_answers():
     life = Life(*range(0, 400, 10), 150, 395, 500)
-    assert [life.answers(one) for one in (145, 155, 385, 392, 450)] == [[15], [16, 41], [39, 41], [41], [42]]
-    with pytest.raises(ArchiveError, match=r"go back, so it may be revision 16 at .*, or revision 41 at "):
+    assert [life.answers(one) for one in (145, 155, 385, 392, 450)] == [
+        [15],
+        [16, 41],
+        [39, 41],
+        [40, 41],
+        [42],
+    ]
+    with pytest.raises(ArchiveError, match=r"was wrong, so it may be revision 16 at .*, or revision 41 at "):
         life.find(155)
 
 
@@ -99,15 +106,54 @@ def test_a_clock_that_has_jumped_over_a_time_gives_no_second_answer():
 
 
 def test_a_clock_that_was_briefly_ahead_leaves_the_later_times():
-    life = Life(0, 100)
+    life = Life(-HOUR, 100)
     life.step(105, HOUR)
     life.write(HOUR + 1, 110, 200, 300)
-    assert [life.answers(one) for one in (107, 250)] == [[2], [5]]
+    assert [life.answers(one) for one in (107, 250)] == [[1, 3], [5]]
 
 
 def test_a_clock_that_was_never_set_gives_no_second_answer():
     assert Life(0, 100, 400 * 24 * HOUR, 200, 300).answers(250) == [4]
     assert Life(0, 100, 200, 20 - START, 30 - START, 400).answers(150) == [2]
+
+
+@pytest.mark.parametrize("error", [-START, -HOUR, HOUR, 400 * 24 * HOUR])
+def test_changes_after_a_boot_with_a_wrong_clock_are_candidates_for_the_times_around_them(error):
+    life = Life(0, 100, 200, 300 + error, 310 + error, 400, 500)
+    assert [life.answers(one) for one in (250, 305, 350)] == [[3, 5]] * 3
+
+
+def test_a_boot_in_1970_without_changes_costs_no_answer():
+    life = Life(0, 100)
+    life.write(20 - START, request=PUBLISH)
+    life.step(30 - START, 300)
+    life.write(400)
+    assert life.answers(200) == [2]
+
+
+def test_a_cluster_that_began_in_1970_has_no_answer_before_its_first_true_time():
+    life = Life(10 - START, 20 - START, 100, 200)
+    assert life.answers(150) == [3]
+    with pytest.raises(ArchiveError, match="revision 1 to 2"):
+        life.find(50)
+
+
+@pytest.mark.parametrize(("error", "is_seen"), [(50, True), (-50, True), (-50, False)])
+def test_a_clock_that_was_wrong_for_long_puts_that_period_in_doubt(error, is_seen):
+    life = Life(-200, -100, 0)
+    if is_seen:
+        life.step(5, 5 + error)
+    life.write(*range(10 + error, 500 + error, 10))
+    life.step(495 + error, 495)
+    life.write(500, 600, 700)
+    assert life.answers(255) == sorted([28, 28 - error // 10])
+    assert [life.answers(one) for one in (-150, 650)] == [[1], [54]]
+
+
+def test_a_step_back_counts_although_no_change_follows_it():
+    life = Life(0, 100, HOUR + 200, HOUR + 220)
+    life.step(HOUR + 230, 230)
+    assert [life.answers(one) for one in (50, 210, 300)] == [[1], [2, 4], [2, 4]]
 
 
 @pytest.mark.parametrize(("kind", "body"), [("clock", b"0 5000 "), ("boot", b"0 5000 "), ("clock", b"")])
@@ -137,8 +183,8 @@ def test_a_time_at_which_an_idle_cluster_may_have_run_needs_the_name_of_a_timeli
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_few_times_are_refused_in_a_life_with_ordinary_trouble(seed):
-    """A change follows every 2 s. A time is exact unless the clock was wrong when it passed."""
-    dice, life, true, wrong = random.Random(seed), Life(0), [0], []
+    """A change follows every 2 s. The true answer is always among the candidates."""
+    dice, life, true = random.Random(seed), Life(0), [0]
     for trouble in dice.sample([4, -4, 6, -6, -30, "boot", "boot", "1970"], 8):
         error = {"boot": -HOUR / 10, "1970": -START}.get(trouble, trouble)
         for count, offset in ((40, 0), (3, error)):
@@ -148,11 +194,10 @@ def test_few_times_are_refused_in_a_life_with_ordinary_trouble(seed):
                 true.append(true[-1] + 2)
                 life.write(true[-1] + offset)
         life.step(true[-1] + error, true[-1])
-        wrong.append(true[-1])
     life.write(true[-1] + 2)
     times, refused = [dice.uniform(0, true[-1]) for _ in range(100)], 0
     for second in times:
         answers = life.answers(second)
         refused += len(answers) > 1
-        assert bisect_right(true, second) in answers or any(-8 < second - one < 8 for one in wrong)
-    assert refused <= len(times) // 20
+        assert answers[0] <= bisect_right(true, second) <= answers[-1]
+    assert refused <= len(times) // 10

@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from kvorum.tools.cli.typed_time import parse_time
+from kvorum.tools.cli.typed_time import is_relative, parse_time
 
 pytestmark = pytest.mark.long  # a bare system may lack the time zone database
 
@@ -116,6 +116,11 @@ def test_a_duration_is_elapsed_time_and_yesterday_is_a_date_when_the_clocks_chan
     now = ms("2026-10-25T12:00:00+01:00")
     assert parse_time("1 day ago", now) == now - 86_400_000
     assert parse_time("yesterday 12:00", now) == now - 90_000_000
+
+
+def test_only_a_time_that_counts_from_the_present_is_relative():
+    texts = ["now", "'5 min ago' ", "-1h", "Mon 2027-01-04 17:44:54 CET; 5min ago", "yesterday 14:00"]
+    assert [is_relative(text) for text in texts] == [True, True, True, False, False]
 
 
 def test_the_year_and_the_day_are_those_of_the_zone():

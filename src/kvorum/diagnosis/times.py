@@ -4,9 +4,9 @@ All members are asked, because one of them may have been down or behind at that 
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
-from typing import NamedTuple, final
+import time
+from collections.abc import Callable, Iterable
+from typing import Final, NamedTuple, final
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.base.limits import TIMED_REVISIONS
@@ -17,8 +17,8 @@ from kvorum.diagnosis import inspect, limits
 from kvorum.proto.inspect_pb2 import RevisionAtRequest, RevisionAtResponse
 from kvorum.proto.timing_pb2 import RevisionTimesRequest, RevisionTimesResponse
 
-_Answers = dict[str | None, RevisionAtResponse]
-"""By endpoint. None is any endpoint of the client."""
+TOO_CLOSE: Final = "the time is too close to their changes"
+_BEHIND: Final = "the members were down or behind"
 
 
 @final
@@ -72,112 +72,98 @@ def _length(span: TimeRange) -> int:
     return span.latest_ms - span.earliest_ms if span.earliest_ms else limits.LAST_TIME_MS
 
 
-class UncertainTimeError(Exception):
-    """The recorded times give two answers. The message names them."""
+@final
+class Candidates(NamedTuple):
+    """The revisions that the cluster may have had at a time. ``first`` is 0 if there is no lower bound."""
 
-    def __init__(self, first: int, last: int, reason: str) -> None:
-        super().__init__(f"the candidates are revision {max(first, 1)} to {last}, because {reason}")
-        self.first, self.last = first, last
+    first: int
+    last: int
+    reason: str = ""
+    """Why there are several."""
+    time_ms: int = 0
+    """When the first one was recorded, or when the records begin."""
 
-
-async def revision_at(client: AsyncClient, endpoints: Sequence[str], time_ms: int) -> RevisionAtResponse:
-    """Return the revision that the members had at a time, or 0 and the beginning of the records.
-
-    Raises:
-        EtcdError: No member answers.
-        UncertainTimeError: The members' clocks contradict each other, or themselves.
-    """
-    answers = _without_rivals(await _answers(client, endpoints, time_ms))
-    newest = max(answers.values(), key=lambda one: (one.revision, -one.time_ms))
-    return await _median(client, endpoints, answers, time_ms) or newest
+    def __str__(self) -> str:
+        return f"the candidates are revision {max(self.first, 1)} to {self.last}, because {self.reason}"
 
 
-def _without_rivals(answers: _Answers) -> _Answers:
-    """Return the answers of the members whose own times give only one. Raises UncertainTimeError."""
-    sure = {endpoint: one for endpoint, one in answers.items() if one.revision and not one.rival_revision}
-    if not sure and (split := [one for one in answers.values() if one.rival_revision]):
-        first, last = min(one.revision for one in split), max(one.rival_revision for one in split)
-        raise UncertainTimeError(first, last, "the recorded times go back")
-    return sure or answers
+async def candidates_at(
+    client: AsyncClient,
+    endpoints: list[str],
+    time_ms: int,
+    warn: Callable[[str], None] = lambda _: None,
+    *,
+    is_relative: bool = False,
+) -> Candidates:
+    """Return the revisions at a time that the most members find possible. Raises EtcdError.
 
-
-async def _median(
-    client: AsyncClient, endpoints: Sequence[str], answers: _Answers, time_ms: int
-) -> RevisionAtResponse | None:
-    """Return the median answer of the members that were up to date at a time, if there are any."""
-
-    async def earliest_ms(endpoint: str | None, revision: int) -> int:
-        return (await spans_of(client, [endpoint] if endpoint else [], [revision]))[revision].earliest_ms
-
-    last = await _newest(client, endpoints)
-    votes = [
-        (endpoint, one)
-        for endpoint, one in sorted(answers.items(), key=lambda each: each[1].revision)
-        if one.revision == last
-        or await earliest_ms(endpoint, one.revision + 1) >= time_ms - limits.SHORT_SPAN_MS
-    ]
-    if not votes or not votes[0][1].revision:
-        return None
-    (endpoint, lower), (_, upper) = votes[(len(votes) - 1) // 2], votes[len(votes) // 2]
-    if await earliest_ms(endpoint, upper.revision) > time_ms + limits.SHORT_SPAN_MS:
-        raise UncertainTimeError(lower.revision, upper.revision, "the members' clocks disagree")
-    return lower
-
-
-async def _newest(client: AsyncClient, endpoints: Sequence[str]) -> int:
-    return max(one.revision for one in (await _answers(client, endpoints, MAX_INT64)).values())
-
-
-async def _answers(client: AsyncClient, endpoints: Sequence[str], time_ms: int) -> _Answers:
-    async def ask(endpoint: str | None) -> None:
-        request = RevisionAtRequest(time_ms=time_ms)
-        answers[endpoint] = await inspect.ask(
-            client, endpoint, "Inspect/RevisionAt", request, RevisionAtResponse
-        )
-
-    answers: _Answers = {}
-    for endpoint in endpoints:
-        with suppress(EtcdError):
-            await ask(endpoint)
-    if not answers:  # this call raises the reason
-        await ask(None)
-    return answers
-
-
-async def certain_revision_at(
-    client: AsyncClient, endpoints: list[str], time_ms: int, warn: Callable[[str], None]
-) -> int:
-    """Return a revision from before a time, if it lacks only changes of the last moments.
-
-    Returns 0 if no member has recorded that time. Raises as ``revision_at`` does. A member that does not
+    So a member that was behind does not blur the answer, and one wrong clock among three does not change it.
+    A time that ``is_relative`` to the present is converted to each member's clock. A member that does not
     answer is removed from ``endpoints``, so that it delays only one call.
     """
-    try:
-        answers = await _answers(client, endpoints, time_ms)
-    except inspect.NeedsKvorumError:
-        return 0
-    endpoints[:] = [endpoint for endpoint in answers if endpoint]
-    for endpoint, answer in answers.items():
-        for step in answer.clock_steps:
-            text = step_text(step.revision, step.to_ms, step.to_ms - step.from_ms)
-            warn(f"{endpoint}: {text}" if endpoint else text)
-    answers = _without_rivals(answers)
-    if found := await _median(client, endpoints, answers, time_ms):
-        return found.revision
-    if not (revision := max(one.revision for one in answers.values())):
-        return 0
-    last, end = revision + 1, await _newest(client, endpoints)
-    while last < end:  # find the last revision that may have been made by then
-        middle = (last + end + 1) // 2
-        is_later = (await spans_of(client, endpoints, [middle]))[middle].earliest_ms > time_ms
-        last, end = (last, middle - 1) if is_later else (middle, end)
-    raise UncertainTimeError(revision, last, "the members were down or behind")
+    answers = []
+    for endpoint in list(endpoints):
+        try:
+            answers.append(await _candidates_of(client, endpoint, time_ms, warn, is_relative))
+        except EtcdError:
+            endpoints.remove(endpoint)
+    answers = answers or [await _candidates_of(client, None, time_ms, warn, is_relative)]  # or the error
+    newest = max(revision for _, revision in answers)
+    votes = [  # a member cannot rule out the revisions that it still lacks
+        one._replace(last=newest, reason=one.reason or _BEHIND) if revision <= one.last < newest else one
+        for one, revision in answers
+    ]
+    ends = {end for one in votes for end in (one.first, one.last)}
+    support = {end: sum(one.first <= end <= one.last for one in votes) for end in ends}
+    best = [end for end in ends if support[end] == max(support.values())]
+    first, last = min(best), max(best)
+    recorded_ms = min((one.time_ms for one in votes if one.first == first), default=0)
+    whole = [one for one in votes if one.first <= first and last <= one.last]
+    if len(whole) < support[first]:
+        return Candidates(first, last, "the members' clocks disagree", recorded_ms)
+    return Candidates(first, last, min(whole, key=lambda one: one.last - one.first).reason, recorded_ms)
+
+
+async def _candidates_of(
+    client: AsyncClient, endpoint: str | None, time_ms: int, warn: Callable[[str], None], is_relative: bool
+) -> tuple[Candidates, int]:
+    """Return the revisions that one member finds possible, and its newest revision."""
+
+    async def span_of(revision: int) -> TimeRange:
+        request = RevisionTimesRequest(revisions=[revision])
+        found = await inspect.ask(client, endpoint, "Timing/RevisionTimes", request, RevisionTimesResponse)
+        return next((TimeRange(one.earliest_ms, one.latest_ms) for one in found.spans), TimeRange())
+
+    asked_ms = time.time_ns() // 1_000_000
+    present = await _ask(client, endpoint, MAX_INT64)
+    if is_relative:
+        time_ms += present.time_ms - min(max(asked_ms, present.time_ms), time.time_ns() // 1_000_000)
+    found = await _ask(client, endpoint, time_ms)
+    for step in found.clock_steps:
+        text = step_text(step.revision, step.to_ms, step.to_ms - step.from_ms)
+        warn(f"{endpoint}: {text}" if endpoint else text)
+    first, last = found.revision, max(found.revision, found.rival_revision)
+    if first >= present.revision and present.time_ms < time_ms - limits.SHORT_SPAN_MS:
+        return Candidates(0, last, f"a member's clock shows only {time_text(present.time_ms)}"), last
+    reason, end = "a clock was wrong" if last > first else "", present.revision
+    if last < end and (following := await span_of(last + 1)).earliest_ms <= time_ms:
+        last, reason = (
+            last + 1,
+            reason or (TOO_CLOSE if following.time_ms else _BEHIND),
+        )
+        while last < end:  # find the last revision that may have been made by then
+            middle = (last + end + 1) // 2
+            last, end = (last, middle - 1) if (await span_of(middle)).earliest_ms > time_ms else (middle, end)
+    return Candidates(first, last, reason, found.time_ms), present.revision
+
+
+async def _ask(client: AsyncClient, endpoint: str | None, time_ms: int) -> RevisionAtResponse:
+    request = RevisionAtRequest(time_ms=time_ms)
+    return await inspect.ask(client, endpoint, "Inspect/RevisionAt", request, RevisionAtResponse)
 
 
 async def choice_of(client: AsyncClient, endpoints: list[str], time_ms: int, revision: int) -> str:
     """Return the lines that show the revision that a time has selected, and the next one."""
     chosen, following = (await spans_of(client, endpoints, [revision, revision + 1])).values()
-    has_next = await _newest(client, endpoints) > revision
-    return choice_text(
-        time_ms, (revision, chosen.latest_ms), (revision + 1, following.latest_ms) if has_next else None
-    )
+    after = (revision + 1, following.latest_ms) if following.latest_ms else None
+    return choice_text(time_ms, (revision, chosen.latest_ms), after)

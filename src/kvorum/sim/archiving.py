@@ -24,7 +24,7 @@ from kvorum.archive.files import TimelineFiles
 from kvorum.archive.planner import Schedule, Work
 from kvorum.archive.restore import moments, replay
 from kvorum.archive.surroundings import Surroundings
-from kvorum.base.time_search import answers_at
+from kvorum.base.time_search import crossings
 from kvorum.errors import EtcdError
 from kvorum.server.clocks.wall_clock import ClockReading, WallClock
 from kvorum.sim.parts import silent_log
@@ -246,7 +246,7 @@ class SimulatedArchive:
             with suppress(ArchiveError):
                 entry = moments.find(timeline, Target(time_ms=time_ms)).target.entry
                 jumps = [one.position.mark.entry for one in steps if one.from_ms <= time_ms < one.to_ms]
-                places = answers_at(times, time_ms, {bisect_right(entries, one) - 1 for one in jumps})
+                places = crossings(times, time_ms, {bisect_right(entries, one) - 1 for one in jumps})
                 revisions = {self._revisions[entries[at]] for at in places if at >= 0}
                 if revisions - {self._revisions[entry]}:
                     raise ViolationError(CHECKER, f"{time_ms} ms gives entry {entry}, not one of {revisions}")

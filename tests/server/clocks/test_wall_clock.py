@@ -52,9 +52,9 @@ def test_times_that_go_back_give_a_rival_unless_the_clock_has_jumped_over_the_ti
         times.add((time_ms, time_ms, revision, 0))
     assert [times.find(one) for one in (50, 120, 250, 350)] == [
         (100, 0, 0),
-        (100, 2, 0),
+        (100, 2, 4),
         (200, 3, 5),
-        (150, 5, 0),
+        (300, 4, 5),
     ]
     assert times.find(250, [SeenStep(5, 160, 390)]) == (200, 3, 0)
 

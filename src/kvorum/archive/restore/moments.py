@@ -16,7 +16,7 @@ from kvorum.archive.errors import ArchiveError, DamagedError, EncryptedError
 from kvorum.archive.names import ChangesFile, clock_steps_in
 from kvorum.archive.restore.replay import read_ahead
 from kvorum.base.limits import CLOCK_LEAP_MS, CLOCK_SETTLE_SECONDS
-from kvorum.base.time_search import answers_at, choice_text, step_text
+from kvorum.base.time_search import Step, answers_at, choice_text, step_text
 from kvorum.base.utc import both_zones, time_text
 from kvorum.server import requests
 
@@ -78,8 +78,12 @@ def find(timeline: ArchivedTimeline, target: Target, warn: Callable[[str], None]
         return ArchiveError(text if by_names or again else timeline.why_not(target))
 
     if first < 0:
-        rest = f", but the times go back, and {states[again[-1]]} fits as well" if again else ""
-        raise outside(f"the first moment after it is {states[0]}{rest}")
+        if again:
+            raise outside(
+                f"a clock was wrong, so the state precedes the archive, or is one from revision"
+                f" {states[0].revision} to {states[again[0]].revision}. Choose one with --to-revision"
+            )
+        raise outside(f"the first moment after it is {states[0]}")
     found, late = states[first], _late_after(states, first, target.time_ms)
     for at in (first, *late[:1]):
         if damage := search.damaged.get(states[at].file):
@@ -94,7 +98,7 @@ def find(timeline: ArchivedTimeline, target: Target, warn: Callable[[str], None]
     if last == first:
         return moment
     other = states[last]
-    reason = "the recorded times go back" if again else "a member had restarted or was behind"
+    reason = "a clock was wrong" if again else "a member had restarted or was behind"
     raise TwoAnswersError(
         f"the state at {target} is one from revision {found.revision} to {other.revision}: {reason}, so it"
         f" may be revision {found.revision} at {both_zones(found.latest_ms)}, or revision {other.revision} at"
@@ -168,12 +172,14 @@ class _Search:
             if step.to_ms - step.from_ms > CLOCK_LEAP_MS:  # the names do not show the new time yet
                 stop = bisect_right(times, step.from_ms + 1000 * CLOCK_SETTLE_SECONDS)
             self._load({start, *range(start, stop)}, 1)
-        jumps = [step for step in self._steps.values() if step.from_ms <= self._time_ms < step.to_ms]
         reach = _FILES_AROUND
         while True:
             states = list(self._states())
-            places = {_place_of(step.position.mark.entry, states) for step in jumps}
-            answers = answers_at([one.latest_ms for one in states], self._time_ms, places)
+            steps = [
+                Step(_place_of(position.mark.entry, states), from_ms, to_ms)
+                for position, from_ms, to_ms in self._steps.values()
+            ]
+            answers = answers_at([one.latest_ms for one in states], self._time_ms, steps)
             around = [states[max(at, 0) : at + 2] for at in answers]
             needed = {one.file for pair in around for one in pair} - {-1}
             shown = {

@@ -1,17 +1,21 @@
 """Records when revisions are made, once a second, and keeps that in a file (``revision_times.py``).
 
-The latest time of a revision is when this member has seen it. The earliest time needs a proof, because the
+The latest time of a revision is when this member has applied it. The earliest time needs a proof, because the
 member may be behind without knowing it. A linearizable read is that proof: each revision that it does not
 see is made after the read began. So a member that was down or cut off has a long span, not a wrong time.
+A leader has a closer proof: no member can commit an entry before the leader has appended it.
 """
 
 import asyncio
+import time
 import zlib
 from contextlib import suppress
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import Final, final
 
+from kvorum.base.golang import MAX_INT64
 from kvorum.base.limits import KEPT_CLOCK_STEPS
 from kvorum.errors import EtcdError
 from kvorum.runtime.system.own_thread import in_own_thread
@@ -65,6 +69,11 @@ class RevisionClock:
         self._writing: asyncio.Future[None] | None = None
         self._is_running = self._is_reading = False
         self._retry_at = 0.0
+        self._applied_index = self._applied_revision = 0
+        self._applied_at = self.wall.read()
+        """When the member has applied that revision."""
+        self._begun_at: ClockReading | None = None
+        """When this member, as the leader, appended the first revision that has no row."""
 
     async def start(self) -> None:
         """Read the file, and begin to record. The member must have applied its log."""
@@ -74,6 +83,8 @@ class RevisionClock:
             self._times, self._revision, self._stopped_ms = times, times[-1].revision, times[-1].earliest_ms
         self._is_running = True
         self._note()
+        self._applied_index = self._node.position.applied_index
+        self._node.position.when_applied.append(self._on_applied)
         self._tick()
 
     async def stop(self) -> None:
@@ -93,11 +104,14 @@ class RevisionClock:
     def span_of(self, revision: int) -> tuple[int, int]:
         """Return the earliest and the latest time of a revision. 0 means that a time is unknown."""
         now = self._read_clock()
-        if self._revision < revision <= self._node.store.revision:
-            return min(
-                now.time_of(self.confirmed) if self.confirmed else self._stopped_ms, now.time_ms
-            ), now.time_ms
-        return self._times.span_of(revision)
+        if not self._revision < revision <= self._node.store.revision:
+            return self._times.span_of(revision)
+        before = self._begun_at or self.confirmed
+        earliest_ms = now.time_of(before) if before else self._stopped_ms
+        latest_ms = now.time_of(
+            self._applied_at if self._applied_revision == self._node.store.revision else now
+        )
+        return min(earliest_ms, latest_ms), latest_ms
 
     def history_seconds(self) -> float:
         """Return the least age of the first change after the last compaction, or 0 if it is unknown."""
@@ -105,10 +119,15 @@ class RevisionClock:
         return max(0, self.wall.read().time_ms - latest_ms) / 1000 if latest_ms else 0.0
 
     def revision_at(self, time_ms: int) -> tuple[int, int, int]:
-        """Return what ``RevisionTimes.find`` does. The present and the future have the current revision."""
-        now_ms, found = self._read_clock().time_ms, self._times.find(time_ms, self._steps)
-        is_present = time_ms >= now_ms and found[1] == self._revision
-        return (now_ms, self._node.store.revision, 0) if is_present else found
+        """Return what ``RevisionTimes.find`` does. The largest time gives the present and its revision."""
+        if self._is_running:
+            self._note()
+        now_ms, steps = self._read_clock().time_ms, self._steps
+        if time_ms == MAX_INT64:
+            return now_ms, self._node.store.revision, 0
+        if self._times and now_ms < (last_ms := self._times[-1].latest_ms):  # as after a boot
+            steps = [*steps, SeenStep(self._revision, last_ms, now_ms)]
+        return self._times.find(time_ms, steps)
 
     def steps(self) -> list[SeenStep]:
         """Return the last steps of the clock, except those before the last compaction."""
@@ -128,6 +147,29 @@ class RevisionClock:
             return zlib.crc32(self._node.store.first_change(revision))
         except DamageError:  # the store has reported it
             return 0
+
+    def _on_applied(self, index: int) -> None:
+        revision = self._node.store.revision
+        if revision > max(self._applied_revision, self._revision):
+            self._applied_at = self.wall.read()
+            if self._applied_revision <= self._revision:
+                self._begun_at = self._appended_as_leader(self._applied_at)
+            self._applied_revision = revision
+        self._applied_index = index
+
+    def _appended_as_leader(self, now: ClockReading) -> ClockReading | None:
+        """Return when this member appended the first entry of the present batch, if it has led since."""
+        position, appended_at = self._node.position, -inf
+        for marked_at, appended, _, _ in reversed(self._node.ready.timeline.marks):
+            if appended <= self._applied_index:
+                break
+            appended_at = marked_at
+        else:
+            return None
+        if not position.is_leader or appended_at <= position.leader_since:
+            return None
+        loop_time = max(self._node.timers.time(), time.monotonic())  # uvloop's stands still during a turn
+        return now._replace(time_ms=now.time_ms - int(1000 * (loop_time - appended_at)))
 
     def _tick(self) -> None:
         if not self._is_running:
@@ -161,7 +203,7 @@ class RevisionClock:
         revision = self._node.store.revision
         if revision > self._revision:
             self._times.add(TimeRow(*self.span_of(revision), revision, self._content_of(revision)))
-            self._revision = revision
+            self._revision, self._begun_at = revision, None
             if self._times.thin_out(self._node.store.compact_revision):
                 self._saved = 0
         self._save()

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, final
 
 from kvorum.base import limits
-from kvorum.base.time_search import answers_at
+from kvorum.base.time_search import EARLIEST_MS, Step, answers_at
 from kvorum.runtime.system.file_sync import sync_file
 from kvorum.runtime.system.regular_files import check_regular
 from kvorum.storage import small_files
@@ -64,7 +64,7 @@ class RevisionTimes:
         self._columns: Final = tuple(array("q") for _ in TimeRow._fields)
         self._earliest, self._latest, self._revisions, _ = self._columns
         self._is_ordered = True
-        """Whether the latest times never go back, so that a binary search finds a time."""
+        """Whether the latest times are set and never go back, so that a binary search finds a time."""
 
     def __len__(self) -> int:
         return len(self._revisions)
@@ -74,7 +74,7 @@ class RevisionTimes:
 
     def add(self, row: tuple[int, ...]) -> None:
         """Append a row with a newer revision."""
-        self._is_ordered &= not self or row[1] >= self._latest[-1]
+        self._is_ordered &= row[1] >= (self._latest[-1] if self else EARLIEST_MS)
         for column, value in zip(self._columns, row, strict=True):
             column.append(value)
 
@@ -97,14 +97,14 @@ class RevisionTimes:
     def find(self, time_ms: int, steps: Iterable[SeenStep] = ()) -> tuple[int, int, int]:
         """Return the latest time and the revision of the row before the first that was recorded after a time.
 
-        Without such a row, they are the time of the first row and 0. The third result is the revision of the
-        last further answer (``base/time_search.py``), or 0.
+        Without such a row, they are the time of the first row and 0. If a clock was wrong, the row is the
+        first candidate (``base/time_search.py``), and the third result is the last one's revision, or else 0.
         """
-        if self._is_ordered:
+        placed = [Step(self.rows_up_to(revision) - 1, from_ms, to_ms) for revision, from_ms, to_ms in steps]
+        if self._is_ordered and not placed:
             at = last = bisect_right(self._latest, time_ms) - 1
         else:
-            jumps = {self.rows_up_to(one.revision) - 1 for one in steps if one.from_ms <= time_ms < one.to_ms}
-            answers = answers_at(self._latest, time_ms, jumps)
+            answers = answers_at(self._latest, time_ms, placed)
             at, last = answers[0], answers[-1]
         rival = self._revisions[last] if last > at else 0
         return self._latest[max(at, 0)] if self else 0, self._revisions[at] if at >= 0 else 0, rival

@@ -166,7 +166,7 @@ def trust_the_times_of_snapshots(original: Function) -> Function:
 def stop_at_the_first_later_time(_original: Function) -> Function:
     """Search for a time as if recorded times never went back."""
 
-    def answers_at(times: Any, time_ms: int, _jumps: Any) -> list[int]:
+    def answers_at(times: Any, time_ms: int, _steps: Any) -> list[int]:
         return [next((at for at, each in enumerate(times) if each > time_ms), len(times)) - 1]
 
     return answers_at

@@ -1,7 +1,7 @@
 """The value of ``--to-time``, in the few formats that the manual lists.
 
 General parsers guess. dateutil drops unknown zones and weekdays, and ``datetime.fromisoformat`` reads
-``2024-03-05_10-15`` as ten o'clock in the zone -15:00. So the zone is cut off, and the rest must fit a format.
+``2024-03-05_10-15`` as ten o'clock in the zone -15:00. So the date and the zone are read separately.
 """
 
 import math
@@ -27,8 +27,7 @@ _UNITS: Final = {
     "w|weeks?": Fraction(7 * _DAY),
 }
 _AMOUNT: Final = rf"(\d+(?:\.\d+)?|an?(?= )) ?({'|'.join(_UNITS)})(?![a-z])(?:,? and |,? )?"
-_DECORATION: Final = r"^since |;[\w .]+ ago$|(?<=Z) \([-+\d:. ]+\)$"
-"""What ``systemctl status`` and our own tools print around a time."""
+_RELATIVE: Final = "- ?(.+)|(.+) ago"
 _PARTS: Final = (
     r"(?P<date>.*?)(?:^| |(?<=\d)T)(?P<clock>\d\d?:\d\d)(?:(?P<seconds>:\d\d)(?:[.,](?P<fraction>\d+))?)?"
     r"(?P<half> [AP]M)? ?(?P<zone>[+-](?:0\d|1[0-4])(?::?[0-5]\d)?|[A-Z]+(?:/[-+\w/]+)?)?(?P<year> \d{4})?"
@@ -48,11 +47,11 @@ def parse_time(text: str, now_ms: int) -> int:
     Members record only the millisecond in which a change was made. So a more precise time leaves out its own
     millisecond, whose changes may have followed it. A whole one, as Kvorum prints it, includes them.
     """
-    text = " ".join(text.replace("\N{MINUS SIGN}", "-").split()).strip(" ,\"'`\u2018\u2019\u201c\u201d[]")
+    text = _trimmed(text)
     if not text:
         raise ValueError(f"--to-time is empty; {_EXAMPLES}")
     try:
-        exact_ms = 1000 * _seconds(re.sub(_DECORATION, "", text, flags=re.IGNORECASE), now_ms)
+        exact_ms = 1000 * _seconds(_without_decoration(text), now_ms)
     except ValueError as error:
         raise ValueError(f"--to-time {text!r}: {error}") from None
     time_ms = math.floor(exact_ms)
@@ -64,6 +63,20 @@ def parse_time(text: str, now_ms: int) -> int:
     return max(1, time_ms if time_ms == exact_ms else time_ms - 1)
 
 
+def is_relative(text: str) -> bool:
+    """Return whether a text that ``parse_time`` accepts counts from the present."""
+    return re.fullmatch(f"now|{_RELATIVE}", _without_decoration(_trimmed(text)), re.IGNORECASE) is not None
+
+
+def _trimmed(text: str) -> str:
+    return " ".join(text.replace("\N{MINUS SIGN}", "-").split()).strip(" ,\"'`\u2018\u2019\u201c\u201d[]")
+
+
+def _without_decoration(text: str) -> str:
+    """Remove what ``systemctl status`` and our own tools print around a time."""
+    return re.sub(r"^since |;[\w .]+ ago$|(?<=Z) \([-+\d:. ]+\)$", "", text, flags=re.IGNORECASE)
+
+
 def _seconds(text: str, now_ms: int) -> Fraction:
     """Return the exact time in seconds since 1970."""
     if text.lower() == "now":
@@ -71,8 +84,10 @@ def _seconds(text: str, now_ms: int) -> Fraction:
     if re.fullmatch(r"@\d+([.,]\d+)?|\d{10}([.,]\d+)?", text):
         return Fraction(text.removeprefix("@").replace(",", "."))
     if text.isdigit():
-        raise ValueError(f"this is not a Unix time in seconds; use --to-revision for a revision, or {_EXAMPLES}")
-    if relative := re.fullmatch(r"- ?(.+)|(.+) ago", text, re.IGNORECASE):
+        raise ValueError(
+            f"this is not a Unix time in seconds; use --to-revision for a revision, or {_EXAMPLES}"
+        )
+    if relative := re.fullmatch(_RELATIVE, text, re.IGNORECASE):
         return Fraction(now_ms, 1000) - _duration(relative[1] or relative[2])
     if re.fullmatch(f"(?:{_AMOUNT})+", text, re.IGNORECASE):
         raise ValueError(f"this is a duration; type '{text} ago'")
@@ -192,9 +207,7 @@ def _instant(wall: int, zone: tzinfo | None, abbreviation: str) -> int:
         names = {offset: str(_shown(wall - offset, zone).tzname()).upper() for offset in offsets}
         if abbreviation not in names.values():
             actual = names[offsets[0]]
-            raise ValueError(
-                f"the local zone has {actual} at that time, not {abbreviation}; {_USE_OFFSET}"
-            )
+            raise ValueError(f"the local zone has {actual} at that time, not {abbreviation}; {_USE_OFFSET}")
         offsets = [offset for offset in offsets if names[offset] == abbreviation]
     if len(offsets) > 1:
         raise ValueError(

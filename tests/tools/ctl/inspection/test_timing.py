@@ -160,7 +160,7 @@ def test_a_lost_quorum_is_consensus_and_catching_up_gives_no_wrong_time(kvorumct
         span = wait_until(lambda: (one := own_span(leader))[1] < time.time() * 1000 - 100 and one)
         down.start()
         assert contains(span, moments)
-        assert own_span(down)[0] <= moments[1] < span[1] < own_span(down)[1]
+        assert own_span(down)[0] <= span[1] < own_span(down)[1]
         assert spans(kvorumctl, down)[0][1] < own_span(down)[1]
         other.kill()
         down.pause()

@@ -1,5 +1,6 @@
 """The times of revisions, and the revision at a time (``diagnosis/times.py``)."""
 
+import time
 from datetime import UTC, datetime
 
 from kvorum.base.golang import MAX_INT64
@@ -12,15 +13,17 @@ from kvorum.diagnosis import times
 
 async def revision_at(call: PageCall) -> Answer:
     """Return the newest recorded ``revision`` at or before ``time``, and its time. Both are ms since 1970."""
-    time_ms = call.number("time", -MAX_INT64, MAX_INT64)
-    try:
-        found = await times.revision_at(call.client, await _endpoints(call), time_ms)
-    except times.UncertainTimeError as error:
-        raise ConsoleError("invalid", str(error)) from None
-    if not found.revision:
+    time_ms, now_ms = call.number("time", -MAX_INT64, MAX_INT64), time.time_ns() // 1_000_000
+    endpoints, is_present = await _endpoints(call), time_ms >= now_ms
+    found = await times.candidates_at(
+        call.client, endpoints, min(time_ms, now_ms + 1), is_relative=is_present
+    )
+    if not found.first and time_ms < found.time_ms:
         first = datetime.fromtimestamp(found.time_ms // 1000 + 1, UTC)
         raise ConsoleError("invalid", f"the record of times begins at {first:%Y-%m-%d %H:%M:%S} UTC")
-    return {"revision": found.revision, "time": found.time_ms}
+    if found.first < found.last and found.reason != times.TOO_CLOSE:  # the page takes whole seconds
+        raise ConsoleError("invalid", str(found))
+    return {"revision": found.first, "time": found.time_ms}
 
 
 async def times_of(call: PageCall) -> Answer:

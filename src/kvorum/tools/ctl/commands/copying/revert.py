@@ -16,12 +16,13 @@ from kvorum.client import AsyncClient, CompactedError, KeyRange, KeyValue, prefi
 from kvorum.client.results import key_value
 from kvorum.config.flags import BOOL, INT, LIST, STRING, Flag
 from kvorum.diagnosis import replay, times
+from kvorum.diagnosis.inspect import NeedsKvorumError
 from kvorum.errors import ERR_COMPACTED, ERR_FUTURE_REV
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
-from kvorum.tools.cli.typed_time import parse_time
+from kvorum.tools.cli.typed_time import is_relative, parse_time
 from kvorum.tools.ctl.commands.copying.revert_plan import (
     CHANGED,
     DELETE,
@@ -85,7 +86,9 @@ def run_revert(session: Session, words: Words, params: Params) -> None:
         own_limit = session.settings.max_request_bytes
         revert = Revert(session.client, planned, skipped, own_limit, params["restore_expired"])
         if params["time_ms"] and not params["archive_url"]:
-            params["to_revision"] = _revision_at(session, prefix(words[0]), params["time_ms"])
+            params["to_revision"] = _revision_at(
+                session, prefix(words[0]), params["to_time"], params["time_ms"]
+            )
         old, present = _compare(session, revert, prefix(words[0]), params)
         say(f"Prefix {quote(words[0])} at revision {present}, compared with revision {old}.")
         _show_preview(revert, say)
@@ -119,29 +122,30 @@ def _parsed(text: str) -> int:
         raise CtlError(EXIT_BAD_ARGUMENTS, str(error)) from None
 
 
-def _revision_at(session: Session, keys: KeyRange, time_ms: int) -> int:
-    """Return and show the revision at a time, if the members know it to about a second."""
+def _revision_at(session: Session, keys: KeyRange, text: str, time_ms: int) -> int:
+    """Return and show the revision at a time, if the recorded times decide what these keys were then."""
 
     def warn(text: str) -> None:
         session.streams.error(f"warning: {text}\n")
 
-    client, revision, candidates = session.client, 0, ""
+    client, asking = session.client, session.client.for_recipes()
     endpoints = [one.endpoint for one in client.locate() if one.endpoint]
-    try:
-        revision = client.run(times.certain_revision_at(client.for_recipes(), endpoints, time_ms, warn))
-    except times.UncertainTimeError as error:
-        candidates = f"{error}; "
-        if error.first and not client.run(
-            _may_have_changed(client.for_recipes(), keys, error.first, error.last)
-        ):
-            revision = error.first
-            warn(f"{error}, but no key with this prefix has changed between them")
-    if not revision:
+
+    async def candidates() -> times.Candidates:
+        with suppress(NeedsKvorumError):
+            return await times.candidates_at(asking, endpoints, time_ms, warn, is_relative=is_relative(text))
+        return times.Candidates(0, 0)
+
+    found = client.run(candidates())
+    is_open = found.first < found.last
+    if not found.first or (is_open and client.run(_may_have_changed(asking, keys, found.first, found.last))):
         advice = "use --to-revision (history --times shows the known times), or --archive-url"
-        raise CtlError(EXIT_ERROR, f"no member knows the revision at that time; {candidates}{advice}")
-    choice = client.run(times.choice_of(client.for_recipes(), endpoints, time_ms, revision))
-    session.streams.error(choice + "\n")
-    return revision
+        named = f"{found}; " if found.last > 1 else ""
+        raise CtlError(EXIT_ERROR, f"no member knows the revision at that time; {named}{advice}")
+    if is_open:
+        warn(f"{found}, but no key with this prefix has changed between them")
+    session.streams.error(client.run(times.choice_of(asking, endpoints, time_ms, found.first)) + "\n")
+    return found.first
 
 
 async def _may_have_changed(client: AsyncClient, keys: KeyRange, first: int, last: int) -> bool:
