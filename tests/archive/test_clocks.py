@@ -53,13 +53,9 @@ def candidates(refusal):
     return range(int(first), int(last) + 1)
 
 
-def wait_recorded(endpoint):
-    """Wait until a member has a row for the key's last change. Until then, its latest time is the present."""
-
-    def times():
-        return kvorumctl("--endpoints", endpoint, "history", "key", "-w", "json").stdout
-
-    wait_until(lambda: times() == times())
+def record(endpoint):
+    """Make a member add a row for its last changes, which it does before it searches for a time."""
+    kvorumctl("--endpoints", endpoint, "revert", "key", "--to-time=now", "--dry-run")
 
 
 def revert(member, prefix, moment, *flags):
@@ -95,7 +91,7 @@ def test_times_that_go_back_give_two_answers_unless_these_agree_on_the_prefix(tm
 
         def put(key):
             wait_archived(folder, client.put(key, str(time.monotonic())).revision)
-            wait_recorded(member.endpoint)
+            record(member.endpoint)
 
         client.put("other", "")
         put("key")
@@ -136,7 +132,7 @@ def test_a_boot_with_a_clock_that_is_behind_leaves_the_earlier_times(tmp_path, c
 
     def put():
         wait_archived(folder, client.put(b"key", b"%f" % time.monotonic()).header.revision)
-        wait_recorded(member.endpoint)
+        record(member.endpoint)
 
     put()
     moment = a_later_moment()
@@ -150,7 +146,7 @@ def test_a_boot_with_a_clock_that_is_behind_leaves_the_earlier_times(tmp_path, c
     member.restart()
     assert restored_hash(kvorumutl, folder, tmp_path / "new", "--to-time", moment)[0] == 2
     status, text = revert(member, "key", moment)
-    assert (status, "selected: revision 2," in text, "stepped forward" in text) == (0, True, True)
+    assert (status, "selected: revision 2," in text, "stepped forward" in text) == (0, True, True), text
 
 
 @pytest.mark.slow
@@ -163,7 +159,7 @@ def test_revert_names_the_candidates_when_the_clocks_of_members_disagree(tmp_pat
     with forming(tmp_path, [process.kvorum()] * 2, env=with_path(tmp_path)) as cluster:
         client, endpoints = cluster.client(cluster.members[1]), [one.endpoint for one in cluster.members]
         client.put(b"key", b"2")
-        wait_recorded(endpoints[1])
+        record(endpoints[1])
         moment = a_quiet_moment()
         client.put(b"key", b"3")
 

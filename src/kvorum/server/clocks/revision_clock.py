@@ -36,6 +36,8 @@ from kvorum.storage.layout import REVISION_CLOCK_FILE
 from kvorum.telemetry.logging import Logger
 
 _PERIOD_SECONDS: Final = 1.0
+_QUIET_SECONDS: Final = 0.3
+"""Such a pause between two changes ends a row early, so that a time within it has one answer."""
 _CHECKED_ROWS: Final = 16
 """The newest rows of the file are compared with the store. They differ if the store has another history."""
 _STOP_SECONDS: Final = 1.0
@@ -103,15 +105,16 @@ class RevisionClock:
 
     def span_of(self, revision: int) -> tuple[int, int]:
         """Return the earliest and the latest time of a revision. 0 means that a time is unknown."""
-        now = self._read_clock()
-        if not self._revision < revision <= self._node.store.revision:
-            return self._times.span_of(revision)
-        before = self._begun_at or self.confirmed
-        earliest_ms = now.time_of(before) if before else self._stopped_ms
-        latest_ms = now.time_of(
-            self._applied_at if self._applied_revision == self._node.store.revision else now
+        newest = self._node.store.revision
+        return (
+            self._new_span(newest) if self._revision < revision <= newest else self._times.span_of(revision)
         )
-        return min(earliest_ms, latest_ms), latest_ms
+
+    def _new_span(self, last: int) -> tuple[int, int]:
+        """Return the times of the revisions that have no row yet, up to one of them."""
+        now, before = self._read_clock(), self._begun_at or self.confirmed
+        latest_ms = now.time_of(self._applied_at if self._applied_revision == last else now)
+        return min(now.time_of(before) if before else self._stopped_ms, latest_ms), latest_ms
 
     def history_seconds(self) -> float:
         """Return the least age of the first change after the last compaction, or 0 if it is unknown."""
@@ -151,10 +154,12 @@ class RevisionClock:
     def _on_applied(self, index: int) -> None:
         revision = self._node.store.revision
         if revision > max(self._applied_revision, self._revision):
-            self._applied_at = self.wall.read()
+            now = self.wall.read()
+            if now.monotonic - self._applied_at.monotonic >= _QUIET_SECONDS:
+                self._add_row(self._applied_revision)
             if self._applied_revision <= self._revision:
-                self._begun_at = self._appended_as_leader(self._applied_at)
-            self._applied_revision = revision
+                self._begun_at = self._appended_as_leader(now)
+            self._applied_revision, self._applied_at = revision, now
         self._applied_index = index
 
     def _appended_as_leader(self, now: ClockReading) -> ClockReading | None:
@@ -200,13 +205,15 @@ class RevisionClock:
     def _note(self) -> None:
         """Add a row if there are new revisions."""
         self._read_clock()
-        revision = self._node.store.revision
+        self._add_row(self._node.store.revision)
+        self._save()
+
+    def _add_row(self, revision: int) -> None:
         if revision > self._revision:
-            self._times.add(TimeRow(*self.span_of(revision), revision, self._content_of(revision)))
+            self._times.add(TimeRow(*self._new_span(revision), revision, self._content_of(revision)))
             self._revision, self._begun_at = revision, None
             if self._times.thin_out(self._node.store.compact_revision):
                 self._saved = 0
-        self._save()
 
     def _save(self) -> None:
         is_due = self._node.timers.time() >= self._retry_at or not self._is_running

@@ -1,4 +1,4 @@
-"""When revisions were made: a table with a row for each second with changes, and its file.
+"""When revisions were made: a table with a row for each second or burst of changes, and its file.
 
 A row says that the revisions after those of the previous row, up to its own, were made between two times. A
 row that is lost or merged only makes a span longer. It never makes one wrong.
