@@ -117,9 +117,7 @@ class Archiver:
         self._surroundings: Final = surroundings
         self._precautions: Final = precautions
         self._recipient_check: Final = recipient_check
-        self._refusal = ""
-        """Why the member's recipients were wrong at the last check, which is valid until the next time."""
-        self._next_recipient_check = 0.0
+        self._refusal, self._next_recipient_check = "", 0.0
         self._has_tried_snapshot: Final = asyncio.Event()
         self._beside: Final = surroundings.beside_loop
         self._reports: Final = FailureReports(node.problems)
@@ -483,7 +481,7 @@ class Archiver:
             raise OSError(integrity.refusal().message)
 
     async def _check_recipients(self) -> None:
-        """Leave the uploads to other members if this one would not encrypt them as they do."""
+        """Leave the uploads to others if this member would not encrypt as they do. ``_refusal`` says why."""
         node, check = self._node, self._recipient_check
         is_known = self.planner.state is State.UPLOADING and node.timers.time() < self._next_recipient_check
         if check is not None and not is_known:

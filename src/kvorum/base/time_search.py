@@ -17,7 +17,7 @@ _UNSET_MS: Final = 30 * 86_400_000
 """A clock that is further from the time than this, and later corrected, was not set when its host booted."""
 
 
-class Step(NamedTuple):
+class PlacedStep(NamedTuple):
     """A step of a clock after the change at a place."""
 
     place: int
@@ -25,7 +25,7 @@ class Step(NamedTuple):
     to_ms: int
 
 
-def answers_at(times: Sequence[int], time_ms: int, steps: Sequence[Step] = ()) -> list[int]:
+def answers_at(times: Sequence[int], time_ms: int, steps: Sequence[PlacedStep] = ()) -> list[int]:
     """Return the place of the answer, or of the first and the last candidate. -1 precedes all changes."""
     jumps = [one for one in steps if one.from_ms <= time_ms < one.to_ms]
     places = crossings(times, time_ms, {one.place for one in jumps})
@@ -48,7 +48,7 @@ def answers_at(times: Sequence[int], time_ms: int, steps: Sequence[Step] = ()) -
     return sorted({first, last})
 
 
-def _corrected_periods(times: Sequence[int], steps: Sequence[Step]) -> Iterator[tuple[int, int, int]]:
+def _corrected_periods(times: Sequence[int], steps: Sequence[PlacedStep]) -> Iterator[tuple[int, int, int]]:
     """Yield the places after which a clock went wrong and a step corrected it, and how far it was ahead."""
     start, start_ms = 0, 0
     for place, from_ms, to_ms in sorted((one for one in steps if one.to_ms), key=lambda one: one.place):
@@ -65,7 +65,7 @@ def _corrected_periods(times: Sequence[int], steps: Sequence[Step]) -> Iterator[
         start, start_ms = max(place, 0), -error_ms
 
 
-def _around_jump(times: Sequence[int], time_ms: int, jump: Step) -> tuple[int, int]:
+def _around_jump(times: Sequence[int], time_ms: int, jump: PlacedStep) -> tuple[int, int]:
     """Return the places of a time that a clock has skipped, if it was wrong before that step, or after it."""
     before = after = jump.place
     size_ms, limit_ms = jump.to_ms - jump.from_ms, jump.from_ms

@@ -16,7 +16,7 @@ from kvorum.archive.errors import ArchiveError, DamagedError, EncryptedError
 from kvorum.archive.names import ChangesFile, clock_steps_in
 from kvorum.archive.restore.replay import read_ahead
 from kvorum.base.limits import CLOCK_LEAP_MS, CLOCK_SETTLE_SECONDS
-from kvorum.base.time_search import Step, answers_at, choice_text, step_text
+from kvorum.base.time_search import PlacedStep, answers_at, choice_text, step_text
 from kvorum.base.utc import both_zones, time_text
 from kvorum.server import requests
 
@@ -176,7 +176,7 @@ class _Search:
         while True:
             states = list(self._states())
             steps = [
-                Step(_place_of(position.mark.entry, states), from_ms, to_ms)
+                PlacedStep(_place_of(position.mark.entry, states), from_ms, to_ms)
                 for position, from_ms, to_ms in self._steps.values()
             ]
             answers = answers_at([one.latest_ms for one in states], self._time_ms, steps)

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, final
 
 from kvorum.base import limits
-from kvorum.base.time_search import EARLIEST_MS, Step, answers_at
+from kvorum.base.time_search import EARLIEST_MS, PlacedStep, answers_at
 from kvorum.runtime.system.file_sync import sync_file
 from kvorum.runtime.system.regular_files import check_regular
 from kvorum.storage import small_files
@@ -100,7 +100,9 @@ class RevisionTimes:
         Without such a row, they are the time of the first row and 0. If a clock was wrong, the row is the
         first candidate (``base/time_search.py``), and the third result is the last one's revision, or else 0.
         """
-        placed = [Step(self.rows_up_to(revision) - 1, from_ms, to_ms) for revision, from_ms, to_ms in steps]
+        placed = [
+            PlacedStep(self.rows_up_to(revision) - 1, from_ms, to_ms) for revision, from_ms, to_ms in steps
+        ]
         if self._is_ordered and not placed:
             at = last = bisect_right(self._latest, time_ms) - 1
         else:
