@@ -73,6 +73,14 @@ def test_ranges_match_the_keys_that_they_cover(file):
     assert search(file, since_ms=2**62) == []
 
 
+def test_lines_of_a_boot_in_1970_hide_no_others(file, path):
+    file.add(',"n":0' + lines.one_key(lines.PUT, b"a"))
+    assert file.written().wait(60)
+    with path.open("a") as log:
+        log.write('{"time":"1970-01-01T00:00:09.000Z","n":1}\n' * 2000)
+    assert search(file, since_ms=1_700_000_000_000, key=b"a") == [0]
+
+
 def test_rotation_and_a_move_lose_nothing(path, file):
     for number in range(3000):
         file.add(f',"n":{number}' + lines.one_key(lines.PUT, b"%d" % number + LONG))

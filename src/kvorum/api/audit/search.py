@@ -15,6 +15,7 @@ from kvorum.api.audit.lines import DELETE, PLAIN
 from kvorum.api.audit.routes import V2_LINE
 from kvorum.base import limits
 from kvorum.base.key_range import prefix_end
+from kvorum.base.time_search import EARLIEST_MS
 from kvorum.base.utc import time_text
 from kvorum.proto.audit_pb2 import AuditSearchRequest, AuditSearchResponse
 from kvorum.telemetry.log_outputs import blocks_from_end
@@ -23,6 +24,7 @@ _BLOCK_BYTES: Final = 32 * 1024
 """Each read releases the interpreter lock. To parse all lines of a block takes about a millisecond."""
 _LONGEST_LINE_BYTES: Final = 8 * limits.AUDIT_KEYS_BYTES
 _LINE_START: Final = b'{"time":"'
+_EARLIEST: Final = time_text(EARLIEST_MS).encode()
 _TIME: Final = slice(len(_LINE_START), len(_LINE_START) + len(time_text(0)))
 
 
@@ -74,7 +76,7 @@ class AuditSearch:
         marked = {at for mark in marks for at, line in enumerate(all_lines) if mark in line}
         for at in sorted(marked, reverse=True):
             line = all_lines[at]
-            if line[_TIME] >= self._since and self._matches(line):
+            if self._may_be_recent(line[_TIME]) and self._matches(line):
                 self._found.append(line)
                 self._found_bytes += len(line)
                 if len(self._found) >= self._limit or self._found_bytes > limits.AUDIT_SEARCH_BYTES:
@@ -82,7 +84,11 @@ class AuditSearch:
                     return False
         if block.startswith(_LINE_START):
             self._reached = block[_TIME]
-        return not self._reached or self._reached >= self._since
+        return not self._reached or self._may_be_recent(self._reached)
+
+    def _may_be_recent(self, when: bytes) -> bool:
+        """A clock that was not set says nothing about the age of its line, or of those before it."""
+        return when >= self._since or when < _EARLIEST
 
     def _matches(self, line: bytes) -> bool:
         if not line.startswith(_LINE_START) or (not self._with_v2 and V2_LINE in line):

@@ -87,7 +87,8 @@ def _since_ms(text: str) -> int:
         if (seconds := parse_duration(text).seconds) >= 0:
             return int((time.time() - seconds) * 1000)
     with suppress(ValueError):
-        if (when := datetime.fromisoformat(text)).tzinfo is not None:
+        when = datetime.fromisoformat(text)
+        if when.tzinfo is not None and text[13:14] == ":":  # 2024-03-05_10-15 would have the offset -15
             return int(when.timestamp() * 1000)
     wanted = "a duration such as 10m, or a time with its zone such as 2026-12-29T10:15:00Z"
     raise CtlError(EXIT_BAD_ARGUMENTS, f"--since must be {wanted}, not {quote(text)}")
