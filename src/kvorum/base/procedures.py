@@ -8,9 +8,9 @@ import shlex
 from typing import Final
 
 COMPARE_SIDES: Final = (
-    "back up each side, with `kvorumctl snapshot save FILE` or by copying a stopped member's data directory,"
-    " and compare their revisions and numbers of keys with `kvorumutl snapshot status FILE` or `kvorumutl"
-    " verify DATA_DIR`."
+    "back up each side, with `kvorumctl snapshot save FILE --allow-stale` or by copying a stopped member's"
+    " data directory, and compare their revisions and numbers of keys with `kvorumutl snapshot status FILE`"
+    " or `kvorumutl verify DATA_DIR`."
 )
 OR_HAS_MOVED: Final = "or cannot return to its listed addresses"
 """Continues the condition of a forced start, if members run at other addresses than the listed ones."""
@@ -73,12 +73,11 @@ def restore_backup(backup: str = "") -> str:
     file = shlex.quote(backup or "FILE")
     archive = "" if backup else " For an archive, use `kvorumutl archive restore` with the same flags."
     return (
-        f"Procedure restore-backup{backup and f' from {backup}'}: a snapshot has no v2 keys, so first copy"
-        " any with a recursive GET of /v2/keys. Stop all members only when `kvorumutl snapshot status"
-        f" {file}` accepts the file. Move their data directories away and keep them, run `kvorumutl snapshot"
-        f" restore {file} --data-dir DATA_DIR --name NAME --initial-cluster MEMBERS --initial-cluster-token"
-        " NEW_TOKEN --initial-advertise-peer-urls URL --bump-revision 1000000000 --mark-compacted` for each,"
-        f" and start them.{archive} The writes since the backup are lost."
+        f"Procedure restore-backup{backup and f' from {backup}'}: stop all members only when `kvorumutl"
+        f" snapshot status {file}` accepts the file. Move their data directories away and keep them, run"
+        f" `kvorumutl snapshot restore {file} --data-dir DATA_DIR --name NAME --initial-cluster MEMBERS"
+        " --initial-cluster-token NEW_TOKEN --initial-advertise-peer-urls URL` for each, and start"
+        f" them.{archive} The writes since the backup are lost."
     )
 
 

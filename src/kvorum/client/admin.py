@@ -245,17 +245,24 @@ class AsyncMaintenance(_Service):
         )
         return response.hash
 
-    def snapshot(self, endpoint: str | None = None) -> AsyncIterator[bytes]:
-        """Yield the pieces of a backup. ``kvorumutl snapshot restore`` restores it."""
+    def snapshot(self, endpoint: str | None = None, *, allow_stale: bool = False) -> AsyncIterator[bytes]:
+        """Yield the pieces of a backup. ``kvorumutl snapshot restore`` restores it.
+
+        It has every write that was acknowledged before. With ``allow_stale``, it has what the member has,
+        which needs no quorum and also works at a learner.
+        """
         endpoint = hidden_urls(endpoint)
         text = "no backup was made: iterate over snapshot(), and write its pieces to a file"
-        return self._snapshot(endpoint, Finalizer(lambda: warn(text)))
+        return self._snapshot(endpoint, allow_stale, Finalizer(lambda: warn(text)))
 
-    async def _snapshot(self, endpoint: str | None, unread: Finalizer) -> AsyncIterator[bytes]:
+    async def _snapshot(
+        self, endpoint: str | None, allow_stale: bool, unread: Finalizer
+    ) -> AsyncIterator[bytes]:
         unread.cancel()
         logs_in = self._session.forget_login()  # the token may have expired
         for retries in range(limits.RETRIES + 1):
-            call = await self._session.stream("Maintenance/Snapshot", self._timeout, endpoint=endpoint)
+            source = endpoint if allow_stale else await self._current_member(endpoint)
+            call = await self._session.stream("Maintenance/Snapshot", self._timeout, endpoint=source)
             message = None
             try:
                 call.write(pb.SnapshotRequest().SerializeToString())
@@ -274,6 +281,25 @@ class AsyncMaintenance(_Service):
             finally:
                 call.cancel()
             await asyncio.sleep(retry_seconds(retries))
+
+    async def _current_member(self, endpoint: str | None) -> str:
+        """Return the endpoint of a member that has just served a linearizable read."""
+        session, read = self._session, pb.RangeRequest(key=b"\0", count_only=True)
+        failed: set[str] = set()
+        while True:
+            connection = await session.channel.reach(endpoint, self._timeout)
+            source = endpoint or connection.address.endpoint
+            try:
+                await session.call(
+                    "KV/Range", read, pb.RangeResponse, self._timeout, repeatable=True, endpoint=source
+                )
+            except (UnavailableError, TimeoutError):
+                if endpoint or source in failed:
+                    raise
+                failed.add(source)
+                session.channel.avoid(connection)
+            else:
+                return source
 
     async def _alarm(self, request: pb.AlarmRequest) -> Sequence[Alarm]:
         only_reads = request.action == pb.AlarmRequest.GET

@@ -419,6 +419,7 @@ class MultiEndpointEtcd3Client(Extendable):
 
     def snapshot(self, file_obj: _Writable) -> None:
         """Write a backup to a binary file. The client's timeout applies to the whole transfer."""
+        self.get_response(b"\0")  # linearizable, so a member that may lack acknowledged writes fails
         pieces = self._call(self.maintenancestub.Snapshot, pb.SnapshotRequest())
         try:
             for piece in pieces:

@@ -122,9 +122,8 @@ class DeletedFiles:
             node.position.on_ignored_heartbeat = self._heard
         cause = f"{' and '.join(paths)} {'was' if len(paths) == 1 else 'were'} deleted while the member ran"
         endpoint = f"--endpoints={self._config.advertise_client_urls[0]}"
-        command = shlex.join(
-            ["kvorumctl", endpoint, "snapshot", "save", f"rescued-{node.position.member_id:x}.db"]
-        )
+        file = f"rescued-{node.position.member_id:x}.db"
+        command = shlex.join(["kvorumctl", endpoint, "snapshot", "save", "--allow-stale", file])
         kind = KINDS["deleted-files"]
         kind = kind._replace(advice=kind.advice.replace(SAVE_OPEN_FILES, command))
         node.problems.report("deleted-files", cause, kind, command=command)

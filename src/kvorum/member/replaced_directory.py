@@ -46,9 +46,9 @@ _WAYS_BACK: Final = {
 }
 _AFTER_DELETION: Final = (
     "Either set of files may have writes that the other lacks, and the open ones are gone once the member"
-    " stops. First back up both: save the open files with kvorumctl snapshot save, and copy the files that"
-    " are now on the path to another disk. To continue with the member's open files, follow the advice of the"
-    f" problem {DELETED_FILES}. {IF_OTHER_FILES_ARE_WANTED}"
+    " stops. First back up both: save the open files with kvorumctl snapshot save --allow-stale, and copy"
+    " the files that are now on the path to another disk. To continue with the member's open files, follow"
+    f" the advice of the problem {DELETED_FILES}. {IF_OTHER_FILES_ARE_WANTED}"
 )
 
 

@@ -46,7 +46,7 @@ DELETED_FILES: Final = "deleted-files"
 RESTORE_RESCUED: Final = procedures.restore_backup()
 _CHOOSE: Final = procedures.choose_history()
 _REPLACE: Final = procedures.replace_member("this member")
-SAVE_OPEN_FILES: Final = "kvorumctl snapshot save rescued.db"
+SAVE_OPEN_FILES: Final = "kvorumctl snapshot save --allow-stale rescued.db"
 """In the advice of ``DELETED_FILES``, a member replaces this with the command for its own address."""
 
 KINDS: Final = {

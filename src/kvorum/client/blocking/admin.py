@@ -86,10 +86,14 @@ class Maintenance(Blocking[AsyncMaintenance]):
         endpoint = hidden_urls(endpoint)
         return self._portal.run(self._inner.hash(revision, endpoint))
 
-    def snapshot(self, endpoint: str | None = None) -> Iterator[bytes]:
-        """Yield the pieces of a backup. ``kvorumutl snapshot restore`` restores it."""
+    def snapshot(self, endpoint: str | None = None, *, allow_stale: bool = False) -> Iterator[bytes]:
+        """Yield the pieces of a backup. ``kvorumutl snapshot restore`` restores it.
+
+        It has every write that was acknowledged before. With ``allow_stale``, it has what the member has,
+        which needs no quorum and also works at a learner.
+        """
         endpoint = hidden_urls(endpoint)
-        return self._portal.iterate(self._inner.snapshot(endpoint))
+        return self._portal.iterate(self._inner.snapshot(endpoint, allow_stale=allow_stale))
 
     def __repr__(self) -> str:
         return repr(self._inner).replace("Async", "", 1)

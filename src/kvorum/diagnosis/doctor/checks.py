@@ -264,7 +264,7 @@ class _Cluster:
             level: Level = "action" if lag >= limits.ARCHIVE_ACTION_LAGS * allowed else "warning"
             name, evidence = name_of(best), f"The changes of the last {lag:.0f} s cannot be restored."
             advice = "The leader's log says why uploads fail. Until they work, save backups:"
-            commands = [backup_command(self._shell, best.endpoint, self._facts.now)]
+            commands = [backup_command(self._shell, best.endpoint, self._facts.now, is_rescue=False)]
             yield Trouble(level, "archive", name, "The archive lags behind", evidence, advice, commands)
 
     def _archive_encryption(self) -> Iterator[Trouble]:

@@ -68,12 +68,12 @@ def keys_text(count: int) -> str:
     return "1 key" if count == 1 else f"{count:,} keys"
 
 
-def backup_command(shell: Shell, endpoint: str, now: float) -> str:
+def backup_command(shell: Shell, endpoint: str, now: float, *, is_rescue: bool = True) -> str:
     """Return a command that saves one member's data, under a name that overwrites no earlier backup."""
     public = shell.public.get(endpoint, endpoint)
     place = re.sub(r"[^\w.]+", "-", public.rpartition("://")[2]).strip("-")
     file = f"backup-{place}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(now))}.db"
-    return shell.ctl("snapshot", "save", file, endpoint=endpoint)
+    return shell.ctl("snapshot", "save", *["--allow-stale"] * is_rescue, file, endpoint=endpoint)
 
 
 def printable(text: str) -> str:

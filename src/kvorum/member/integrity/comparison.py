@@ -53,7 +53,7 @@ def broken_promise(member: PeerStatus, observer: PeerStatus) -> str:
 
 def have_forked(first: PeerStatus, second: PeerStatus) -> bool:
     """Return whether the cluster IDs, a forced start or the logs show that two histories differ."""
-    if first.cluster_id != second.cluster_id:
+    if first.cluster_id != second.cluster_id or first.lacks_bump != second.lacks_bump:
         return True
     return bool(first.fork_from(second) or second.fork_from(first) or first_conflict(first, second))
 

@@ -13,9 +13,9 @@ from contextlib import suppress
 from typing import Final, NamedTuple, final
 
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.cluster.forward import PeerHttpClient, PeerResponse
+from kvorum.cluster.forward import PeerResponse
 from kvorum.cluster.peer.headers import sender_urls
-from kvorum.member.integrity.comparison import caller_counts, entry_for
+from kvorum.member.integrity.comparison import caller_counts, entry_for, unconfirmed_peers
 from kvorum.member.integrity.status import (
     BLANK,
     FOREIGN,
@@ -30,6 +30,8 @@ from kvorum.member.integrity.status import (
 from kvorum.member.start.joining import fetch_cluster
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
 from kvorum.runtime.timers import next_period
+from kvorum.server.maintenance import peer_hashes
+from kvorum.server.maintenance.peer_hashes import PeerRequests
 
 Urls = tuple[str, ...]
 """The peer URLs of one member."""
@@ -100,7 +102,7 @@ class StatusExchange:
 
     def __init__(
         self,
-        client: PeerHttpClient,
+        client: PeerRequests,
         timeout_seconds: float,
         *,
         own: Callable[[], PeerStatus],
@@ -134,6 +136,8 @@ class StatusExchange:
         """The URLs at which this process has reached itself, although its flags spell them differently."""
         self.waiting: Final[dict[int, WaitingPeer]] = {}
         """By ``joins_as``, the most recently heard one last."""
+        self.skipped_revision = 0
+        """A compacted revision that every member of the same restore has had from the beginning, or 0."""
 
     def answer(self, request: HttpRequest) -> HttpResponse:
         """Answer ``/members/standing``. A GET has no status in its body."""
@@ -354,7 +358,18 @@ class StatusExchange:
             members=cluster.members,
             has_removed_asker=all(one.id != own.member_id for one in cluster.members),
             has_quorum=own.files is FileState.COPY and await self._serves_read(url),
+            lacks_bump=local.id in unconfirmed_peers(own) and await self._lacks_bump(url),
         )
+
+    async def _lacks_bump(self, url: str) -> bool:
+        """Return whether a member of etcd was restored with a smaller bump, as its tool does by default."""
+        if not self.skipped_revision:
+            return False
+        body = b'{"revision":%d}' % self.skipped_revision
+        answer = await self._client.request(
+            "GET", url, peer_hashes.PATH, body=body, timeout_seconds=self._timeout_seconds
+        )
+        return peer_hashes.FUTURE_REVISION.encode() in answer.body
 
     async def _serves_read(self, url: str) -> bool:
         """Return whether a member of etcd has a quorum. From 3.5 on, it needs one to answer this request."""

@@ -10,7 +10,7 @@ is therefore summarized by a few *marks*, each of which holds for the entries up
 | the first entry of a term, which is empty, and the entries of a founding | ``EMPTY`` |
 | the first proposal of a term | the hash of that entry |
 | an entry that ``--force-new-cluster`` has appended | the hash of that entry |
-| the snapshot of a restore | the hash of its revision |
+| the snapshot of a restore | the hash of its revision and its data; ``EMPTY`` if it has none |
 | entries that the member has not seen, because a snapshot has replaced them | ``UNKNOWN`` |
 
 Marks are derived from the entries alone, so the leader may run etcd. What is unknown never counts as a
@@ -62,12 +62,11 @@ class LogHistory(NamedTuple):
         marks = self.marks[: bisect_right(self.marks, (index + 1,))]
         return LogHistory(marks, min(index, self.end), self.is_restored)
 
-    def after_snapshot(self, index: int, term: int, revision: int = 0) -> "LogHistory":
-        """Return the history up to a snapshot. ``revision`` is that of the snapshot, if it is known."""
+    def after_snapshot(self, index: int, term: int, digest: int = UNKNOWN) -> "LogHistory":
+        """Return the history up to a snapshot. ``digest`` is that of a restore's data, if it is known."""
         if index <= self.end:
             return self
         is_restore = term == FIRST_TERM
-        digest = _hash(b"%d" % revision) if is_restore and revision > 1 else UNKNOWN
         gap = [LogMark(self.end + 1)] if self.marks and index > self.end + 1 else []
         marks = _shortened([*self.marks, *gap, LogMark(index, term, digest)])
         return LogHistory(marks, index, self.is_restored or is_restore)
@@ -84,7 +83,7 @@ class LogHistory(NamedTuple):
             # Founders write their first entries themselves, and etcd need not encode them as Kvorum does.
             is_proposal = entry.term != FIRST_TERM and bool(entry.data)
             if entry.term != term or (is_proposal and (digest == EMPTY or _is_forced(entry))):
-                term, digest = entry.term, _hash(entry.data) if is_proposal else EMPTY
+                term, digest = entry.term, digest_of(entry.data) if is_proposal else EMPTY
                 marks.append(LogMark(end, term, digest))
         return LogHistory(tuple(marks[-MAX_MARKS:]), end, self.is_restored)
 
@@ -139,7 +138,8 @@ def _shortened(marks: Iterable[LogMark]) -> Marks:
     return tuple(kept[-MAX_MARKS:])
 
 
-def _hash(data: bytes) -> int:
+def digest_of(data: bytes) -> int:
+    """Return a digest that is neither ``UNKNOWN`` nor ``EMPTY``."""
     return EMPTY + 1 + int.from_bytes(sha256(data).digest()[:6], "big")
 
 

@@ -3,16 +3,19 @@
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from hashlib import sha256
 from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from kvorum.archive.state_hash import hash_tables
+from kvorum.base.steps import finish
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import BadContextError, Change
 from kvorum.cluster.membership import Cluster
 from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
-from kvorum.member.integrity.history import FIRST_TERM, LogHistory, mark_at
+from kvorum.member.integrity.history import EMPTY, FIRST_TERM, UNKNOWN, LogHistory, digest_of, mark_at
 from kvorum.member.integrity.records import FileCondition, MemberRecords
 from kvorum.member.integrity.status import FileState, PeerStatus, Promise
 from kvorum.member.start.bootstrap import MemberParts
@@ -64,13 +67,31 @@ def history_of(parts: MemberParts, records: MemberRecords) -> LogHistory:
     start = _before(
         saved.history if is_own and log.last_term > FIRST_TERM else LogHistory(), log.offset, log.offset_term
     )
+    is_untouched = store.term == log.offset_term == FIRST_TERM and start.end < log.offset
     start = start.after_snapshot(
-        log.offset, log.offset_term, store.revision if store.term == FIRST_TERM else 0
+        log.offset, log.offset_term, _digest_of_data(store) if is_untouched else UNKNOWN
     )
     # An entry adds at most one revision, so more revisions than entries also prove a restore.
     if records.has_restored_peers or store.revision > max(store.consistent_index, 1):
         start = start._replace(is_restored=True)
     return start.extended(parts.raft.committed_after(log.offset))
+
+
+def _digest_of_data(store: Store) -> int:
+    """Return a hash of what a restore has put into a store.
+
+    It leaves out the old revisions, because the two tools need not have removed the same ones yet.
+    """
+    with store.backend.snapshot() as view:
+        others = sorted(finish(hash_tables(view, for_archive=False)).items())
+    if store.revision == 1 and not any(int(part, 16) for _, part in others):
+        return EMPTY  # as at a founding
+    keys = sha256()
+    with store.read().scan(b"\0", b"\0") as scan:
+        while not scan.done:
+            keys.update(b"".join(scan.read()))
+    alarms = [key for key, _ in store.table(b"alarm").iterate()]
+    return digest_of(repr((store.revision, keys.hexdigest(), others, alarms)).encode())
 
 
 def _before(saved: LogHistory, index: int, term: int) -> LogHistory:

@@ -9,7 +9,6 @@ from typing import Final, final
 from kvorum.base import limits
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.cluster.forward import PeerHttpClient
 from kvorum.cluster.peer.reader import PEER_DIAL_RETRY_SECONDS
 from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
@@ -52,6 +51,7 @@ from kvorum.runtime import failpoint
 from kvorum.runtime.tasks import Tasks
 from kvorum.server.driver import Driver
 from kvorum.server.integrity import TABLE, Integrity
+from kvorum.server.maintenance.peer_hashes import PeerRequests
 from kvorum.storage.damage import DamageError
 from kvorum.storage.own_directory import is_caused_by_replacement
 from kvorum.telemetry.logging import Logger, hex_id
@@ -83,7 +83,7 @@ class RetiredError(DamageError):
 class ChecksHost:
     """What the checks run on."""
 
-    client: PeerHttpClient
+    client: PeerRequests
     files: FileSystem
     open_files: Callable[[Config, JoinedCluster | None], Awaitable[MemberParts]]
     """Opens or creates the member's files, as ``Bootstrap.begin`` does."""
@@ -630,7 +630,9 @@ class IntegrityChecks:
         parts = read.parts = await self._host.open_files(
             replace(self._config, force_new_cluster=is_forced), joined
         )
-        history = inspection.history_of(parts, self.records)
+        history, store = inspection.history_of(parts, self.records), parts.store
+        restored = store.revision - store.consistent_index  # an entry adds at most one revision
+        self.exchange.skipped_revision = restored if 1 < restored < store.compact_revision else 0
         read.status, read.removed = inspection.describe(read.status, parts, history)
         return parts
 

@@ -145,6 +145,8 @@ class PeerStatus:
     """The URL at which it has responded."""
     has_quorum: bool = False
     """Whether a member of etcd has just served a linearizable read. Only a copy asks for that."""
+    lacks_bump: bool = False
+    """Whether a member of etcd has not reached a revision that the receiver's restore has skipped."""
     is_removed: bool = False
     """Whether the receiver's own data says that it was removed."""
 

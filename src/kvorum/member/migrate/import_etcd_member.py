@@ -27,6 +27,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, final
 
+from kvorum.member.migrate import new_cluster
 from kvorum.member.migrate.etcd_original import copy_file, etcd_locks, keep_original
 from kvorum.member.migrate.member_folders import (
     MemberFolders,
@@ -52,6 +53,7 @@ from kvorum.storage.snapshot.import_bbolt import IMPORT_ERRORS, import_database
 from kvorum.storage.snapshot.schema import META, STORAGE_VERSION, SchemaError, etcds_position
 from kvorum.storage.snapshot.snap_file import Snapshotter, read_snap_file
 from kvorum.storage.v2.dump import load_v2
+from kvorum.storage.v2.tables import NODE_TABLE
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.errors import WalError
@@ -217,6 +219,11 @@ class _Conversion:
     def run(self, log: MemberLog) -> Converted:
         """Create and sync the database."""
         records, left_out = self._make_database(log.snapshot)
+        if NODE_TABLE in left_out and log.state.term <= new_cluster.TERM:
+            raise TakeoverError(
+                f"etcd's tool has restored {self._original.member} without the v2 keys of the backup: restore"
+                " it with `kvorumutl snapshot restore`, or start etcd on it once to discard them"
+            )
         index, revision = self._catch_up(log)
         names = tuple(name.decode("utf-8", "backslashreplace") for name in left_out)
         ids = log.metadata

@@ -13,13 +13,40 @@ from kvorum.member.migrate import old_members
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.types import ConfState, HardState, Snapshot, SnapshotMetadata
+from kvorum.storage.mvcc.revision import MAX_MAIN
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.snap_file import Snapshotter
+from kvorum.storage.v2.stats import Stats
 from kvorum.storage.v2.store import V2Store
+from kvorum.storage.v2.tables import Records
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.wal import Wal
 
 TERM: Final = 1
+BUMP: Final = 1_000_000_000
+"""The revisions that a restore skips by default. It is a constant, so that all hosts get the same result."""
+_MAX_BUMPED_REVISION: Final = MAX_MAIN // 2
+"""The other half of the revisions remains for later writes."""
+
+
+class BumpError(Exception):
+    """The revision cannot grow that much."""
+
+
+def bump_revision(store: Store, count: int) -> None:
+    """Skip and compact revisions, which clients may have seen since the backup. Raises BumpError.
+
+    The index of the v2 API grows as well, unless clients have no v2 data, as after a restore by etcd's tool.
+    """
+    if not count:
+        return
+    if store.revision + count > _MAX_BUMPED_REVISION:
+        raise BumpError(f"revision {store.revision} cannot grow by {count}")
+    store.skip_revisions(count)
+    if old_members.has_v2_keys(store):
+        records, stats = Records(store), Stats()
+        records.put_state(records.load_state(stats) + count, stats)
+        records.replace_events(())  # the history cannot have a gap
 
 
 def replace_members(store: Store, members: Sequence[MemberInfo], warn: old_members.Warn) -> None:

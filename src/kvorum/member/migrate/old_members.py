@@ -19,7 +19,7 @@ from kvorum.state.lease import codec
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.stats import Stats
 from kvorum.storage.v2.store import V2Store
-from kvorum.storage.v2.tables import Records
+from kvorum.storage.v2.tables import Records, has_client_nodes
 
 Warn = Callable[[str], None]
 
@@ -92,8 +92,8 @@ def remove_traces(store: Store, warn: Warn) -> int:
 
 
 def has_v2_keys(store: Store) -> bool:
-    """Return whether clients have stored keys through the v2 API."""
-    return bool(V2Store(store, time.time_ns).names_in("/1"))
+    """Return whether clients have stored keys, users or roles through the v2 API."""
+    return has_client_nodes(Records(store).nodes())
 
 
 def _clear(store: Store, name: bytes) -> None:

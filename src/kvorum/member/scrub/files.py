@@ -92,7 +92,7 @@ class FileCheck:
                     continue
                 fault = f"the database {path} {DELETED}"
                 if len(self._node.cluster.voters()) == 1 and not self._node.cluster.is_learner:
-                    fault += ": run kvorumctl snapshot save BEFORE you stop the member"
+                    fault += ": run kvorumctl snapshot save --allow-stale BEFORE you stop the member"
                 found.faults.append(fault)
                 return found, ""
             identity = FileIdentity.of(path)

@@ -323,7 +323,7 @@ class SnapshotSource:
     async def open(self) -> ExportedSnapshot:
         """Export a snapshot of everything applied so far, or of a slightly later state.
 
-        It is for a client, which gets only the database. So it has no v2 tree.
+        It is for a client, which gets only the database. So the v2 keys are in that file.
 
         Raises:
             OSError: the disk or the export process failed, or there is no space for a copy.
@@ -333,7 +333,7 @@ class SnapshotSource:
         return await self._open(self._clients, partial(self._export_to_file, "none"))
 
     async def open_with_v2(self) -> ExportedSnapshot:
-        """Do the same as ``open``, but with the v2 tree."""
+        """Do the same as ``open``, but with the v2 tree beside the file."""
         return await self._open(self._clients, partial(self._export_to_file, "json"))
 
     async def _open(

@@ -5,6 +5,7 @@
 | ``snap_file.py`` | the ``.snap`` files: Raft's snapshot metadata and etcd's v2 store |
 | ``bbolt_format.py``, ``bbolt_writer.py``, ``bbolt_reader.py`` | bbolt files, etcd's database format |
 | ``schema.py`` | the buckets and records of etcd's database, and their form in Kvorum's |
+| ``v2_buckets.py`` | the v2 keys in a backup |
 | ``export_bbolt.py``, ``import_bbolt.py`` | convert a database to a bbolt file and back, as processes |
 | ``record_stream.py`` | the direct form of a snapshot, between two members of Kvorum |
 | ``export_records.py``, ``import_records.py`` | write and read that form, as processes |

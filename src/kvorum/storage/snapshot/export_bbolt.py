@@ -70,13 +70,14 @@ class ExportResult:
         return SnapshotPosition(self.index, self.term, decode_conf_state(bytes.fromhex(self.conf_state)))
 
 
-def export(view: CommittedReader, file: BinaryIO, *, with_v3: bool = True) -> int:
+def export(view: CommittedReader, file: BinaryIO, *, with_v3: bool = True, with_v2: bool = False) -> int:
     """Write the committed state into a file; return the file's size in bytes.
 
-    Without ``with_v3``, the file has only the members and the log position.
+    Without ``with_v3``, the file has only the members and the log position. ``with_v2`` is for a backup,
+    which has no other place for the v2 tree.
 
     Raises:
-        OSError: the disk failed.
+        OSError: the disk failed, or the v2 tree is incomplete.
         BackendError: the database cannot be read completely.
         CodecError: the database's configuration cannot be decoded.
     """
@@ -89,6 +90,10 @@ def export(view: CommittedReader, file: BinaryIO, *, with_v3: bool = True) -> in
         if bucket == META:
             records = with_storage_version(records, view.get(b"cluster", CLUSTER_VERSION))
         writer.bucket(bucket, records)
+    if with_v2:
+        from kvorum.storage.snapshot.v2_buckets import write_v2  # imported late, as in ``v2_tree``
+
+        write_v2(view, writer)
     return writer.finish()
 
 
@@ -96,7 +101,7 @@ def v2_tree(view: CommittedReader, form: str) -> bytes:
     """Return the v2 tree. Raises OSError if it is too large.
 
     The form is ``json`` or ``members`` for another member's snapshot, with or without clients' keys;
-    ``records`` for ``server/v2/recovery.py``; or ``none`` for a client's snapshot.
+    ``records`` for ``server/v2/recovery.py``; or ``none`` for a client's snapshot, whose file has the tree.
     """
     if form == "none":
         return b""
@@ -121,7 +126,7 @@ def main(argv: Sequence[str]) -> int:
         size = 0
         for descriptor in argv[5:]:
             with os.fdopen(int(descriptor), "wb", 1 << 20) as file:
-                size = export(view, file)
+                size = export(view, file, with_v2=argv[0] == "none")
         report(view, size, v2)
 
     return run_export(argv, write)

@@ -41,6 +41,7 @@ from kvorum.storage.snapshot.schema import (
     own_position,
 )
 from kvorum.storage.snapshot.snap_file import SnapFileError, read_snap_file
+from kvorum.storage.snapshot.v2_buckets import read_v2
 from kvorum.storage.v2.dump import TreeError, complete_up_to, copy_v2, lacks_after, load_v2
 
 _COUNTED_BYTES: Final = 1024 * 1024
@@ -72,7 +73,8 @@ def import_database(
         source: the bbolt file.
         target: a path where no file exists. After an error, the caller must remove the file.
         position: the snapshot's log position; None to use the file's own.
-        v2: etcd's JSON of the v2 tree, empty for none; or the database to copy it from.
+        v2: etcd's JSON of the v2 tree, or the database to copy it from. Without either, and without a
+            ``position``, the file is a backup, which may have the tree itself.
         count: called now and then with the size of the records that were read since.
 
     Raises:
@@ -84,9 +86,10 @@ def import_database(
         found = etcds_position(meta.get)
         if position is not None and found.index > position.index:
             raise SchemaError(f"{source} is at index {found.index}, its message at {position.index}")
-        tables = ((name, from_etcd(name, _counted(reader.records(name), count))) for name in BUCKETS)
-        written = write_database(target, reader.size_bytes, tables, position, v2)
-        return replace(written, unknown_buckets=tuple(name for name in reader.buckets if name not in BUCKETS))
+        tables = read_v2(reader) if position is None and v2 == b"" else {}
+        tables |= {name: from_etcd(name, _counted(reader.records(name), count)) for name in BUCKETS}
+        written = write_database(target, reader.size_bytes, tables.items(), position, v2)
+        return replace(written, unknown_buckets=tuple(name for name in reader.buckets if name not in tables))
 
 
 def write_database(

@@ -8,9 +8,9 @@ here. Records have the same bytes, except:
 - ``meta``/``confState``: JSON in etcd, protobuf here
 - ``authUsers``, ``authRoles``: the key is the name in etcd, and may be shorter here (``tables.key_of_name``)
 
-Only Kvorum has tables for the v2 tree. In an etcd snapshot, that tree is JSON beside the bbolt file. Unknown
-buckets in a foreign file are skipped, and the result lists them: no code here would keep them consistent with
-the log.
+Only Kvorum has tables for the v2 tree. In an etcd snapshot, that tree is JSON beside the bbolt file, and in a
+backup it has buckets of its own (``v2_buckets.py``). Unknown buckets in a foreign file are skipped, and the
+result lists them: no code here would keep them consistent with the log.
 """
 
 import json

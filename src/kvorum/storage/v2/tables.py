@@ -290,6 +290,11 @@ def client_node_checksums(records: Iterable[tuple[bytes, bytes]]) -> Iterator[by
         yield b"" if is_top else sha256(fields + record[_NODE.size + size :]).digest()
 
 
+def has_client_nodes(records: Iterable[tuple[bytes, bytes]]) -> bool:
+    """Return whether clients have stored keys, users or roles."""
+    return any(client_node_checksums(records))
+
+
 def cluster_directories(tables: BackendTables) -> dict[str, dict[str, TreeNode]]:
     """Return the content of each directory in ``/0``, such as ``members``. It reads the whole table."""
     top = StoredTree(select_nodes(Records(tables).nodes(), members=True)).root.children or {}

@@ -82,9 +82,7 @@ EXAMPLES: Final = {
     "lease keep-alive": ("kvorumctl lease keep-alive 694d77aa9e38260f",),
     "snapshot save": ("kvorumctl snapshot save backup.db",),
     "snapshot status": ("kvorumctl snapshot status backup.db -w table",),
-    "snapshot restore": (
-        "kvorumctl snapshot restore backup.db --data-dir new --bump-revision 1000000000 --mark-compacted",
-    ),
+    "snapshot restore": ("kvorumctl snapshot restore backup.db --data-dir new",),
     "downgrade validate": ("kvorumctl downgrade validate 3.6",),
     "downgrade enable": ("kvorumctl downgrade enable 3.6",),
     "user add": ("kvorumctl user add alice",),

@@ -199,12 +199,10 @@ class PastMoment:
             database, backup = Path(folder, "db"), Path(folder, "backup")
             with self._for_new_cluster(database) as store:
                 old_members.remove_members(store)
-                if old_members.has_v2_keys(store):
-                    warn("a snapshot file cannot hold the cluster's v2 keys; use --data-dir to keep them")
             backup.touch(0o600)
             with CommittedReader(str(database), INITIAL_MAP_BYTES, None) as view, backup.open("r+b") as file:
                 with ProgressLine(f"Writing {path}"):
-                    export(view, file)
+                    export(view, file, with_v2=True)
                 file.seek(0)
                 file.write(hashlib.file_digest(file, "sha256").digest())
                 file.flush()

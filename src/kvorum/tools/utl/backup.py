@@ -5,7 +5,7 @@ SHA-256. A member's ``db`` file, of etcd or Kvorum, is accepted too, but has no 
 
 Restoring creates a new cluster. Its ID is new only if the
 peer URLs or ``--initial-cluster-token`` are. Every member is restored from the same file with the same flags.
-It starts with the keys, leases and users of the backup, and with the new members (``new_cluster.py``).
+It starts with the data of the backup at a later revision, and with the new members (``new_cluster.py``).
 Source: etcd ``etcdutl/snapshot/v3_snapshot.go``.
 """
 
@@ -26,6 +26,7 @@ from crc32c import crc32c
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.base.urls import parse_cluster, parse_urls
+from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.config.typos import member_name_problem
 from kvorum.member.migrate import new_cluster
@@ -37,7 +38,7 @@ from kvorum.storage import layout
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
-from kvorum.storage.mvcc.revision import MAX_MAIN, from_etcd_key, is_tombstone, main_of
+from kvorum.storage.mvcc.revision import from_etcd_key, is_tombstone, main_of
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.sync_record import has_record
 from kvorum.storage.snapshot.bbolt_format import BboltError
@@ -49,8 +50,6 @@ from kvorum.storage.wal.disk import OsDisk
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.utl.datadir import DataDir
 
-_MAX_BUMPED_REVISION: Final = MAX_MAIN // 2
-"""The other half of the revisions remains for later writes."""
 _DAMAGE: Final = (BboltError, SchemaError, ValueError, IndexError)
 """What reading a damaged backup raises."""
 
@@ -164,8 +163,10 @@ class Restore:
     initial_cluster_token: str = "etcd-cluster"  # noqa: S105 - a name
     peer_urls: str = "http://localhost:2380"
     skip_hash_check: bool = False
-    bump_revision: int = 0
+    bump_revision: int = new_cluster.BUMP
     """How many revisions to skip after the backup's last one. All revisions before count as compacted."""
+    used_revisions: Sequence[tuple[int | None, int]] = ()
+    """The IDs of earlier clusters, each with a revision that it has reached and that the bump must exceed."""
 
     def check(self) -> None:
         """Check the flags and the directories, but not the source. Raises BackupError."""
@@ -250,14 +251,22 @@ class Restore:
     def _make_new_cluster(self, path: str, members: Sequence[MemberInfo]) -> None:
         store = Store.open(path, clock=time.monotonic, with_keys=False)
         try:
+            new_cluster.bump_revision(store, self.bump_revision)
+            self._check_unused(store.revision, request_ids.cluster_id(member.id for member in members))
             new_cluster.replace_members(store, members, warn)
-            if self.bump_revision and store.revision + self.bump_revision > _MAX_BUMPED_REVISION:
-                raise BackupError(f"revision {store.revision} cannot grow by {self.bump_revision}")
-            if self.bump_revision:
-                store.skip_revisions(self.bump_revision)
         finally:
             store.close()
         os.unlink(lock_path(path))
+
+    def _check_unused(self, revision: int, cluster_id: int) -> None:
+        """Refuse a bump that is too small. The new cluster may already be serving on the other hosts."""
+        used = max((last for other, last in self.used_revisions if other != cluster_id), default=0)
+        if used >= revision:
+            bump = self.bump_revision + ((used - revision) // new_cluster.BUMP + 1) * new_cluster.BUMP
+            raise BackupError(
+                f"the restored cluster would begin at revision {revision}, but a timeline of the archive has"
+                f" reached {used}: give --bump-revision={bump} on every host"
+            )
 
 
 def _check_digest(backup: Path) -> None:

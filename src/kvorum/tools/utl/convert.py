@@ -19,6 +19,7 @@ from kvorum.member.migrate.import_etcd_member import (
 )
 from kvorum.member.migrate.member_folders import MemberFolders, TakeoverError, creating
 from kvorum.member.migrate.old_layout import check_unchanged
+from kvorum.member.migrate.old_members import has_v2_keys
 from kvorum.server.checks.log_check import find_mismatch
 from kvorum.storage import layout
 from kvorum.storage.wal.disk import OsDisk
@@ -52,7 +53,9 @@ class Exported:
     """etcd starts on the directory only if it is this release or the next one."""
 
 
-def convert_to_etcd(data: DataDir, out: Path | None, out_wal_dir: str) -> Exported:
+def convert_to_etcd(
+    data: DataDir, out: Path | None, out_wal_dir: str, *, discards_v2: bool = False
+) -> Exported:
     """Convert a stopped Kvorum member, in place without ``out``. If that fails, ``out`` is removed.
 
     Raises:
@@ -70,6 +73,13 @@ def convert_to_etcd(data: DataDir, out: Path | None, out_wal_dir: str) -> Export
             if mismatch := find_mismatch(store, ids.NodeID, log.snapshot.metadata, log.entries):
                 raise TakeoverError(f"the database does not belong to the log: {mismatch}; check --wal-dir")
             version = Cluster(ids.ClusterID, ids.NodeID, store).version
+            # etcd 3.6 refuses to start with v2 keys, and earlier releases keep them.
+            is_new = tuple(map(int, (version or "0.0").split(".")[:2])) >= (3, 7)
+            if is_new and not discards_v2 and has_v2_keys(store):
+                raise TakeoverError(
+                    f"the member has v2 keys or users, which etcd discards at the cluster version {version}:"
+                    " add --discard-v2 if you need only the v3 data"
+                )
         if out is None:
             hand_to_etcd(source, log)
         else:

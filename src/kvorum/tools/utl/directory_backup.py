@@ -1,14 +1,13 @@
 """``backup``: copy a member, which may be running, into the directory of a new cluster of one member.
 
-Unlike ``snapshot save``, this backup contains the v2 keys. It has etcd's format, so Kvorum and etcd can start
-on it. The command has three steps:
+It has etcd's format, so Kvorum and etcd can start on it, with the v2 keys. The command has three steps:
 
 1. It reads the log, and then copies the database. Together they contain every write that the member had
    on its own disk when the command began.
 2. It applies the rest of the log to the copy. The commit index on disk may be older than the last answers, so
    no entry is left out, as with ``--force-new-cluster`` (``member/migrate/force_new_cluster.py``).
 3. It replaces the members by one with a new ID. So the old cluster refuses a member that starts on the
-   backup.
+   backup. No restore follows, so the revision is bumped now.
 
 Source: etcd 3.5 ``etcdutl/backup_command.go``, for the flags.
 """
@@ -30,6 +29,7 @@ from kvorum.cluster.v2 import V2Members
 from kvorum.member.migrate.export_etcd_member import write_etcd_files
 from kvorum.member.migrate.force_new_cluster import keep_vote
 from kvorum.member.migrate.member_folders import MemberFolders, MemberLog, creating
+from kvorum.member.migrate.new_cluster import bump_revision
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.types import NONE, ConfState, Entry, HardState
@@ -39,6 +39,7 @@ from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.schema import META, SnapshotPosition, own_position
+from kvorum.storage.v2.store import V2Store
 from kvorum.storage.wal.errors import WalError, WalLockedError
 from kvorum.telemetry.logging import Logger
 from kvorum.tools.utl.backup import BackupError
@@ -55,7 +56,7 @@ class _DisturbedError(BackupError):
 
 
 def back_up_directory(
-    data: DataDir, out: Path, out_wal_dir: str, *, with_v3: bool, peer_urls: Sequence[str] = ()
+    data: DataDir, out: Path, out_wal_dir: str, *, with_v3: bool, bump: int, peer_urls: Sequence[str] = ()
 ) -> int:
     """Write a backup, and return its log index. If that fails, ``out`` is removed.
 
@@ -72,7 +73,7 @@ def back_up_directory(
         old, entries = _copy_member(data, copy)
         store = Store.open(str(copy), clock=time.monotonic, synced=False)
         try:
-            metadata = _make_new_cluster(store, old, entries, peer_urls)
+            metadata = _make_new_cluster(store, old, entries, peer_urls, bump)
             state = HardState(store.term, NONE, store.consistent_index)
         finally:
             store.close()
@@ -154,7 +155,9 @@ def _copy_beside_member(path: str, copy: Path) -> None:
         raise BackupError(done.error)
 
 
-def _make_new_cluster(store: Store, old: Metadata, entries: Sequence[Entry], urls: Sequence[str]) -> Metadata:
+def _make_new_cluster(
+    store: Store, old: Metadata, entries: Sequence[Entry], urls: Sequence[str], bump: int
+) -> Metadata:
     """Apply the rest of the log, and replace the members by a new one. Returns the new IDs."""
     replica = Replica(
         store, Logger([]), cluster_id=old.ClusterID, member_id=old.NodeID, max_learners=sys.maxsize
@@ -171,12 +174,14 @@ def _make_new_cluster(store: Store, old: Metadata, entries: Sequence[Entry], url
             "the member was removed: back up another one, or add --peer-urls if it has the last copy of the"
             " data (procedure rescue-last-copy)"
         )
+    bump_revision(store, bump)
+    v2 = cluster.mirror = V2Members(V2Store(store, time.time_ns))  # with the new index
     for member_id in list(cluster.members):
         cluster.remove(member_id)
     new_id = request_ids.member_id(peer_urls, secrets.token_hex())
     cluster.add(MemberInfo(new_id, peer_urls))
     # The new cluster has no version yet, so that every release of etcd accepts it.
     cluster.clear_version()
-    V2Members(replica.v2).clear_version()
+    v2.clear_version()
     store.conf_state = encode_conf_state(ConfState((new_id,)))
     return Metadata(NodeID=new_id, ClusterID=request_ids.cluster_id([new_id]))

@@ -13,15 +13,11 @@ EXAMPLES: Final = {
     "convert": ("kvorumutl convert --data-dir default.etcd --out converted.etcd",),
     "backup": ("kvorumutl backup --data-dir default.etcd --backup-dir copy.etcd",),
     "snapshot status": ("kvorumutl snapshot status backup.db -w table",),
-    "snapshot restore": (
-        "kvorumutl snapshot restore backup.db --data-dir new --bump-revision 1000000000 --mark-compacted",
-    ),
+    "snapshot restore": ("kvorumutl snapshot restore backup.db --data-dir new",),
     "archive list": ("kvorumutl archive list s3://backups/kvorum",),
     "archive verify": ("kvorumutl archive verify s3://backups/kvorum --restore",),
     "archive prune": ("kvorumutl archive prune s3://backups/kvorum --retention 168h",),
-    "archive restore": (
-        "kvorumutl archive restore /mnt/backup --to-revision 12 --bump-revision 1000000000 --mark-compacted",
-    ),
+    "archive restore": ("kvorumutl archive restore /mnt/backup --to-revision 12",),
     "cert create": ("kvorumutl cert create host1,10.0.0.1 host2,10.0.0.2 host3,10.0.0.3 --certs-dir ca",),
     "cert create-client": (
         "kvorumutl cert create-client root app --certs-dir ca",

@@ -5,7 +5,7 @@ import os
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from time import time_ns
 from typing import Any, Final
@@ -13,10 +13,12 @@ from typing import Any, Final
 from kvorum import ETCD_VERSION, __version__
 from kvorum.archive.catalogue import Target
 from kvorum.archive.errors import ArchiveError
+from kvorum.archive.names import cluster_of
 from kvorum.base.golang import human_bytes, json_text
 from kvorum.base.urls import parse_urls
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
 from kvorum.member.migrate.member_folders import TakeoverError
+from kvorum.member.migrate.new_cluster import BUMP, BumpError
 from kvorum.runtime.system.platforms import AddressSpaceError, require_64_bits
 from kvorum.storage import layout
 from kvorum.storage.damage import DamageError
@@ -56,6 +58,7 @@ _TROUBLE: Final = (
     ArchiveError,
     DataDirError,
     BackupError,
+    BumpError,
     TakeoverError,
     BackendError,
     WalError,
@@ -352,6 +355,7 @@ def _convert_options() -> list[Flag]:
         _of_data_dir("the directory of a stopped member (required)"),
         *_directory_options(),
         Flag("to-etcd", BOOL, "false", "convert a member of Kvorum to one of etcd"),
+        Flag("discard-v2", BOOL, "false", "with --to-etcd, accept that etcd 3.7 discards the v2 keys"),
         Flag("out", STRING, "", "the directory to create; without it, --to-etcd converts in place"),
         Flag("out-wal-dir", STRING, "", "a separate directory for the new WAL"),
     ]
@@ -363,7 +367,7 @@ def _convert(words: Words, params: Params) -> None:
     _required(params, "data-dir", *(() if in_place else ("out",)))
     source, out = Path(params["data_dir"]), Path(params["out"])
     if params["to_etcd"]:
-        _convert_to_etcd(_data_dir(source, params), None if in_place else out, params["out_wal_dir"])
+        _convert_to_etcd(_data_dir(source, params), None if in_place else out, params)
         return
     done = convert_directory(source, params["wal_dir"], out, params["out_wal_dir"])
     for bucket in done.left_out:
@@ -374,9 +378,9 @@ def _convert(words: Words, params: Params) -> None:
     )
 
 
-def _convert_to_etcd(data: DataDir, out: Path | None, out_wal_dir: str) -> None:
+def _convert_to_etcd(data: DataDir, out: Path | None, params: Params) -> None:
     with ProgressLine(f"Converting {data.root}"):
-        done = convert_to_etcd(data, out, out_wal_dir)
+        done = convert_to_etcd(data, out, params["out_wal_dir"], discards_v2=params["discard_v2"])
     print(
         f"converted member {done.member_id:x} of cluster {done.cluster_id:x}: log up to index"
         f" {done.last_index}, cluster version {done.cluster_version or 'not decided'}"
@@ -384,6 +388,14 @@ def _convert_to_etcd(data: DataDir, out: Path | None, out_wal_dir: str) -> None:
 
 
 # --- backups ------------------------------------------------------------------------------------------------
+
+
+def _bump_option() -> Flag:
+    return Flag("bump-revision", UINT, "", f"skip so many revisions; 0 reuses them, as etcd does  [{BUMP}]")
+
+
+def _bump(params: Params) -> int:
+    return BUMP if params["bump_revision"] == "" else int(params["bump_revision"])
 
 
 def _backup_options() -> list[Flag]:
@@ -394,6 +406,7 @@ def _backup_options() -> list[Flag]:
         Flag("backup-wal-dir", STRING, "", "a separate directory for the new WAL"),
         Flag("peer-urls", STRING, "", "the new member's peer URLs, needed if the old one was removed"),
         Flag("with-v3", BOOL, "true", "include the data of the v3 API"),
+        _bump_option(),
     ]
 
 
@@ -407,7 +420,7 @@ def _backup(words: Words, params: Params) -> None:
         raise CtlError(EXIT_BAD_ARGUMENTS, f"--peer-urls: {error}") from None
     with ProgressLine(f"Backing up {data.root}"):
         index = back_up_directory(
-            data, out, params["backup_wal_dir"], with_v3=params["with_v3"], peer_urls=urls
+            data, out, params["backup_wal_dir"], with_v3=params["with_v3"], bump=_bump(params), peer_urls=urls
         )
     print(f"backed up {data.root} to {out}: log up to index {index}")
 
@@ -442,15 +455,8 @@ def _restore_options() -> list[Flag]:
         Flag("initial-cluster-token", STRING, "etcd-cluster", "a name for the new cluster"),
         Flag("initial-advertise-peer-urls", STRING, "http://localhost:2380", "this member's peer URLs"),
         Flag("skip-hash-check", BOOL, "false", "accept a file without a checksum, such as a member's db"),
-        Flag(
-            "bump-revision",
-            UINT,
-            "0",
-            "advance the revision by this much, so that it does not go back for clients",
-        ),
-        Flag(
-            "mark-compacted", BOOL, "false", "mark all earlier revisions as compacted (with --bump-revision)"
-        ),
+        _bump_option(),
+        Flag("mark-compacted", BOOL, "true", "mark the revisions before a bump as compacted, as it requires"),
         Flag("initial-memory-map-size", UINT, "0", "no effect"),
     ]
 
@@ -467,8 +473,8 @@ def _restore(words: Words, params: Params) -> None:
 
 def _restored_dir(params: Params) -> Path:
     """Check the flags of a restoration, and return its directory."""
-    if (params["bump_revision"] > 0) != params["mark_compacted"]:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "--mark-compacted required if --revision-bump > 0")
+    if _bump(params) and not params["mark_compacted"]:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "--mark-compacted=false requires --bump-revision=0")
     return Path(params["data_dir"] or f"{params['name']}.etcd")
 
 
@@ -482,7 +488,7 @@ def _restoration(source: Path | MakeDatabase, target: Path, params: Params) -> R
         params["initial_cluster_token"],
         params["initial_advertise_peer_urls"],
         skip_hash_check=params["skip_hash_check"],
-        bump_revision=params["bump_revision"],
+        bump_revision=_bump(params),
     )
 
 
@@ -547,10 +553,17 @@ def _archive_restore(words: Words, params: Params) -> None:
         print(f"wrote {moment.description} to {file}")
     else:
         target = _restored_dir(params)
-        member = _restoration(moment.make_database, target, params).run()
+        restoration = _restoration(moment.make_database, target, params)
+        member = replace(restoration, used_revisions=_used_revisions(_url(words), params)).run()
         print(f"restored {moment.description} to {target} for member {member.id:x}")
         if not wanted.revision and "," in params["initial_cluster"]:
             print(moment.for_other_hosts, file=sys.stderr)
+
+
+def _used_revisions(url: str, params: Params) -> list[tuple[int | None, int]]:
+    """Return the last revision of each cluster in an archive, unless the user has chosen the bump."""
+    timelines = archive.open_timelines(url) if params["bump_revision"] == "" else []
+    return [(cluster_of(each.files.name), each.end.revision) for each in timelines if each.end]
 
 
 def _version(words: Words, params: Params) -> None:

@@ -78,7 +78,7 @@ class FileIdentity(NamedTuple):
                 raise FileNotFoundError(f"{error.filename} was deleted: restart the member") from None
             raise FileNotFoundError(
                 f"the database {path} was deleted, and only the running member still has it: save it with"
-                " `kvorumctl snapshot save` BEFORE you stop the member"
+                " `kvorumctl snapshot save --allow-stale` BEFORE you stop the member"
             ) from None
 
 

@@ -8,11 +8,14 @@ import os
 import secrets
 import sys
 import time
+from contextlib import suppress
+from pathlib import Path
 from typing import BinaryIO, Final
 
 from kvorum.base.duration import Duration
 from kvorum.base.golang import human_bytes
 from kvorum.config.flags import BOOL, Flag
+from kvorum.errors import INVALID_ARGUMENT, PERMISSION_DENIED, UNAUTHENTICATED
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.file_sync import sync_file, sync_name
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CtlError
@@ -24,11 +27,15 @@ from kvorum.tools.ctl.session import Session
 
 _SECTOR_BYTES: Final = 512
 _DIGEST_BYTES: Final = 32
+_PART: Final = ".kvorumctl.part"
 
 
 def snapshot_save_options() -> list[Flag]:
     """Return the flags of ``snapshot save``."""
-    return [Flag("stdout", BOOL, "false", "write the snapshot to a pipe instead of a file")]
+    return [
+        Flag("stdout", BOOL, "false", "write the snapshot to a pipe instead of a file"),
+        Flag("allow-stale", BOOL, "false", "also save a member that may lack writes, as without a quorum"),
+    ]
 
 
 def run_snapshot_save(session: Session, words: Words, params: Params) -> None:
@@ -43,29 +50,67 @@ def run_snapshot_save(session: Session, words: Words, params: Params) -> None:
             EXIT_INTERRUPTED,
             f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]",
         )
-    if not params["stdout"]:
-        _save(session, os.fsdecode(words[0]))
-    elif sys.stdout.isatty():
+    if params["stdout"] and sys.stdout.isatty():
         raise CtlError(EXIT_BAD_ARGUMENTS, "stdout is a terminal: send the snapshot to a pipe or a file")
-    else:
+    if not params["allow_stale"]:
+        _wait_until_current(session)
+    if params["stdout"]:
         _fetch(session, sys.stdout.buffer)
+    else:
+        _save(session, os.fsdecode(words[0]))
+
+
+def _wait_until_current(session: Session) -> None:
+    """Make a linearizable read, after which the member has every write that was acknowledged before it."""
+    try:
+        session.range(pb.RangeRequest(key=b"\0", count_only=True))
+    except CallError as error:
+        if error.status in (PERMISSION_DENIED, UNAUTHENTICATED, INVALID_ARGUMENT):  # a matter of the login
+            raise CtlError(EXIT_INTERRUPTED, error.message) from None
+        raise CtlError(
+            EXIT_INTERRUPTED,
+            f"cannot confirm that the member has all acknowledged writes: {error.message}. Save another"
+            " member, or add --allow-stale to save the data that this one has",
+        ) from None
+
+
+def _remove_abandoned(folder: Path) -> None:
+    """Delete the unfinished files of runs that were killed, which would fill the disk of a regular job."""
+    with suppress(OSError):
+        for part in folder.glob(f"*{_PART}"):
+            with suppress(OSError), part.open("r+b") as file:
+                if part.stat().st_size:  # an empty file may be about to be locked
+                    _lock(file)
+                    file.close()
+                    part.unlink()
+
+
+def _lock(file: BinaryIO) -> None:
+    """Lock a file until it is closed, or raise OSError. Windows deletes no open file anyway."""
+    if sys.platform != "win32":
+        import fcntl
+
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
 def _save(session: Session, path: str) -> None:
     """Write the snapshot to a file of its own, which gets the name only when it is complete."""
-    part = f"{path}.{secrets.token_hex(4)}.part"  # two runs may overlap
+    part = f"{path}.{secrets.token_hex(4)}{_PART}"  # two runs may overlap
+    _remove_abandoned(Path(path).parent)
     try:
         with open(part, "xb", opener=_private) as file:
+            with suppress(OSError):  # some file systems have no locks
+                _lock(file)
             version = _fetch(session, file)
             sync_file(file.fileno())
-        os.replace(part, path)
+            if sys.platform == "win32":
+                file.close()
+            os.replace(part, path)
     except OSError as error:
-        problem = (error.strerror or str(error)).lower()  # the rest of the text is etcdctl's
-        raise CtlError(
-            EXIT_INTERRUPTED, f"could not open {path}.part (open {path}.part: {problem})"
-        ) from None
+        problem = (error.strerror or str(error)).lower()
+        raise CtlError(EXIT_INTERRUPTED, f"could not write {path}: {problem}") from None
     finally:
-        if os.path.exists(part):
+        with suppress(OSError):
             os.unlink(part)
     try:
         sync_name(path)

@@ -147,7 +147,7 @@ class Repair:
         copy = self._verify_copy(source, work)
         if copy is not None:
             self._remedy += (
-                f" Without a backup, `kvorumutl snapshot restore --skip-hash-check {source}` saves the v3"
+                f" Without a backup, `kvorumutl snapshot restore --skip-hash-check {source}` saves the"
                 " data of the database, which may lack the last writes"
             )
         if not segments and (note.place != place_of(data.wal, data.member) or not note.end.metadata):

@@ -1,0 +1,45 @@
+"""The v2 keys, users and roles in a backup, as two buckets that etcd ignores.
+
+``v2_node`` has the records of that table (``storage/v2/tables.py``) without the members, and ``v2`` has the
+index and the counts. A backup has these buckets only if clients have stored something through the v2 API.
+
+etcd keeps unknown buckets in the database that it restores, and so in all its later backups. Therefore ``v2``
+also records the log position of the backup, and the buckets count only in a file at that position.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from kvorum.storage.snapshot.bbolt_reader import BboltReader
+from kvorum.storage.snapshot.bbolt_writer import BboltWriter
+from kvorum.storage.snapshot.schema import META, SnapshotPosition, etcds_position, own_position
+from kvorum.storage.v2.dump import View
+from kvorum.storage.v2.tables import LACKS_KEY, NODE_TABLE, STATE_TABLE, has_client_nodes, select_nodes
+
+_POSITION_KEY: Final = b"position"
+
+
+def write_v2(view: View, writer: BboltWriter) -> None:
+    """Add the buckets to a backup. Raises OSError if the tree lacks writes (``server/v2/recovery.py``)."""
+    if not has_client_nodes(view.records(NODE_TABLE)):
+        return
+    state = dict(view.records(STATE_TABLE))
+    if LACKS_KEY in state:
+        raise OSError("the member still waits for the v2 keys of another member: back up that one")
+    state[_POSITION_KEY] = _encode(own_position(dict(view.records(META)).get))
+    writer.bucket(STATE_TABLE, sorted(state.items()))
+    writer.bucket(NODE_TABLE, select_nodes(view.records(NODE_TABLE), members=False))
+
+
+def read_v2(reader: BboltReader) -> dict[bytes, Iterable[tuple[bytes, bytes]]]:
+    """Return the records of the v2 tables in a backup, by table. Raises BboltError and SchemaError."""
+    state = dict(reader.records(STATE_TABLE))
+    if state.pop(_POSITION_KEY, None) != _encode(etcds_position(dict(reader.records(META)).get)):
+        return {}
+    return {STATE_TABLE: state.items(), NODE_TABLE: reader.records(NODE_TABLE)}
+
+
+def _encode(position: SnapshotPosition) -> bytes:
+    return b" ".join(
+        b"%d" % one for one in (position.index, position.term, *sorted(position.conf_state.voters))
+    )
