@@ -83,7 +83,7 @@ def _write(member: Member, keys: int, value: bytes) -> None:
         return ""
 
     flags = {"name": member.name, "initial_cluster": member.initial_cluster, "peer_urls": member.peer_url}
-    Restore(make_database, member.data_dir, **flags).run()
+    Restore(make_database, member.data_dir, bump_revision=0, **flags).run()
 
 
 @contextmanager

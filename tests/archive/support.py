@@ -49,7 +49,7 @@ def wait_hashed(url, revision):
 
 def restored_hash(kvorumutl, url, folder, *target):
     """Restore into a new folder, and return the revision and the hash of its keys."""
-    done = kvorumutl("archive", "restore", url, "--data-dir", folder, *target)
+    done = kvorumutl("archive", "restore", url, "--data-dir", folder, "--bump-revision=0", *target)
     assert done.status == 0, done.stderr
     found = json.loads(kvorumutl("hashkv", folder, "-w", "json").stdout)
     return found["hashRevision"], found["hash"]

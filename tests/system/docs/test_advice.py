@@ -34,14 +34,6 @@ def test_nothing_says_to_install_kvorum_by_name():
     assert not [found for text in texts for found in BY_NAME.findall(text)]
 
 
-def test_each_restore_of_a_data_directory_bumps_the_revision():
-    """Otherwise fencing tokens go backwards."""
-    text = "\n".join(examples()).replace("\\\n", "")
-    commands = re.findall(r"[uc]tl (?:snapshot|archive) restore (?!.*--snapshot-file).*", text)
-    assert len(commands) >= 5
-    assert not [one for one in commands if "--bump-revision" not in one or "--mark-compacted" not in one]
-
-
 def test_each_embedded_member_that_keeps_its_data_compacts():
     calls = re.findall(r"Member\([^)]*data_dir=[^)]*\)", "\n".join(examples()))
     assert len(calls) >= 3

@@ -148,7 +148,6 @@ def test_leases(compare: Callable[..., bytes]) -> None:
             'test -n "$ETCD_LOCK_REV" && case $ETCD_LOCK_KEY in a/*) echo yes;; esac',
         ],
         ["snapshot", "save"],
-        ["snapshot", "save", "/no/such/directory/file"],
     ],
     ids=" ".join,
 )

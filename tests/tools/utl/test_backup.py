@@ -25,6 +25,7 @@ from tests.support.process import Member, Program, clean_environment, distro_bin
 from tests.tools.utl.conftest import Done, Run, write_history
 
 pytestmark = pytest.mark.long
+LIKE_ETCD = "--bump-revision=0"
 
 
 @pytest.fixture(scope="module", params=["kvorum", "etcd"])
@@ -89,8 +90,6 @@ def test_the_output_equals_etcdutls(backup: tuple[Path, int], kvorumutl: Run, tm
         ["snapshot", "status", "/no/such"],
         ["snapshot", "status"],
         ["snapshot", "restore"],
-        ["snapshot", "restore", "x", "--bump-revision=1"],
-        ["snapshot", "restore", "x", "--mark-compacted"],
         ["snapshot", "restore", "x", "--mark-compacted", "--bump-revision=-1"],
         ["hashkv", "/no/such"],
         ["migrate", "--data-dir=x", "--target-version=3"],
@@ -113,7 +112,7 @@ def test_a_member_continues_from_a_backup(
     backup: tuple[Path, int], tmp_path: Path, kvorumutl: Run, connect: Callable[[Member], Client]
 ) -> None:
     with not_started(tmp_path, kvorum()) as (member,):
-        done = kvorumutl("snapshot", "restore", backup[0], *flags_of(member))
+        done = kvorumutl("snapshot", "restore", backup[0], *flags_of(member), LIKE_ETCD)
         assert done.status == 0, done.stderr
         assert kvorumutl("verify", member.data_dir).status == 0
         client = connect(member.start())
@@ -139,7 +138,7 @@ def test_an_interrupted_restoration_is_repeated(
     with not_started(tmp_path, kvorum()) as (member,):
         wal_flags = (f"--wal-dir={tmp_path / 'log'}",) if has_wal_dir else ()
         member.flags += wal_flags
-        words = ["snapshot", "restore", str(backup[0]), *flags_of(member), *wal_flags]
+        words = ["snapshot", "restore", str(backup[0]), *flags_of(member), *wal_flags, LIKE_ETCD]
         command = [str(Path(sys.executable).with_name("kvorumutl")), *words]
         environment = clean_environment({"KVORUM_FAILPOINTS": f"{failpoint}=kill"})
         assert subprocess.run(command, env=environment, check=False).returncode == -signal.SIGKILL
@@ -189,7 +188,8 @@ def test_the_log_of_a_restored_member_may_be_named_inside_its_directory(
 ) -> None:
     with not_started(tmp_path, kvorum()) as (member,):
         member.flags += (f"--wal-dir={member.data_dir}/member/wal",)
-        assert kvorumutl("snapshot", "restore", backup[0], *flags_of(member), member.flags[-1]).status == 0
+        flags = (*flags_of(member), member.flags[-1], LIKE_ETCD)
+        assert kvorumutl("snapshot", "restore", backup[0], *flags).status == 0
         with Client(member.start().endpoint) as client:
             assert client.hash_kv().hash == backup[1]
 
@@ -207,7 +207,7 @@ def test_members_restored_by_both_tools_form_one_cluster(
 ) -> None:
     with not_started(tmp_path, kvorum(), kvorum(), etcd()) as members:
         for member in members[:2]:
-            done = kvorumutl("snapshot", "restore", backup[0], *flags_of(member))
+            done = kvorumutl("snapshot", "restore", backup[0], *flags_of(member), LIKE_ETCD)
             assert done.status == 0, done.stderr
         etcdutl("snapshot", "restore", str(backup[0]), *flags_of(members[2]))
         for member in members:

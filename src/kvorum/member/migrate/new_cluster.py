@@ -42,7 +42,7 @@ def bump_revision(store: Store, count: int) -> None:
         return
     if store.revision + count > _MAX_BUMPED_REVISION:
         raise BumpError(f"revision {store.revision} cannot grow by {count}")
-    store.skip_revisions(count)
+    store.skip_revisions(count - (store.revision == 1))  # etcd's tool counts from 0 if there was no write
     if old_members.has_v2_keys(store):
         records, stats = Records(store), Stats()
         records.put_state(records.load_state(stats) + count, stats)

@@ -6,7 +6,7 @@ from typing import Final, Literal, NamedTuple, final
 
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import Change, MemberInfo
-from kvorum.member.integrity.history import FIRST_TERM, LogHistory
+from kvorum.member.integrity.history import FIRST_TERM, LogHistory, digest_of
 from kvorum.raft.codec import encode_conf_change
 from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_CONF_CHANGE, Entry
 
@@ -92,7 +92,7 @@ class ModelLog:
     def _history_with(self, item: Item) -> LogHistory:
         index = len(self) + 1
         if item.kind == "restore":
-            return LogHistory().after_snapshot(index, FIRST_TERM, revision=2)
+            return LogHistory().after_snapshot(index, FIRST_TERM, digest_of(b"2"))
         entry = Entry(item.term, index, data=repr(item.tag).encode() if item.tag else b"")
         if item.change is not None:
             request_id = self.number if item.tag else 0

@@ -72,7 +72,7 @@ def check_files(writer, reader, folder):
         "replayed": (*restore, "--data-dir"),
         "copied": ("backup", "--data-dir", data, "--backup-dir"),
     }.items():
-        utl(*words, folder / out)
+        utl(*words, folder / out, "--bump-revision=0")
         assert _hash_of(folder / out / "member/snap/db") == expected, out
     utl("convert", "--to-etcd", "--data-dir", data, "--out", folder / "etcd")
     utl_on(writer, "convert", "--data-dir", folder / "etcd", "--out", folder / "converted")

@@ -83,7 +83,7 @@ def test_a_backup_names_a_deleted_file_and_what_saves_the_keys(member, tmp_path)
 
     database.unlink()
     said = utl("backup", "--data-dir", member.data_dir, "--backup-dir", tmp_path / "copy")[2]
-    assert "`kvorumctl snapshot save` BEFORE" in said
+    assert "`kvorumctl snapshot save --allow-stale` BEFORE" in said
     backup(member)
 
 

@@ -1,0 +1,148 @@
+"""By default, a backup is current and complete, and its restore uses no revision again."""
+
+import fcntl
+import json
+import shutil
+from contextlib import ExitStack
+
+import pytest
+
+from kvorum import client as library
+from kvorum.member.migrate.new_cluster import BUMP
+from kvorum.storage.snapshot.bbolt_reader import BboltReader
+from kvorum.storage.snapshot.v2_buckets import read_v2
+from tests.archive.support import wait_archived
+from tests.support import process
+from tests.support.client import Client
+from tests.support.clients.etcdctl import Etcdctl
+from tests.support.process import Member
+from tests.support.waiting import wait_until
+from tests.system.operating.support import ask
+from tests.system.repair.support import FAST
+from tests.system.repair.test_mounts import probe
+from tests.tools.ctl.conftest import kvorumctl as kvorumctl
+from tests.tools.utl.conftest import kvorumutl as kvorumutl
+from tests.tools.utl.test_backup import etcdutl, flags_of, not_started
+
+pytestmark = pytest.mark.long
+slow = pytest.mark.slow
+LIKE_KVORUM = (f"--bump-revision={BUMP}", "--mark-compacted")
+
+
+@pytest.fixture(scope="module")
+def saved(tmp_path_factory):
+    """A folder with a member, its archive, and snapshots: ``empty``, and three of revision 2."""
+    root = tmp_path_factory.mktemp("saved")
+    flags = [f"--archive-url={(root / 'archive').as_uri()}", "--archive-max-lag=200ms", "--bcrypt-cost=4"]
+    with Member(process.kvorum(), root / "data", flags=flags) as member, Client(member.endpoint) as client:
+        for name, write in {
+            "empty": lambda: None,
+            "plain": lambda: client.put(b"key", b"value"),
+            "leased": lambda: client.grant(600, 77),
+            "v2": lambda: ask(member, "/v2/keys/dir/old", b"value=kept", "PUT"),
+        }.items():
+            write()
+            Etcdctl(member.endpoint).run("snapshot", "save", str(root / name))
+        client.put(b"later", b"")
+        wait_archived(root / "archive", 3)
+        member.stop()
+    return root
+
+
+@pytest.mark.parametrize("way", ["snapshot", *(pytest.param(one, marks=slow) for one in ("file", "copy"))])
+def test_a_restore_keeps_the_v2_keys_and_skips_revisions(saved, tmp_path, kvorumutl, way):
+    with not_started(tmp_path, process.kvorum()) as (member,):
+        source = saved / "v2"
+        if way == "file":
+            source = tmp_path / "file"
+            kvorumutl("archive", "restore", saved / "archive", "--to-revision=2", f"--snapshot-file={source}")
+        if way == "copy":
+            (member.data_dir / "member/snap").mkdir(parents=True)
+            shutil.copy(source, member.data_dir / "member/snap/db")
+            member.flags += ("--force-new-cluster",)
+        else:
+            assert kvorumutl("snapshot", "restore", source, *flags_of(member)).status == 0
+        with Client(member.start().endpoint) as client:
+            assert client.put(b"new", b"").header.revision == BUMP + 3
+        assert json.loads(probe(member, "/v2/keys/dir/old")[1])["node"]["value"] == "kept"
+        status, text = probe(member, "/v2/keys/dir/old?wait=true&waitIndex=500")
+        assert (status, json.loads(text)["errorCode"]) == (400, 401)
+        assert json.loads(text)["index"] > BUMP
+
+
+def test_a_second_restore_of_the_archive_needs_a_larger_bump(saved, tmp_path, kvorumutl):
+    archive = shutil.copytree(saved / "archive", tmp_path / "archive")
+    words = ("archive", "restore", archive, "--to-revision=2")
+    with not_started(tmp_path, process.kvorum()) as (member,):
+        assert kvorumutl(*words, *flags_of(member)).status == 0
+        member.flags += (f"--archive-url={archive.as_uri()}",)
+        member.start()
+        wait_archived(archive, BUMP + 2, timelines=2)
+    assert kvorumutl(*words, *flags_of(member)[1:], f"--data-dir={tmp_path / 'late host'}").status == 0
+    again = (*words, f"--data-dir={tmp_path / 'again'}")
+    assert f"give --bump-revision={2 * BUMP} " in kvorumutl(*again).stderr
+    assert kvorumutl(*again, f"--bump-revision={2 * BUMP}").status == 0
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs", "flags", "program", "is_same"),
+    [
+        ("plain", "leased", LIKE_KVORUM, process.kvorum, False),
+        ("plain", "plain", (), process.etcd37, False),
+        ("plain", "plain", LIKE_KVORUM, process.kvorum, True),
+        pytest.param("plain", "plain", (), process.kvorum, False, marks=slow),
+        pytest.param("empty", "empty", (), process.kvorum, False, marks=slow),
+        pytest.param("empty", "empty", LIKE_KVORUM, process.kvorum, True, marks=slow),
+        pytest.param("v2", "v2", LIKE_KVORUM, process.etcd37, True, marks=slow),
+    ],
+)
+def test_only_members_of_the_same_restore_serve_together(
+    saved, tmp_path, kvorumutl, ours, theirs, flags, program, is_same
+):
+    with not_started(tmp_path, process.kvorum(), program()) as (first, second), ExitStack() as stack:
+        assert kvorumutl("snapshot", "restore", saved / ours, *flags_of(first)).status == 0
+        etcdutl("snapshot", "restore", str(saved / theirs), *flags_of(second), *flags, newest=True)
+        first.flags = second.flags = FAST
+        second.start(wait=False)
+        first.start(wait=False)
+        if is_same:
+            first.wait_ready()
+            assert stack.enter_context(Client(first.endpoint)).put(b"a", b"").header.revision > BUMP
+        else:
+            first.wait_log("2 histories exist")
+            assert wait_until(lambda: probe(first, "/health"))[0] == 503
+
+
+def test_no_conversion_drops_v2_keys(saved, tmp_path, kvorumutl):
+    etcdutl("snapshot", "restore", str(saved / "v2"), f"--data-dir={tmp_path / 'etcd'}", newest=True)
+    done = kvorumutl("convert", "--data-dir", tmp_path / "etcd", "--out", tmp_path / "kvorum")
+    assert "without the v2 keys of the backup" in done.stderr
+    with BboltReader(str(tmp_path / "etcd/member/snap/db")) as reader:
+        assert not read_v2(reader), "a later backup of etcd must not bring the old keys back"
+    back = ("convert", "--to-etcd", "--data-dir", saved / "data", "--out", tmp_path / "back")
+    assert "add --discard-v2" in kvorumutl(*back).stderr
+    assert kvorumutl(*back, "--discard-v2").status == 0
+
+
+def test_only_a_current_member_is_saved(form, kvorumctl, tmp_path):
+    cluster = form(2)
+    member, other = cluster.members
+    folder = tmp_path / "backups"
+    folder.mkdir()
+    save = (f"--endpoints={member.endpoint}", "snapshot", "save", str(folder / "backup"))
+    killed, running = (folder / f"{name}.0.kvorumctl.part" for name in ("killed", "running"))
+    killed.write_bytes(b"x")
+    with running.open("wb", buffering=0) as file:
+        file.write(b"x")
+        fcntl.flock(file, fcntl.LOCK_EX)
+        assert kvorumctl(*save).status == 0
+    assert set(folder.iterdir()) == {running, folder / "backup"}
+    assert "none/backup: no such file" in kvorumctl(*save[:-1], str(folder / "none/backup")).error[0]
+
+    other.kill()
+    assert "add --allow-stale" in kvorumctl("--command-timeout=500ms", *save).error[0]
+    assert kvorumctl(*save, "--allow-stale").status == 0
+    with library.Client(member.endpoint, timeout=0.5) as client, pytest.raises(library.EtcdError):
+        list(client.maintenance.snapshot())
+    with library.Client(member.endpoint) as client:
+        assert b"".join(client.maintenance.snapshot(allow_stale=True))
