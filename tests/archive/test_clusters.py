@@ -88,7 +88,7 @@ def test_each_revision_survives_killed_leaders_a_stopped_store_and_the_loss_of_a
             assert found == (revision, hashes[revision])
             shutil.rmtree(tmp_path / "past")
         for member in cluster.members:
-            restore_member(kvorumutl, url, member)
+            restore_member(kvorumutl, url, member, "--bump-revision=0")
         cluster.restart_all()
         assert cluster.check_equal() == last
         assert client.hash_kv().hash == hashes[last]

@@ -142,7 +142,7 @@ def test_a_cluster_with_another_past_begins_its_own_timeline(
     if successor.startswith("an old copy"):
         (tmp_path / "copy").rename(member.data_dir)
     elif successor == "a restored member":
-        restore_member(kvorumutl, folder, member, "--to-revision", "2")
+        restore_member(kvorumutl, folder, member, "--to-revision", "2", "--bump-revision=0")
     if successor == "an empty member":  # it founds no cluster beside the archive, but gets that flag later
         member.start(wait=False).wait_log("no member has data, but the archive")
         member.stop()

@@ -80,7 +80,7 @@ def restored(kvorumutl, tmp_path):
 
     def run(*words):
         shutil.rmtree(tmp_path / "new", ignore_errors=True)
-        done = kvorumutl(*words, "--data-dir", tmp_path / "new")
+        done = kvorumutl(*words[:2], "--bump-revision=0", *words[2:], "--data-dir", tmp_path / "new")
         assert done.status == 0, done.stderr
         with closing(Store.open(str(tmp_path / "new/member/snap/db"), clock=time.monotonic)) as store:
             members, v2 = Members(0, 0, store), V2Store(store, time.time_ns)
@@ -125,15 +125,14 @@ def test_a_revision_whose_end_is_lost_is_restored_with_a_warning_and_is_another_
 
 def test_a_restored_cluster_inherits_no_trouble(troubled, restored, kvorumutl, tmp_path):
     file = tmp_path / "past.db"
-    written = kvorumutl("archive", "restore", troubled.folder, "--snapshot-file", file)
-    assert "cannot hold the cluster's v2 keys" in written.stderr
+    assert kvorumutl("archive", "restore", troubled.folder, "--snapshot-file", file).status == 0
     for words, is_told in (
         (("archive", "restore", troubled.folder, TWO_MEMBERS), True),
         (("snapshot", "restore", file, TWO_MEMBERS), False),
         (("snapshot", "restore", troubled.backup), True),
     ):
         new = restored(*words)
-        assert (new.inherited, new.removed) == (([], None), ())
+        assert (new.inherited, new.removed, new.colour) == (([], None), (), "green")
         assert [text in new.warnings for text in ("NOSPACE", "CORRUPT", "downgrade")] == [is_told] * 3
 
 
@@ -145,7 +144,7 @@ def test_a_snapshot_that_etcds_tool_may_restore_too_keeps_its_alarms_and_says_so
 
 
 def test_members_with_different_bumps_are_different_clusters(troubled, restored):
-    bumps = (["--mark-compacted", f"--bump-revision={count}"] for count in (10, 20))
+    bumps = ([f"--bump-revision={count}"] for count in (10, 20))
     assert len({restored("archive", "restore", troubled.folder, *flags).member for flags in bumps}) == 2
 
 

@@ -25,7 +25,10 @@ def site(tmp_path):
 
 
 def restore_differently(site, *histories):
-    """Start two members from the result of the first list of commands, and a third from the second."""
+    """Start two members from the result of the first list of commands, and a third from the second.
+
+    Members compare restored data only at their first start, so the third gets its database after that.
+    """
     for name, commands in zip("ab", histories, strict=True):
         (source,) = site.configure([kvorum])
         source.start()
@@ -33,9 +36,16 @@ def restore_differently(site, *histories):
             site.ctl(source, *command.split())
         site.ctl(source, "snapshot", "save", site.directory / name)
         site.members.pop().kill()
-    for name, member in zip("aab", site.configure(), strict=True):
-        restore(site.directory / name, member)
+    *_, odd = site.configure()
+    database = odd.data_dir / "member/snap/db"
+    restore(site.directory / "b", odd, "--bump-revision=0")
+    other = database.read_bytes()
+    for member in site.members:
+        restore(site.directory / "a", member, "--bump-revision=0")
     site.start(*site.members)
+    odd.stop()
+    database.write_bytes(other)
+    site.start(odd)
     return site.members
 
 

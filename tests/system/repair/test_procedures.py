@@ -184,7 +184,7 @@ def test_restore_backup(form, tmp_path):
     for member in cluster.members:
         subprocess.run(["rm", "-r", member.data_dir], check=True)
     advice = advice_of(leader, "restore-backup")
-    (save,) = re.findall(r"`(kvorumctl \S+ snapshot save) \S+`", advice)
+    (save,) = re.findall(r"`(kvorumctl \S+ snapshot save --allow-stale) \S+`", advice)
     assert run([*shlex.split(save), file]).returncode == 0
     operator = Operator(advice, procedures.restore_backup())
     operator.type("kvorumutl snapshot status", FILE=file)

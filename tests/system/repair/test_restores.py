@@ -89,7 +89,7 @@ def test_a_second_restore_of_the_archive_needs_a_larger_bump(saved, tmp_path, kv
     [
         ("plain", "leased", LIKE_KVORUM, process.kvorum, False),
         ("plain", "plain", (), process.etcd37, False),
-        ("plain", "plain", LIKE_KVORUM, process.kvorum, True),
+        pytest.param("plain", "plain", LIKE_KVORUM, process.kvorum, True, marks=slow),
         pytest.param("plain", "plain", (), process.kvorum, False, marks=slow),
         pytest.param("empty", "empty", (), process.kvorum, False, marks=slow),
         pytest.param("empty", "empty", LIKE_KVORUM, process.kvorum, True, marks=slow),

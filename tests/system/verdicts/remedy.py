@@ -123,9 +123,8 @@ def _keys_of_backup(site, path):
         member.kill()
 
 
-def restore(snapshot, member):
+def restore(snapshot, member, flag=""):
     shutil.rmtree(member.data_dir, ignore_errors=True)
     cluster = f"--initial-cluster={member.initial_cluster} --initial-advertise-peer-urls={member.peer_url}"
-    paste(
-        [f"kvorumutl snapshot restore {snapshot} --data-dir={member.data_dir} --name={member.name} {cluster}"]
-    )
+    own = f"--data-dir={member.data_dir} --name={member.name}"
+    paste([f"kvorumutl snapshot restore {snapshot} {own} {cluster} {flag}"])
