@@ -45,7 +45,7 @@ $ etcdctl get any --rev=$middle 2>&1 | tail -1
 $ grep -cE 'space exceeded|watch chan error|Terminating all watchers.*compacted' apiserver.log || true
 0
 $ stop watch apiserver cp1 cp2 cp3 2>stop.log
-$ kvorumutl archive restore archive --data-dir past --to-revision $middle --bump-revision 0 >log 2>&1 || cat log
+$ kvorumutl archive restore archive --data-dir past --to-revision $middle --bump-revision 0 >log 2>&1
 $ kvorumutl hashkv past -w json | grep -cP "hashRevision\": ?$middle\b"
 1
 ```

@@ -3,7 +3,8 @@
 import fcntl
 import json
 import shutil
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from urllib.error import HTTPError
 
 import pytest
 
@@ -49,7 +50,9 @@ def saved(tmp_path_factory):
     return root
 
 
-@pytest.mark.parametrize("way", ["snapshot", *(pytest.param(one, marks=slow) for one in ("file", "copy"))])
+@pytest.mark.parametrize(
+    "way", ["snapshot", *(pytest.param(one, marks=slow) for one in ("file", "copy", "etcdutl"))]
+)
 def test_a_restore_keeps_the_v2_keys_and_skips_revisions(saved, tmp_path, kvorumutl, way):
     with not_started(tmp_path, process.kvorum()) as (member,):
         source = saved / "v2"
@@ -60,6 +63,10 @@ def test_a_restore_keeps_the_v2_keys_and_skips_revisions(saved, tmp_path, kvorum
             (member.data_dir / "member/snap").mkdir(parents=True)
             shutil.copy(source, member.data_dir / "member/snap/db")
             member.flags += ("--force-new-cluster",)
+        elif way == "etcdutl":
+            etcdutl("snapshot", "restore", str(source), *flags_of(member), *LIKE_KVORUM, newest=True)
+            with BboltReader(str(member.data_dir / "member/snap/db")) as reader:
+                assert not read_v2(reader), "a later backup of etcd must not bring the old keys back"
         else:
             assert kvorumutl("snapshot", "restore", source, *flags_of(member)).status == 0
         with Client(member.start().endpoint) as client:
@@ -68,6 +75,12 @@ def test_a_restore_keeps_the_v2_keys_and_skips_revisions(saved, tmp_path, kvorum
         status, text = probe(member, "/v2/keys/dir/old?wait=true&waitIndex=500")
         assert (status, json.loads(text)["errorCode"]) == (400, 401)
         assert json.loads(text)["index"] > BUMP
+
+
+def takes_v2_write(member):
+    with suppress(HTTPError):
+        return ask(member, "/v2/keys/dir/new", b"value=x", "PUT")
+    return None
 
 
 def test_a_second_restore_of_the_archive_needs_a_larger_bump(saved, tmp_path, kvorumutl):
@@ -89,7 +102,7 @@ def test_a_second_restore_of_the_archive_needs_a_larger_bump(saved, tmp_path, kv
     [
         ("plain", "leased", LIKE_KVORUM, process.kvorum, False),
         ("plain", "plain", (), process.etcd37, False),
-        pytest.param("plain", "plain", LIKE_KVORUM, process.kvorum, True, marks=slow),
+        pytest.param("v2", "v2", LIKE_KVORUM, process.kvorum, True, marks=slow),
         pytest.param("plain", "plain", (), process.kvorum, False, marks=slow),
         pytest.param("empty", "empty", (), process.kvorum, False, marks=slow),
         pytest.param("empty", "empty", LIKE_KVORUM, process.kvorum, True, marks=slow),
@@ -108,17 +121,18 @@ def test_only_members_of_the_same_restore_serve_together(
         if is_same:
             first.wait_ready()
             assert stack.enter_context(Client(first.endpoint)).put(b"a", b"").header.revision > BUMP
+            if (ours, program) == ("v2", process.kvorum):
+                second.wait_ready()
+                wait_until(lambda: takes_v2_write(second), "the members have agreed on the v2 index")
+                assert (
+                    len({probe(one, "/v2/keys/dir?quorum=true&sorted=true") for one in (first, second)}) == 1
+                )
         else:
             first.wait_log("2 histories exist")
             assert wait_until(lambda: probe(first, "/health"))[0] == 503
 
 
-def test_no_conversion_drops_v2_keys(saved, tmp_path, kvorumutl):
-    etcdutl("snapshot", "restore", str(saved / "v2"), f"--data-dir={tmp_path / 'etcd'}", newest=True)
-    done = kvorumutl("convert", "--data-dir", tmp_path / "etcd", "--out", tmp_path / "kvorum")
-    assert "without the v2 keys of the backup" in done.stderr
-    with BboltReader(str(tmp_path / "etcd/member/snap/db")) as reader:
-        assert not read_v2(reader), "a later backup of etcd must not bring the old keys back"
+def test_a_conversion_for_an_etcd_that_discards_v2_keys_needs_a_flag(saved, tmp_path, kvorumutl):
     back = ("convert", "--to-etcd", "--data-dir", saved / "data", "--out", tmp_path / "back")
     assert "add --discard-v2" in kvorumutl(*back).stderr
     assert kvorumutl(*back, "--discard-v2").status == 0

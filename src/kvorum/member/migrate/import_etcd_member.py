@@ -53,7 +53,7 @@ from kvorum.storage.snapshot.import_bbolt import IMPORT_ERRORS, import_database
 from kvorum.storage.snapshot.schema import META, STORAGE_VERSION, SchemaError, etcds_position
 from kvorum.storage.snapshot.snap_file import Snapshotter, read_snap_file
 from kvorum.storage.v2.dump import load_v2
-from kvorum.storage.v2.tables import NODE_TABLE
+from kvorum.storage.v2.tables import NODE_TABLE, STATE_TABLE
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.errors import WalError
@@ -219,12 +219,9 @@ class _Conversion:
     def run(self, log: MemberLog) -> Converted:
         """Create and sync the database."""
         records, left_out = self._make_database(log.snapshot)
-        if NODE_TABLE in left_out and log.state.term <= new_cluster.TERM:
-            raise TakeoverError(
-                f"etcd's tool has restored {self._original.member} without the v2 keys of the backup: restore"
-                " it with `kvorumutl snapshot restore`, or start etcd on it once to discard them"
-            )
         index, revision = self._catch_up(log)
+        if log.state.term <= new_cluster.TERM:
+            left_out = tuple(name for name in left_out if name not in (STATE_TABLE, NODE_TABLE))
         names = tuple(name.decode("utf-8", "backslashreplace") for name in left_out)
         ids = log.metadata
         return Converted(ids.NodeID, ids.ClusterID, index, revision, records, names, log.last_index)
@@ -289,6 +286,8 @@ class _Conversion:
                 )
             store.consistent_index = index
             replay(store, snapshot, entries, cluster_id=metadata.ClusterID, member_id=metadata.NodeID)
+            if log.state.term <= new_cluster.TERM and (source := self._source(snapshot.metadata.index)):
+                new_cluster.complete_restore(store, source)
             revision = store.revision
         except ReplayError as error:
             store.backend.abandon()

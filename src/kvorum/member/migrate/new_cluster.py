@@ -13,9 +13,11 @@ from kvorum.member.migrate import old_members
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.types import ConfState, HardState, Snapshot, SnapshotMetadata
-from kvorum.storage.mvcc.revision import MAX_MAIN
+from kvorum.storage.mvcc.revision import MAX_MAIN, after_main
 from kvorum.storage.mvcc.store import Store
+from kvorum.storage.snapshot.bbolt_reader import BboltReader
 from kvorum.storage.snapshot.snap_file import Snapshotter
+from kvorum.storage.snapshot.v2_buckets import read_any_v2
 from kvorum.storage.v2.stats import Stats
 from kvorum.storage.v2.store import V2Store
 from kvorum.storage.v2.tables import Records
@@ -36,13 +38,32 @@ class BumpError(Exception):
 def bump_revision(store: Store, count: int) -> None:
     """Skip and compact revisions, which clients may have seen since the backup. Raises BumpError.
 
-    The index of the v2 API grows as well, unless clients have no v2 data, as after a restore by etcd's tool.
+    The index of the v2 API grows as well, if clients have v2 data.
     """
     if not count:
         return
     if store.revision + count > _MAX_BUMPED_REVISION:
         raise BumpError(f"revision {store.revision} cannot grow by {count}")
     store.skip_revisions(count - (store.revision == 1))  # etcd's tool counts from 0 if there was no write
+    _bump_v2_index(store, count)
+
+
+def complete_restore(store: Store, database: Path) -> None:
+    """Add the v2 keys that etcd's tool has left unused in a database which it has just restored."""
+    with BboltReader(str(database)) as reader:
+        revision, tables = read_any_v2(reader)
+        if not tables or any(value for _, value in store.records(after_main(revision))):
+            return  # or they are left from an earlier backup, and etcd has served since
+        Records(store).replace_events(())
+        for name, records in tables.items():
+            old_members.clear_table(store, name)
+            for key, record in records:
+                store.table(name).put(key, record)
+    _bump_v2_index(store, max(store.revision - revision, 0))
+    V2Members(V2Store(store, time.time_ns)).restore(Cluster(0, 0, store))
+
+
+def _bump_v2_index(store: Store, count: int) -> None:
     if old_members.has_v2_keys(store):
         records, stats = Records(store), Stats()
         records.put_state(records.load_state(stats) + count, stats)

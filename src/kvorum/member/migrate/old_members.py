@@ -29,7 +29,7 @@ _ALARM_TABLE: Final = b"alarm"
 def remove_members(store: Store) -> None:
     """Remove the members, and the list of those that were removed earlier."""
     for name in (b"members", b"members_removed"):
-        _clear(store, name)
+        clear_table(store, name)
     for key in (V2_MEMBERS_KEY, RETURNING_KEY):
         store.table(CLUSTER_TABLE).delete(key)
     V2Members(V2Store(store, time.time_ns)).clear()
@@ -42,7 +42,7 @@ def remove_conditions(store: Store, warn: Warn) -> None:
         warn(f"the old cluster had the alarm {name}; the new cluster starts without it")
     if alarms.is_raised(CORRUPT):
         warn("the old members had different data, and this backup may come from the damaged one")
-    _clear(store, _ALARM_TABLE)
+    clear_table(store, _ALARM_TABLE)
     if cluster.downgrade_target is not None:
         warn(f"the old cluster's downgrade to {cluster.downgrade_target} is cancelled in the new cluster")
         cluster.set_downgrade(False, "")
@@ -96,7 +96,8 @@ def has_v2_keys(store: Store) -> bool:
     return has_client_nodes(Records(store).nodes())
 
 
-def _clear(store: Store, name: bytes) -> None:
+def clear_table(store: Store, name: bytes) -> None:
+    """Delete all records of a table."""
     table = store.table(name)
     for key, _ in list(table.iterate()):
         table.delete(key)

@@ -4,22 +4,24 @@
 index and the counts. A backup has these buckets only if clients have stored something through the v2 API.
 
 etcd keeps unknown buckets in the database that it restores, and so in all its later backups. Therefore ``v2``
-also records the log position of the backup, and the buckets count only in a file at that position.
+also records the log position and the revision of the backup, which show whether the buckets are outdated.
 """
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, TypeAlias
 
+from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
 from kvorum.storage.snapshot.bbolt_writer import BboltWriter
 from kvorum.storage.snapshot.schema import META, SnapshotPosition, etcds_position, own_position
-from kvorum.storage.v2.dump import View
 from kvorum.storage.v2.tables import LACKS_KEY, NODE_TABLE, STATE_TABLE, has_client_nodes, select_nodes
 
 _POSITION_KEY: Final = b"position"
+_REVISION_KEY: Final = b"revision"
+Tables: TypeAlias = dict[bytes, Iterable[tuple[bytes, bytes]]]
 
 
-def write_v2(view: View, writer: BboltWriter) -> None:
+def write_v2(view: CommittedReader, writer: BboltWriter) -> None:
     """Add the buckets to a backup. Raises OSError if the tree lacks writes (``server/v2/recovery.py``)."""
     if not has_client_nodes(view.records(NODE_TABLE)):
         return
@@ -27,16 +29,24 @@ def write_v2(view: View, writer: BboltWriter) -> None:
     if LACKS_KEY in state:
         raise OSError("the member still waits for the v2 keys of another member: back up that one")
     state[_POSITION_KEY] = _encode(own_position(dict(view.records(META)).get))
+    state[_REVISION_KEY] = view.revision().to_bytes(8, "big")
     writer.bucket(STATE_TABLE, sorted(state.items()))
     writer.bucket(NODE_TABLE, select_nodes(view.records(NODE_TABLE), members=False))
 
 
-def read_v2(reader: BboltReader) -> dict[bytes, Iterable[tuple[bytes, bytes]]]:
-    """Return the records of the v2 tables in a backup, by table. Raises BboltError and SchemaError."""
+def read_v2(reader: BboltReader) -> Tables:
+    """Return the records of the v2 tables, if the file is that backup. Raises BboltError and SchemaError."""
+    position = _encode(etcds_position(dict(reader.records(META)).get))
+    return read_any_v2(reader)[1] if dict(reader.records(STATE_TABLE)).get(_POSITION_KEY) == position else {}
+
+
+def read_any_v2(reader: BboltReader) -> tuple[int, Tables]:
+    """Return the revision of the backup from which a file has v2 tables, and these. Raises BboltError."""
     state = dict(reader.records(STATE_TABLE))
-    if state.pop(_POSITION_KEY, None) != _encode(etcds_position(dict(reader.records(META)).get)):
-        return {}
-    return {STATE_TABLE: state.items(), NODE_TABLE: reader.records(NODE_TABLE)}
+    if state.pop(_POSITION_KEY, None) is None:
+        return 0, {}
+    revision = int.from_bytes(state.pop(_REVISION_KEY, b""), "big")
+    return revision, {STATE_TABLE: state.items(), NODE_TABLE: reader.records(NODE_TABLE)}
 
 
 def _encode(position: SnapshotPosition) -> bytes:
