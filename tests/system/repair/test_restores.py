@@ -160,3 +160,12 @@ def test_only_a_current_member_is_saved(form, kvorumctl, tmp_path):
         list(client.maintenance.snapshot())
     with library.Client(member.endpoint) as client:
         assert b"".join(client.maintenance.snapshot(allow_stale=True))
+
+
+def test_a_snapshot_of_etcd_without_its_v2_keys_needs_a_flag(kvorumctl, tmp_path):
+    with Member(process.etcd(), tmp_path / "etcd", flags=["--enable-v2"]) as member:
+        save = (f"--endpoints={member.endpoint}", "snapshot", "save", str(tmp_path / "backup"))
+        assert kvorumctl(*save).status == 0
+        ask(member, "/v2/keys/old", b"value=kept", "PUT")
+        assert "add --discard-v2" in kvorumctl(*save).error[0]
+        assert kvorumctl(*save, "--discard-v2").status == 0

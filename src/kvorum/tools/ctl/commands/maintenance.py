@@ -14,6 +14,7 @@ from typing import BinaryIO, Final
 
 from kvorum.base.duration import Duration
 from kvorum.base.golang import human_bytes
+from kvorum.client import Tls
 from kvorum.config.flags import BOOL, Flag
 from kvorum.errors import INVALID_ARGUMENT, PERMISSION_DENIED, UNAUTHENTICATED
 from kvorum.proto import rpc_pb2 as pb
@@ -27,6 +28,8 @@ from kvorum.tools.ctl.session import Session
 
 _SECTOR_BYTES: Final = 512
 _DIGEST_BYTES: Final = 32
+_V2_BUCKET: Final = b"v2_node"
+"""See ``storage/snapshot/v2_buckets.py``."""
 _PART: Final = ".kvorumctl.part"
 
 
@@ -35,6 +38,7 @@ def snapshot_save_options() -> list[Flag]:
     return [
         Flag("stdout", BOOL, "false", "write the snapshot to a pipe instead of a file"),
         Flag("allow-stale", BOOL, "false", "also save a member that may lack writes, as without a quorum"),
+        Flag("discard-v2", BOOL, "false", "also save a member of etcd, whose snapshot lacks its v2 keys"),
     ]
 
 
@@ -55,9 +59,9 @@ def run_snapshot_save(session: Session, words: Words, params: Params) -> None:
     if not params["allow_stale"]:
         _wait_until_current(session)
     if params["stdout"]:
-        _fetch(session, sys.stdout.buffer)
+        _fetch(session, sys.stdout.buffer, params)
     else:
-        _save(session, os.fsdecode(words[0]))
+        _save(session, os.fsdecode(words[0]), params)
 
 
 def _wait_until_current(session: Session) -> None:
@@ -93,7 +97,7 @@ def _lock(file: BinaryIO) -> None:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
-def _save(session: Session, path: str) -> None:
+def _save(session: Session, path: str, params: Params) -> None:
     """Write the snapshot to a file of its own, which gets the name only when it is complete."""
     part = f"{path}.{secrets.token_hex(4)}{_PART}"  # two runs may overlap
     _remove_abandoned(Path(path).parent)
@@ -101,7 +105,7 @@ def _save(session: Session, path: str) -> None:
         with open(part, "xb", opener=_private) as file:
             with suppress(OSError):  # some file systems have no locks
                 _lock(file)
-            version = _fetch(session, file)
+            version = _fetch(session, file, params)
             sync_file(file.fileno())
             if sys.platform == "win32":
                 file.close()
@@ -121,19 +125,21 @@ def _save(session: Session, path: str) -> None:
         session.printer.line(f"Server version {version}")
 
 
-def _fetch(session: Session, file: BinaryIO) -> str:
+def _fetch(session: Session, file: BinaryIO, params: Params) -> str:
     """Write the snapshot, and return its storage version.
 
     The checksum at the end is written only if it is right. So the reader of a pipe notices a failure, too.
     """
     _ = session.printer
     version, tail, digest = "", b"", hashlib.sha256()
+    may_lack_v2 = not params["discard_v2"]
     pieces = session.client.stream("Maintenance/Snapshot", pb.SnapshotRequest(), pb.SnapshotResponse)
     try:
         with ProgressLine("Saving the snapshot", form=human_bytes) as progress:
             for piece in pieces:
                 data = tail + piece.blob
                 body, tail = data[:-_DIGEST_BYTES], data[-_DIGEST_BYTES:]
+                may_lack_v2 = may_lack_v2 and _V2_BUCKET not in data
                 digest.update(body)
                 file.write(body)
                 version = piece.version or version
@@ -145,9 +151,32 @@ def _fetch(session: Session, file: BinaryIO) -> str:
         raise CtlError(EXIT_INTERRUPTED, f"sha256 checksum not found [bytes: {progress.done}]")
     if tail != digest.digest():
         raise CtlError(EXIT_INTERRUPTED, f"expected sha256 {tail.hex()}, got {digest.hexdigest()}")
+    if may_lack_v2 and _serves_v2_keys(session):
+        raise CtlError(
+            EXIT_INTERRUPTED,
+            "the member has v2 keys, but its release leaves them out of a snapshot: copy its data directory"
+            " while it is stopped, or add --discard-v2 if you need only the v3 data",
+        )
     file.write(tail)
     file.flush()
     return version
+
+
+def _serves_v2_keys(session: Session) -> bool:
+    """Return whether the endpoint lists any v2 keys, as etcd 3.4 and 3.5 can."""
+    from kvorum.diagnosis import member_http  # imported here, because few commands need it
+
+    settings, client = session.settings, session.client
+    tls = None
+    if settings.wants_tls or settings.insecure_skip_tls_verify:
+        verify = not settings.insecure_skip_tls_verify
+        tls = Tls(settings.cacert, settings.cert, settings.key, settings.server_name, verify)
+    seconds = settings.command_timeout.seconds
+    try:
+        answer = client.run(member_http.request(client.addresses[0], tls, "GET", "/v2/keys", seconds))
+    except member_http.NoResponseError:  # the port serves only gRPC
+        return False
+    return answer.status == 200 and b'"nodes"' in answer.body
 
 
 def _private(path: str, flags: int) -> int:
