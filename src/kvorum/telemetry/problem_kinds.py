@@ -290,7 +290,7 @@ KINDS: Final = {
     "v2-differs": _urgent(
         "The members have different v2 keys or indexes",
         "Settle this before you add or replace a member, which may copy the wrong keys and vote for them."
-        " First save each member with kvorumutl backup, because a snapshot has no v2 keys. Start and"
+        " First save each member with kvorumctl snapshot save. Start and"
         " upgrade all members: each then takes the v2 keys of a majority. If no majority has the same keys,"
         f" remove all members that differ from the right one before you add any. {_CHOOSE}",
     ),
