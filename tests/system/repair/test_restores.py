@@ -134,8 +134,8 @@ def test_only_members_of_the_same_restore_serve_together(
 
 def test_a_conversion_for_an_etcd_that_discards_v2_keys_needs_a_flag(saved, tmp_path, kvorumutl):
     back = ("convert", "--to-etcd", "--data-dir", saved / "data", "--out", tmp_path / "back")
-    assert "add --discard-v2" in kvorumutl(*back).stderr
-    assert kvorumutl(*back, "--discard-v2").status == 0
+    assert "add --without-v2" in kvorumutl(*back).stderr
+    assert kvorumutl(*back, "--without-v2").status == 0
 
 
 def test_only_a_current_member_is_saved(form, kvorumctl, tmp_path):
@@ -167,5 +167,5 @@ def test_a_snapshot_of_etcd_without_its_v2_keys_needs_a_flag(kvorumctl, tmp_path
         save = (f"--endpoints={member.endpoint}", "snapshot", "save", str(tmp_path / "backup"))
         assert kvorumctl(*save).status == 0
         ask(member, "/v2/keys/old", b"value=kept", "PUT")
-        assert "add --discard-v2" in kvorumctl(*save).error[0]
-        assert kvorumctl(*save, "--discard-v2").status == 0
+        assert "add --without-v2" in kvorumctl(*save).error[0]
+        assert kvorumctl(*save, "--without-v2").status == 0

@@ -128,7 +128,7 @@ def test_a_backup_of_a_converted_directory_has_kvorums_writes(
         assert kvorumutl("backup", "--data-dir", etcd.data_dir, "--backup-dir", tmp_path / "a").status == 0
     with successor(etcd, process.kvorum(), at=tmp_path / "a") as restored:
         assert len(ask(restored, "/v2/keys/dir")["node"]["nodes"]) == 2
-    assert kvorumutl("convert", "--to-etcd", "--discard-v2", "--data-dir", etcd.data_dir).status == 0
+    assert kvorumutl("convert", "--to-etcd", "--without-v2", "--data-dir", etcd.data_dir).status == 0
     done = kvorumutl("backup", "--data-dir", etcd.data_dir, "--backup-dir", tmp_path / "b")
     assert (done.status, "is a data directory of etcd" in done.stderr) == (1, True)
 

@@ -78,7 +78,7 @@ def convert_to_etcd(
             if is_new and not discards_v2 and has_v2_keys(store):
                 raise TakeoverError(
                     f"the member has v2 keys or users, which etcd discards at the cluster version {version}:"
-                    " add --discard-v2 if you need only the v3 data"
+                    " add --without-v2 if you need only the v3 data"
                 )
         if out is None:
             hand_to_etcd(source, log)

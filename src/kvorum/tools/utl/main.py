@@ -355,7 +355,7 @@ def _convert_options() -> list[Flag]:
         _of_data_dir("the directory of a stopped member (required)"),
         *_directory_options(),
         Flag("to-etcd", BOOL, "false", "convert a member of Kvorum to one of etcd"),
-        Flag("discard-v2", BOOL, "false", "with --to-etcd, accept that etcd 3.7 discards the v2 keys"),
+        Flag("without-v2", BOOL, "false", "with --to-etcd, accept that etcd 3.7 discards the v2 keys"),
         Flag("out", STRING, "", "the directory to create; without it, --to-etcd converts in place"),
         Flag("out-wal-dir", STRING, "", "a separate directory for the new WAL"),
     ]
@@ -380,7 +380,7 @@ def _convert(words: Words, params: Params) -> None:
 
 def _convert_to_etcd(data: DataDir, out: Path | None, params: Params) -> None:
     with ProgressLine(f"Converting {data.root}"):
-        done = convert_to_etcd(data, out, params["out_wal_dir"], discards_v2=params["discard_v2"])
+        done = convert_to_etcd(data, out, params["out_wal_dir"], discards_v2=params["without_v2"])
     print(
         f"converted member {done.member_id:x} of cluster {done.cluster_id:x}: log up to index"
         f" {done.last_index}, cluster version {done.cluster_version or 'not decided'}"

@@ -38,7 +38,7 @@ def snapshot_save_options() -> list[Flag]:
     return [
         Flag("stdout", BOOL, "false", "write the snapshot to a pipe instead of a file"),
         Flag("allow-stale", BOOL, "false", "also save a member that may lack writes, as without a quorum"),
-        Flag("discard-v2", BOOL, "false", "also save a member of etcd, whose snapshot lacks its v2 keys"),
+        Flag("without-v2", BOOL, "false", "also save a member of etcd, whose snapshot lacks its v2 keys"),
     ]
 
 
@@ -132,7 +132,7 @@ def _fetch(session: Session, file: BinaryIO, params: Params) -> str:
     """
     _ = session.printer
     version, tail, digest = "", b"", hashlib.sha256()
-    may_lack_v2 = not params["discard_v2"]
+    may_lack_v2 = not params["without_v2"]
     pieces = session.client.stream("Maintenance/Snapshot", pb.SnapshotRequest(), pb.SnapshotResponse)
     try:
         with ProgressLine("Saving the snapshot", form=human_bytes) as progress:
@@ -155,7 +155,7 @@ def _fetch(session: Session, file: BinaryIO, params: Params) -> str:
         raise CtlError(
             EXIT_INTERRUPTED,
             "the member has v2 keys, but its release leaves them out of a snapshot: copy its data directory"
-            " while it is stopped, or add --discard-v2 if you need only the v3 data",
+            " while it is stopped, or add --without-v2 if you need only the v3 data",
         )
     file.write(tail)
     file.flush()
