@@ -98,7 +98,8 @@ def _backup(path):
 
 def _restore(backup, member):
     command = [Path(sys.executable).with_name("kvorumutl"), "snapshot", "restore", backup]
-    command += ["--skip-hash-check", f"--name={member.name}", f"--data-dir={member.data_dir}"]
+    command += ["--skip-hash-check", "--bump-revision=0"]
+    command += [f"--name={member.name}", f"--data-dir={member.data_dir}"]
     command += [f"--initial-cluster={member.initial_cluster}"]
     command += [f"--initial-advertise-peer-urls={member.peer_url}"]
     subprocess.run(command, env=clean_environment(), check=True)
