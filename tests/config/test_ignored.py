@@ -31,6 +31,7 @@ def read(tmp_path, monkeypatch):
         ({"ETCD_ARCHIVE_RECIPIENTS": "age1"}, "archive-recipient"),
         ({"ETCD_CA_FILE": "ca", "ETCD_CERT_FILE": "a"}, "trusted-ca-file"),
         ({"ETCD_DATADIR": "/data"}, "data-dir"),
+        ({"ETCD_CONFIGFILE": __file__}, "config-file"),
         ({"file": "data_dir: /data"}, "data-dir"),
         ({"file": "name: a\nETCD_WAL_DIR: /wal"}, "wal-dir"),
         ({"file": f"{CLIENTS}client-cert-auht: true"}, "client-cert-auth"),

@@ -75,7 +75,7 @@ def test_every_dependency_is_kept():
     needed = {re.match(r"[\w-]+", line)[0].lower() for line in project["dependencies"]}
     providers = packages_distributions()
     kept = {one.lower() for name in kept_files.PACKAGES for one in providers.get(name.split(".")[0], ())}
-    assert needed - kept == {"uvloop"}  # it is loaded at the start, and no child process uses it
+    assert needed - kept == {"setproctitle", "uvloop"}  # loaded at the start, and by no child process
 
 
 def test_kept_modules_import_nothing_that_is_left_out():

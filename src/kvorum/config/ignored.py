@@ -1,8 +1,8 @@
 """Refuses to ignore a setting that asks for protection, or that says where the data belongs.
 
 etcd starts beside unknown variables and keys, and deployments rely on that, because many of them are meant
-for other programs. But a member that overlooks one of these few admits everybody, or keeps its data outside
-the volume. So it does not start, unless the setting is also given in a way that takes effect.
+for other programs. But a member that overlooks one of these few admits every client, or keeps its data
+outside the volume. So it does not start, unless the setting is also given in a way that takes effect.
 """
 
 import os
@@ -16,7 +16,7 @@ from kvorum.config.stray_text import stray_text
 
 _PLACES: Final = ("data-dir", "wal-dir")
 _PROTECTIONS: Final = {
-    "archive-url", "archive-recipient", "audit-log", "host-whitelist",
+    "config-file", "archive-url", "archive-recipient", "audit-log", "host-whitelist",
     *(
         name
         for port in ("client", "peer")
@@ -50,6 +50,8 @@ def refuse_ignored(config: Config, ignored: Iterable[Ignored]) -> None:
         meant = _meant_setting(name)
         if meant in _OLD_NAMES.values() and not config.is_given(meant.replace("trusted-ca", "cert")):
             continue  # without TLS on that port, it is a leftover or meant for a client
+        if meant == "config-file" and not os.path.isfile(str(value)):
+            continue  # some images always set ETCD_CONF_FILE, and pass it on if the file exists
         if (meant in _PROTECTIONS or (meant in _PLACES and is_new)) and not config.is_given(meant):
             problem = f"{source} {reason}, so the member would start without --{meant}"
             raise ConfigError(f"{problem}; set that instead, or remove it")

@@ -2,8 +2,10 @@
 
 import fcntl
 import json
+import os
 import shutil
 from contextlib import ExitStack, suppress
+from json import JSONDecodeError
 from urllib.error import HTTPError
 
 import pytest
@@ -91,10 +93,22 @@ def test_a_second_restore_of_the_archive_needs_a_larger_bump(saved, tmp_path, kv
         member.flags += (f"--archive-url={archive.as_uri()}",)
         member.start()
         wait_archived(archive, BUMP + 2, timelines=2)
-    assert kvorumutl(*words, *flags_of(member)[1:], f"--data-dir={tmp_path / 'late host'}").status == 0
     again = (*words, f"--data-dir={tmp_path / 'again'}")
-    assert f"give --bump-revision={2 * BUMP} " in kvorumutl(*again).stderr
+    for flags in ((), flags_of(member)[1:], LIKE_KVORUM):
+        assert f"give --bump-revision={2 * BUMP} " in kvorumutl(*again, *flags).stderr
     assert kvorumutl(*again, f"--bump-revision={2 * BUMP}").status == 0
+
+
+def test_a_late_host_is_restored_while_the_others_serve(saved, tmp_path, kvorumutl):
+    archive = shutil.copytree(saved / "archive", tmp_path / "archive")
+    words = ("archive", "restore", archive, "--to-revision=2")
+    with not_started(tmp_path, *[process.kvorum()] * 3) as (*early, late):
+        for member in early:
+            assert kvorumutl(*words, *flags_of(member)).status == 0
+            member.flags += (f"--archive-url={archive.as_uri()}", "--archive-max-lag=1s")
+            member.start(wait=False)
+        wait_archived(archive, BUMP + 2, timelines=2)
+        assert kvorumutl(*words, *flags_of(late)).status == 0
 
 
 @pytest.mark.parametrize(
@@ -169,3 +183,10 @@ def test_a_snapshot_of_etcd_without_its_v2_keys_needs_a_flag(kvorumctl, tmp_path
         ask(member, "/v2/keys/old", b"value=kept", "PUT")
         assert "add --without-v2" in kvorumctl(*save).error[0]
         assert kvorumctl(*save, "--without-v2").status == 0
+        ask(member, "/v2/keys/old", b"", "DELETE")
+        ask(member, "/v2/auth/users/root", b'{"user": "root", "password": "secret"}', "PUT")
+        with suppress(JSONDecodeError):  # the response is empty
+            ask(member, "/v2/auth/enable", b"", "PUT")
+        assert "add --without-v2" in kvorumctl(*save).error[0]
+        os.mkfifo(tmp_path / "pipe")
+        assert "not a regular file" in kvorumctl(*save[:-1], str(tmp_path / "pipe")).error[0]

@@ -114,6 +114,7 @@ def test_a_signal_does_not_take_the_lock_from_a_running_command(start: Start, tm
         holder = start(member.endpoints, "--command-timeout=3s", "lock", "lock", "--", "sh", "-c", script)
         assert line(holder) == b"runs"
         holder.terminate()
+        holder.send_signal(signal.SIGHUP)
         with pytest.raises(subprocess.TimeoutExpired):
             holder.wait(0.3)
         assert client.count(prefix("lock/")) == 1
@@ -139,6 +140,14 @@ def test_a_command_and_its_children_end_when_the_lock_is_lost(start: Start, loss
                 client.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=one.lease), pb.LeaseRevokeResponse)
         error = holder.communicate(timeout=WAIT_SECONDS)[1]  # ``sleep`` would keep the pipes open
         assert (holder.returncode, b"the lock may be lost, so the command was ended" in error) == (1, True)
+
+
+def test_a_command_ends_with_a_killed_holder(start: Start) -> None:
+    with embed.Member() as member:
+        holder = start(member.endpoints, "lock", "job", "--", "sh", "-c", "echo runs; exec sleep 600")
+        assert line(holder) == b"runs"
+        holder.kill()
+        assert holder.communicate(timeout=WAIT_SECONDS)[0] == b""  # ``sleep`` would keep the pipe open
 
 
 def test_a_lock_inside_a_lock_has_its_own_variables(start: Start) -> None:

@@ -1,6 +1,8 @@
 """Files for ``txn`` as editors save them, and input that was cut off."""
 
 import io
+import subprocess
+import sys
 
 import pytest
 
@@ -57,3 +59,12 @@ def test_nothing_runs_without_the_last_empty_line(kvorum, kvorumctl):
     done = kvorumctl(where, "txn", stdin=b'value("cut") = "1"\n\n\nput cut off\n')
     assert (done.status != 0, "add an empty line" in str(done.error)) == (True, True)
     assert kvorumctl(where, "get", "cut").stdout == b""
+
+
+@pytest.mark.long
+def test_text_after_the_last_block_is_refused_although_the_pipe_stays_open(kvorum):
+    command = [sys.executable, "-m", "kvorum.tools.ctl.main", f"--endpoints={kvorum.endpoint}", "txn"]
+    for text, status in ((b"\nget a\n\n\nget b\n\n", 3), (b"\nget a\n\n\n\n", 0)):
+        with subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0) as running:
+            running.stdin.write(text)
+            assert running.wait(60) == status

@@ -87,7 +87,7 @@ class AuditSearch:
         return not self._reached or self._may_be_recent(self._reached)
 
     def _may_be_recent(self, when: bytes) -> bool:
-        """A clock that was not set says nothing about the age of its line, or of those before it."""
+        """Return whether a line may be new enough. A clock that was not set says nothing about that."""
         return when >= self._since or when < _EARLIEST
 
     def _matches(self, line: bytes) -> bool:

@@ -1,7 +1,7 @@
 """The command line that ``ps``, ``pidof`` and monitoring agents show to every user of the machine.
 
 The kernel starts a script as ``python /usr/bin/etcd --password=secret``. Init scripts and compliance scanners
-look for a command line that begins with the program, and nobody should find the password in it.
+look for a command line that begins with the program, and other users must not find the password.
 
 On Linux, the library setproctitle does not fit: it joins the arguments with spaces, overwrites
 ``/proc/PID/environ``, and silently does nothing in an empty environment, as after ``env -i``.
@@ -31,7 +31,7 @@ def show_command_line(arguments: Sequence[str]) -> None:
 
 
 def _overwrite(shown: bytes) -> None:
-    """The memory keeps its size, so the command line ends with some null bytes, like that of nginx."""
+    """Replace the command line. It keeps its size, so it ends with null bytes, like that of nginx."""
     with (
         suppress(OSError, ValueError),
         open("/proc/self/stat", "rb") as stat,

@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -17,23 +18,38 @@ from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 _EXIT_SIGNAL: Final = 255
 """The exit status of etcdctl if a signal has ended the command."""
 _POLL_SECONDS: Final = 0.05
+_PR_SET_PDEATHSIG: Final = 1
 
 
 def run_child(
     command: Sequence[bytes],
     environment: Mapping[str, str],
     supervise: Callable[["subprocess.Popen[bytes]"], object] = lambda _: None,
+    *,
+    ends_with_parent: bool = False,
 ) -> None:
     """Run a command to its end. It gets no input, and inherits the other descriptors.
 
-    ``supervise`` is called once it has started.
+    ``supervise`` is called once it has started. With ``ends_with_parent``, Linux kills it if this process
+    is killed.
 
     Raises:
         CtlError: The command cannot start, or has failed. The code is then its exit status.
     """
     words = [os.fsdecode(word) for word in command]
+    prepare = None
+    if ends_with_parent and sys.platform == "linux":
+        import ctypes  # imported late, because only ``lock`` needs it
+
+        prepare = partial(ctypes.CDLL(None).prctl, _PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
     try:
-        child = subprocess.Popen(words, env=environment, stdin=subprocess.DEVNULL, close_fds=False)
+        child = subprocess.Popen(
+            words,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            close_fds=False,
+            preexec_fn=prepare,
+        )
     except ValueError:
         raise CtlError(EXIT_ERROR, "exec: environment variable contains NUL") from None
     except OSError as error:

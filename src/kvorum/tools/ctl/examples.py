@@ -10,8 +10,9 @@ The command gets the lock's key in `ETCD_LOCK_KEY`, and a fencing token in
 If the lock is lost, or only a fifth of `--ttl` is left because no member renews
 it, the command gets SIGTERM, and SIGKILL a fifth of `--ttl` later. On Linux, so
 do its descendants. The exit status is then 1. Choose a `--ttl` that outlasts
-the outages which the command should survive. If kvorumctl itself is killed or
-paused, the command runs on, and only the fencing token protects other owners.""",
+the outages which the command should survive. If kvorumctl itself is killed, Linux
+kills the command, but not its descendants. Only the fencing token protects other
+owners from those, and from the command of a paused kvorumctl.""",
     "import": """\
 The input is an export, the output of `get -w json`, or keys written by hand:
 `{"text": {"/app/colour": "green", "/app/port": "8080"}}`. Nothing is written

@@ -27,7 +27,7 @@ def lacks_password(user: str, password: str) -> bool:
 
 
 def has_terminal() -> bool:
-    """Return whether somebody can be asked, even if stdin is a file or a pipe."""
+    """Return whether the user can be asked, even if stdin is a file or a pipe."""
     try:
         os.close(os.open(_CONSOLE_OF_WINDOWS if os.name == "nt" else _TERMINAL, os.O_RDWR))
     except OSError:

@@ -4,6 +4,7 @@ etcdctl checks a command's words before the output format and the endpoints, and
 order.
 """
 
+import os
 import sys
 from collections.abc import Iterable
 from functools import cached_property
@@ -59,6 +60,19 @@ class StandardStreams:
     def read_line(self) -> bytes:
         """Read a line of stdin, including its newline if there is one."""
         return self._input().readline()
+
+    def read_waiting(self) -> bytes:
+        """Read the rest of a file, or what a pipe already has. Its writer may be waiting for the output."""
+        stdin = self._input()
+        if stdin.seekable():
+            return stdin.read()
+        if sys.platform == "win32" or stdin.isatty():
+            return b""
+        os.set_blocking(stdin.fileno(), False)
+        try:
+            return stdin.read() or b""
+        finally:
+            os.set_blocking(stdin.fileno(), True)
 
     def _input(self) -> BinaryIO:
         if self._holds_password:

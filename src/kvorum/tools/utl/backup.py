@@ -12,11 +12,12 @@ Source: etcd ``etcdutl/snapshot/v3_snapshot.go``.
 import asyncio
 import os
 import shutil
+import socket
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -25,7 +26,7 @@ from crc32c import crc32c
 
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import INITIAL_MAP_BYTES
-from kvorum.base.urls import parse_cluster, parse_urls
+from kvorum.base.urls import Url, parse_cluster, parse_urls
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.config.typos import member_name_problem
@@ -50,6 +51,7 @@ from kvorum.storage.wal.disk import OsDisk
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.utl.datadir import DataDir
 
+_CONNECT_SECONDS: Final = 2.0
 _DAMAGE: Final = (BboltError, SchemaError, ValueError, IndexError)
 """What reading a damaged backup raises."""
 
@@ -252,21 +254,35 @@ class Restore:
         store = Store.open(path, clock=time.monotonic, with_keys=False)
         try:
             new_cluster.bump_revision(store, self.bump_revision)
-            self._check_unused(store.revision, request_ids.cluster_id(member.id for member in members))
+            self._check_unused(store.revision, members)
             new_cluster.replace_members(store, members, warn)
         finally:
             store.close()
         os.unlink(lock_path(path))
 
-    def _check_unused(self, revision: int, cluster_id: int) -> None:
-        """Refuse a bump that is too small. The new cluster may already be serving on the other hosts."""
-        used = max((last for other, last in self.used_revisions if other != cluster_id), default=0)
+    def _check_unused(self, revision: int, members: Sequence[MemberInfo]) -> None:
+        """Refuse a bump that is too small, unless the new cluster is already serving on the other hosts."""
+        own = request_ids.cluster_id(member.id for member in members)
+        reached = {cluster for cluster, last in self.used_revisions if last >= revision}
+        others = (parse_urls(member.peer_urls) for member in members if member.name != self.name)
+        if reached == {own} and any(_is_listening(url) for urls in others for url in urls):
+            return
+        used = max((last for _, last in self.used_revisions), default=0)
         if used >= revision:
             bump = self.bump_revision + ((used - revision) // new_cluster.BUMP + 1) * new_cluster.BUMP
             raise BackupError(
                 f"the restored cluster would begin at revision {revision}, but a timeline of the archive has"
-                f" reached {used}: give --bump-revision={bump} on every host"
+                f" reached {used}: give --bump-revision={bump} on every host, or start the members that"
+                " are already restored first"
             )
+
+
+def _is_listening(url: Url) -> bool:
+    if url.is_unix:
+        return os.path.exists(url.address)
+    with suppress(OSError), socket.create_connection((url.host, url.port), _CONNECT_SECONDS):
+        return True
+    return False
 
 
 def _check_digest(backup: Path) -> None:

@@ -554,15 +554,17 @@ def _archive_restore(words: Words, params: Params) -> None:
     else:
         target = _restored_dir(params)
         restoration = _restoration(moment.make_database, target, params)
-        member = replace(restoration, used_revisions=_used_revisions(_url(words), params)).run()
+        member = replace(
+            restoration, used_revisions=_used_revisions(_url(words), restoration.bump_revision)
+        ).run()
         print(f"restored {moment.description} to {target} for member {member.id:x}")
         if not wanted.revision and "," in params["initial_cluster"]:
             print(moment.for_other_hosts, file=sys.stderr)
 
 
-def _used_revisions(url: str, params: Params) -> list[tuple[int | None, int]]:
-    """Return the last revision of each cluster in an archive, unless the user has chosen the bump."""
-    timelines = archive.open_timelines(url) if params["bump_revision"] == "" else []
+def _used_revisions(url: str, bump: int) -> list[tuple[int | None, int]]:
+    """Return the last revision of each cluster in an archive, unless the user wants no bump."""
+    timelines = archive.open_timelines(url) if bump else []
     return [(cluster_of(each.files.name), each.end.revision) for each in timelines if each.end]
 
 

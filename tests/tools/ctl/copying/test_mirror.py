@@ -104,6 +104,8 @@ def test_a_new_run_deletes_keys_only_on_request(members: list[Member], kvorumctl
         assert (
             "same ID" in kvorumctl("--endpoints", members[0].endpoint, "make-mirror", *onto_itself).error[0]
         )
+        emptied = kvorumctl("--endpoints", members[0].endpoint, *words, "--extra-keys=delete")
+        assert "may be the only copy" in emptied.error[0]
         with Waiting("kvorumctl", members[0], *words, "--extra-keys=keep"):
             wait_mirrored(target, {b"copy/a": b"old", b"copy/deleted": b"old"})
         with Waiting("kvorumctl", members[0], *words, "--extra-keys=delete") as mirror:

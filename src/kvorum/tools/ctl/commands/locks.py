@@ -8,6 +8,7 @@ behaviour: etcdctl ``command/lock_command.go``, ``elect_command.go``.
 import os
 import signal
 import subprocess
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -45,11 +46,13 @@ class Interrupted(Exception):  # noqa: N818 - nothing is wrong
 
 @contextmanager
 def _on_signals(handle: Callable[[], None]) -> Iterator[None]:
-    """Call a function in the main thread each time that SIGINT or SIGTERM arrives."""
+    """Call a function in the main thread each time that SIGINT, SIGTERM or SIGHUP arrives."""
     if threading.current_thread() is not threading.main_thread():
         yield  # only the main thread gets signals; tests also use other threads
         return
-    numbers = (signal.SIGINT, signal.SIGTERM)
+    numbers = [signal.SIGINT, signal.SIGTERM]
+    if sys.platform != "win32" and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # as under nohup
+        numbers.append(signal.SIGHUP)
     before = {number: signal.signal(number, lambda *_: handle()) for number in numbers}
     try:
         yield
@@ -130,7 +133,7 @@ def _run(session: Session, command: Words, place: Place) -> None:
     environment = {"ETCD_LOCK_KEY": os.fsdecode(place.key), "ETCD_LOCK_REV": str(place.revision)}
     session.client.run(guard())
     with _on_signals(lambda: None):
-        run_child(command, {**os.environ, **environment}, supervise)
+        run_child(command, {**os.environ, **environment}, supervise, ends_with_parent=True)
 
 
 def _hold(session: Session, place: Place, missing: str, expired: str) -> None:

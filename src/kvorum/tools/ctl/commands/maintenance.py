@@ -99,6 +99,8 @@ def _lock(file: BinaryIO) -> None:
 
 def _save(session: Session, path: str, params: Params) -> None:
     """Write the snapshot to a file of its own, which gets the name only when it is complete."""
+    if os.path.exists(path) and not (os.path.isfile(path) or os.path.isdir(path)):
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"{path} is not a regular file; write to a pipe with --stdout")
     part = f"{path}.{secrets.token_hex(4)}{_PART}"  # two runs may overlap
     _remove_abandoned(Path(path).parent)
     try:
@@ -163,20 +165,25 @@ def _fetch(session: Session, file: BinaryIO, params: Params) -> str:
 
 
 def _serves_v2_keys(session: Session) -> bool:
-    """Return whether the endpoint lists any v2 keys, as etcd 3.4 and 3.5 can."""
-    from kvorum.diagnosis import member_http  # imported here, because few commands need it
+    """Return whether the endpoint has v2 keys or v2 authentication, as etcd 3.5 and Kvorum 0.3.0 can."""
+    from kvorum.diagnosis import member_http  # imported here, because few commands need them
+    from kvorum.tools.ctl.commands.copying.mirror import count_v2_keys
 
     settings, client = session.settings, session.client
+    with suppress(CallError):  # a member that needs a rescue may not respond
+        if count_v2_keys(client):
+            return True
     tls = None
     if settings.wants_tls or settings.insecure_skip_tls_verify:
         verify = not settings.insecure_skip_tls_verify
         tls = Tls(settings.cacert, settings.cert, settings.key, settings.server_name, verify)
     seconds = settings.command_timeout.seconds
-    try:
-        answer = client.run(member_http.request(client.addresses[0], tls, "GET", "/v2/keys", seconds))
-    except member_http.NoResponseError:  # the port serves only gRPC
-        return False
-    return answer.status == 200 and b'"nodes"' in answer.body
+    with suppress(member_http.NoResponseError):  # the port serves only gRPC
+        for path, sign in (("/v2/keys", b'"nodes"'), ("/v2/auth/enable", b'"enabled":true')):
+            answer = client.run(member_http.request(client.addresses[0], tls, "GET", path, seconds))
+            if answer.status == 200 and sign in answer.body:
+                return True
+    return False
 
 
 def _private(path: str, flags: int) -> int:

@@ -219,6 +219,9 @@ def run_txn(session: Session, words: keys.Words, params: keys.Params) -> None:
             printer.writer.flush()
 
     request = read_transaction(session.streams.read_line, prompt)
+    if session.streams.read_waiting().strip():
+        problem = "the input goes on after the third block; check for an empty line too many"
+        raise CtlError(EXIT_INVALID_INPUT, f"{problem}; nothing was executed")
     printer.answer(session.call("KV/Txn", request, pb.TxnResponse))
 
 

@@ -139,7 +139,7 @@ def run_user_revoke_role(session: Session, words: Words, params: Params) -> None
 
 
 def _refuse_empty(password: str) -> None:
-    """An unset variable would otherwise let everybody log in as the user."""
+    """Raise CtlError, because an unset variable would otherwise let every client log in as the user."""
     if not password:
         raise CtlError(EXIT_BAD_ARGUMENTS, "empty password")
 

@@ -120,17 +120,22 @@ def run_mirror(session: Session, words: Words, params: Params) -> None:
 
 def refuse_v2_keys(client: Client) -> None:
     """Raise CtlError if a copy of all keys would lack v2 keys. Only members of Kvorum report them."""
+    if count := count_v2_keys(client):
+        problem = f"the cluster has v2 keys ({count}), which only a backup can copy"
+        raise CtlError(EXIT_ERROR, f"{problem}; add --without-v2 to leave them out")
+
+
+def count_v2_keys(client: Client) -> int:
+    """Return the number of v2 keys that a member of Kvorum reports, or 0 for etcd. Raises CallError."""
     from kvorum.diagnosis import inspect, limits, other_data  # imported here, because few runs need them
 
     try:
         vitals = client.run(inspect.vitals(client.for_recipes(), None, limits.SIZES_SECONDS))
     except CallError as error:
         if error.status == UNIMPLEMENTED:
-            return
+            return 0
         raise
-    if count := sum(one.records for one in vitals.other_data if one.kind == other_data.V2_KEYS):
-        problem = f"the cluster has v2 keys ({count}), which only a backup can copy"
-        raise CtlError(EXIT_ERROR, f"{problem}; add --without-v2 to leave them out")
+    return sum(one.records for one in vitals.other_data if one.kind == other_data.V2_KEYS)
 
 
 class Copy:
@@ -248,7 +253,7 @@ class _Mirror(Copy):
         for page in key_pages(read, self._new_prefix, keys_only=True):
             extra.update(pair.key for pair in page.kvs)
             may_be_source = page.header.cluster_id == source.cluster_id
-        if not extra:
+        if not (count := len(extra)):
             return
         for page in key_pages(self._read_source, self._prefix, source.revision, keys_only=True):
             extra.difference_update(self._renamed(pair.key) for pair in page.kvs)
@@ -262,6 +267,12 @@ class _Mirror(Copy):
         if may_be_source and is_nested:
             problem = "both clusters have the same ID, so --extra-keys=delete might delete the source's keys"
             raise CtlError(EXIT_ERROR, f"{problem}; choose a --dest-prefix that does not overlap --prefix")
+        if len(extra) == count:
+            raise CtlError(
+                EXIT_ERROR,
+                f"the source has none of the destination's keys ({count}), so these may be the only copy;"
+                " check the source and --prefix, or delete them with `del --prefix`; no keys were written",
+            )
         names = (self._prefix + key.removeprefix(self._new_prefix) for key in sorted(extra))
         self.copy([mvccpb.Event(type=mvccpb.Event.DELETE, kv=mvccpb.KeyValue(key=key)) for key in names])
 
