@@ -272,8 +272,8 @@ class Restore:
             bump = self.bump_revision + ((used - revision) // new_cluster.BUMP + 1) * new_cluster.BUMP
             raise BackupError(
                 f"the restored cluster would begin at revision {revision}, but a timeline of the archive has"
-                f" reached {used}: give --bump-revision={bump} on every host, or start the members that"
-                " are already restored first"
+                f" reached {used}: give --bump-revision={bump} on every host. If the other hosts were"
+                " just restored and only this one is late, run the command while they serve"
             )
 
 

@@ -267,11 +267,12 @@ class _Mirror(Copy):
         if may_be_source and is_nested:
             problem = "both clusters have the same ID, so --extra-keys=delete might delete the source's keys"
             raise CtlError(EXIT_ERROR, f"{problem}; choose a --dest-prefix that does not overlap --prefix")
-        if len(extra) == count:
+        if 2 * len(extra) > count:
             raise CtlError(
                 EXIT_ERROR,
-                f"the source has none of the destination's keys ({count}), so these may be the only copy;"
-                " check the source and --prefix, or delete them with `del --prefix`; no keys were written",
+                f"the source lacks {len(extra)} of the destination's {count} keys, which may be the only"
+                " copy; check the source and --prefix, or delete the copy by running `del --prefix` with the"
+                " destination's endpoint; no keys were written",
             )
         names = (self._prefix + key.removeprefix(self._new_prefix) for key in sorted(extra))
         self.copy([mvccpb.Event(type=mvccpb.Event.DELETE, kv=mvccpb.KeyValue(key=key)) for key in names])
