@@ -173,7 +173,7 @@ def test_a_restore_outlasts_errors_and_says_so_once(s3, sample, kvorumutl, tmp_p
         return error(503, "SlowDown") if is_early and "/changes/" in request.key else None
 
     s3.refuse = refuse
-    done = kvorumutl("archive", "restore", URL, "--data-dir", tmp_path / "new")
+    done = kvorumutl("archive", "restore", URL, "--bump-revision=0", "--data-dir", tmp_path / "new")
     assert done.status == 0
     assert done.stderr.count("(HTTP 503 SlowDown); retrying for up to 120 s") == 1
     assert str(expected[1]) in kvorumutl("hashkv", tmp_path / "new").stdout

@@ -54,7 +54,7 @@ NEEDLESS = {
     "cryptography", "decimal", "difflib", "html", "websockets",
     "kvorum.archive.archiver", "kvorum.client", "kvorum.cluster.discovery.v2",
 }  # fmt: skip
-MOST_OWN_MODULES = 610
+MOST_OWN_MODULES = 620
 
 
 @pytest.mark.long

@@ -7,6 +7,7 @@ outside the volume. So it does not start, unless the setting is also given in a 
 
 import os
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from kvorum.config.flag_table import FLAGS
@@ -43,7 +44,9 @@ class Ignored(NamedTuple):
 def refuse_ignored(config: Config, ignored: Iterable[Ignored]) -> None:
     """Raise ConfigError if one of these was meant for a protection or a directory that is not set."""
     # An existing member has its data where the mistake has put it, so a correction would start it empty.
-    is_new = not os.path.exists(config.member_path)
+    is_new = False
+    with suppress(OSError):  # the start reports that the directory is inaccessible
+        is_new = not config.member_path.exists()
     for source, name, value, reason in ignored:
         if not value or value in ("false", "*", ("*",)):  # it asks for nothing
             continue

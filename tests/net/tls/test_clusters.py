@@ -1,6 +1,7 @@
 """Clusters whose members use TLS: only ours, mixed with etcd, and with self-signed certificates."""
 
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from pathlib import Path
 
 import grpc
@@ -10,7 +11,7 @@ from tests.support import process
 from tests.support.certificates import Authority, Pair
 from tests.support.client import Client
 from tests.support.cluster import LOOSE, Cluster, forming
-from tests.support.process import Member, MemberError
+from tests.support.process import Member
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -101,6 +102,11 @@ def test_three_members(trio: Cluster) -> None:
     works(trio)
 
 
+def peer_refusals(cluster):
+    records = (record for member in cluster.members for record in member.log_records())
+    return {str(one["error"]) for one in records if one["msg"] == "rejected connection on peer endpoint"}
+
+
 def test_a_member_with_a_wrong_certificate_is_refused(
     trio: Cluster, authority: Authority, tmp_path: Path
 ) -> None:
@@ -120,21 +126,16 @@ def test_a_member_with_a_wrong_certificate_is_refused(
             f"{member.name}={member.peer_url}" for member in (*trio.members, outcast)
         )
         outcast.initial_cluster_state = "existing"
-        with pytest.raises(MemberError):
-            outcast.start()
-        outcast.close()
-        trio.client(trio.wait_leader()).member_remove(added)
-        refused = [
-            record for member in trio.members for record in member.log_records()
-            if record["msg"] == "rejected connection on peer endpoint"
-        ]  # fmt: skip
-        words = {str(record["error"]) for record in refused}
         expected = (
             "tls: client didn't provide a certificate"
             if shown is None
             else "client certificate authentication failed"
         )
-        assert expected in words, words
+        with closing(outcast):
+            outcast.start(wait=False)
+            wait_until(lambda error=expected: error in peer_refusals(trio), expected)
+            assert not any("ready to serve client requests" in line for line in outcast.log_lines)
+        trio.client(trio.wait_leader()).member_remove(added)
     works(trio)
 
 

@@ -212,7 +212,7 @@ class AuthApplier:
 
     def _disable(self, _body: bytes, _parsed: object) -> tuple[int, bytes]:
         if self.store.disable():
-            self._tokens.invalidate_all(self.store.revision)
+            self._tokens.invalidate_all()
             self._log.info("disabled authentication")
         return self._revision(), b""
 

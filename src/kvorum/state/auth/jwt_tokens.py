@@ -190,7 +190,7 @@ class JwtTokens:
             identity, not_before, expires_at = _verify(self._keys, token)
         except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
             return None
-        if identity.revision < self._valid_from.get(identity.username, self._all_valid_from):
+        if identity.revision < max(self._all_valid_from, self._valid_from.get(identity.username, 0)):
             return None
         now = self._wall_clock()
         return None if now >= expires_at or now < not_before else identity
@@ -235,8 +235,7 @@ class JwtTokens:
 
     def invalidate_all(self, revision: int = 0) -> None:
         """Refuse all tokens from before an auth revision."""
-        self._all_valid_from = revision
-        self._valid_from.clear()
+        self._all_valid_from = max(self._all_valid_from, revision)
 
 
 _VERIFY_BY_HAND: Final[Any] = dict.fromkeys(

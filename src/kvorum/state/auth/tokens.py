@@ -57,7 +57,7 @@ class TokenProvider(Protocol):
         """Remove a user's tokens, after the change with this auth revision has deleted it or its password."""
 
     def invalidate_all(self, revision: int = 0) -> None:
-        """Remove all tokens before an auth revision, as when authentication was disabled."""
+        """Remove all stored tokens, and refuse the signed ones from before an auth revision."""
 
 
 @final

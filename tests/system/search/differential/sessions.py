@@ -28,6 +28,8 @@ ROOT: Final = "root"
 NOBODY: Final = ""
 USERS: Final = ("alice", "bob")
 MARKER_ROLE: Final = "marker"
+REVOKED: Final = "revoked"
+"""Replaces the JWT of a user who was deleted or has a new password, because only Kvorum refuses that."""
 """The role that may watch the harness's marker, without which a user cannot open a watch stream."""
 
 _SIGNING_KEY: Final = b"the key that both servers sign their tokens with"
@@ -108,6 +110,11 @@ class Sessions:
     def administer(self, request: Message) -> Any:
         """Make a call of the Auth service as root, who then logs in again. Returns the response or error."""
         outcome = _auth_call(self.root, request)
+        if self._kind == JWT and isinstance(
+            outcome, pb.AuthUserDeleteResponse | pb.AuthUserChangePasswordResponse
+        ):
+            tokens = self._tokens.get(request.name, [])
+            tokens[:] = [REVOKED] * len(tokens)
         if self._kind != CERTIFICATE:
             self._root_token = None
             login = _auth_call(self.root, pb.AuthenticateRequest(name=ROOT, password=ROOT))
@@ -136,7 +143,7 @@ class Sessions:
     def expire_token(self, use: Callable[[], object]) -> None:
         """Replace the actor's JWT by one that expires in a second or two, and use it until then."""
         token = self._token()
-        if self._kind == JWT and token:
+        if self._kind == JWT and token not in (None, REVOKED):
             claims = jwt.decode(token, options={"verify_signature": False})
             claims["exp"] = math.ceil(time.time()) + 1
             self._tokens[self.actor].append(jwt.encode(claims, _SIGNING_KEY))

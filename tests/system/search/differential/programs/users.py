@@ -20,7 +20,7 @@ ROLES: Final = ("r", "s")
 PASSWORDS: Final = ("one", "two")
 WIDE: Final = ((b"a", b"b"), (b"a", b"c"), (b"a", b"d"), (b"aa", b"\0"), (b"\0", b"\0"))
 NARROW: Final = ((b"a", b""), (b"b", b""), (b"c", b""), (b"b", b"c"), (b"b", b"\0"), (b"ab", b"bb"))
-HARMLESS: Final = (pb.AuthUserChangePasswordRequest, pb.AuthUserGrantRoleRequest, pb.AuthDisableRequest)
+HARMLESS: Final = (pb.AuthUserGrantRoleRequest, pb.AuthDisableRequest)
 
 
 @dataclass(frozen=True)
@@ -30,7 +30,7 @@ class Change:
     requests: Sequence[Message]
 
     def perform(self, side: Side) -> object:
-        # Only Kvorum ends a watch whose user loses the permission, so none stays open across such a change.
+        # Only Kvorum ends the watches and JWTs that such a change outdates, so no stream stays open.
         is_harmless = all(isinstance(request, HARMLESS) for request in self.requests)
         delivered = None if is_harmless else side.watching.end(side.base)
         answers = [side.comparable(side.sessions.administer(request)) for request in self.requests]
