@@ -489,11 +489,6 @@ with kvorum.embed.Member() as etcd:
     subprocess.run([sys.executable, "-c", program], timeout=15, check=True)
 
 
-def test_an_empty_name_is_no_data_directory() -> None:
-    with pytest.raises(ValueError, match="empty"):
-        Member(data_dir="")
-
-
 CACHED_IN_A_FORK = """
 import os
 from kvorum.embed import Member

@@ -7,7 +7,7 @@ from contextlib import closing
 from typing import Final, Self, final
 
 from kvorum.embed.contexts import Started
-from kvorum.embed.flags import FlagValue, merge_flags
+from kvorum.embed.flags import FlagValue, hidden_flags, merge_flags
 from kvorum.embed.member import Member
 from kvorum.embed.options import START_SECONDS
 from kvorum.embed.ports import ReservedPort
@@ -45,6 +45,7 @@ class Cluster(Started):
             in_memory: Whether the data is in memory, as for ``Member``.
             more_flags: More flags, with ``_`` in place of ``-``: ``election_timeout=500``.
         """
+        flags, more_flags = hidden_flags(flags), hidden_flags(more_flags)
         super().__init__()
         if size < 1:
             raise ValueError(f"a Cluster needs at least one member, not {size}")
@@ -71,7 +72,7 @@ class Cluster(Started):
         for member in self.members:
             member.initial_cluster = cluster
 
-    def __repr__(self) -> str:
+    def _describe(self) -> str:
         return f"<Cluster {list(self.members)}>"
 
     @property

@@ -3,8 +3,10 @@
 import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
 
 from kvorum.client import AsyncClient, Client, Tls
+from kvorum.client.threads.portal import Portal
 from kvorum.client.transport.hidden import hidden, hidden_user
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, require_64_bits
 
@@ -19,8 +21,22 @@ class Served:
         if sys.platform == "win32":
             raise RuntimeError(NOT_ON_WINDOWS)
         require_64_bits()
-        self._clients: list[Client] = []
+        self._used: WeakKeyDictionary[Portal, AsyncClient] = WeakKeyDictionary()
+        """The parts of each client. Its portal lasts while the program has the client or a recipe of it."""
         self._links: list[Link] = []
+
+    def __repr__(self) -> str:
+        try:
+            return self._describe()
+        except AttributeError:  # error trackers also show an object whose ``__init__`` has failed
+            return object.__repr__(self)
+
+    def _describe(self) -> str:
+        return object.__repr__(self)
+
+    @property
+    def _clients(self) -> list[Client]:
+        return [Client.wrap(portal, inner) for portal, inner in self._used.copy().items()]
 
     @property
     def endpoints(self) -> Sequence[str]:
@@ -35,10 +51,10 @@ class Served:
     def client(
         self, *, user: str = "", password: str = "", tls: Tls | None = None, namespace: str | bytes = ""
     ) -> Client:
-        """Return a new client. Keep it, because each has a thread of its own."""
+        """Return a new client. Each has a thread of its own, until it is closed or dropped."""
         user, password = hidden_user(user), hidden(password)
         client = Client(self._known_endpoints(), user=user, password=password, tls=tls, namespace=namespace)
-        self._clients = [*(each for each in self._clients if not each.closed), client]
+        self._used[client._portal] = client._inner
         return client
 
     def async_client(
@@ -72,7 +88,6 @@ class Served:
 
     def _close_clients(self) -> None:
         self._close_links()
-        while self._clients:
-            client = self._clients.pop()
+        for client in self._clients:
             if not client.closed:
                 client.close()

@@ -12,11 +12,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Self, final
 
 from kvorum.client import hints
+from kvorum.client.transport.hidden import hidden
 from kvorum.embed import log
 from kvorum.embed.contexts import despite_cancellation
 from kvorum.embed.endpoints import Served
 from kvorum.embed.failures import MemberDiedError, check_callback
-from kvorum.embed.flags import FlagValue, check_client_urls, merge_flags
+from kvorum.embed.flags import TEMPORARY, FlagValue, check_client_urls, hidden_flags, merge_flags
 from kvorum.embed.member import StartError
 from kvorum.embed.options import NO_PEERS, Options
 from kvorum.embed.peers import Peers
@@ -50,7 +51,7 @@ class LoopMember(Served):
         self,
         flags: Mapping[str, FlagValue] | None = None,
         *,
-        data_dir: str | os.PathLike[str] | None = None,
+        data_dir: str | os.PathLike[str] = TEMPORARY,
         in_memory: bool = False,
         name: str = "default",
         peers: Peers = NO_PEERS,
@@ -62,6 +63,7 @@ class LoopMember(Served):
 
         A start has no limit by default, and ``on_failure`` is called in the event loop.
         """
+        flags, more_flags = hidden_flags(flags), hidden_flags(more_flags)
         super().__init__()
         self.name: Final = name
         self._flags: Final = merge_flags(flags, more_flags)
@@ -86,7 +88,7 @@ class LoopMember(Served):
         self._starters = 0
         """Calls of ``start`` that wait or have succeeded. If the last one fails, it closes the member."""
 
-    def __repr__(self) -> str:
+    def _describe(self) -> str:
         place = "" if self._member is None else f" at {','.join(self.endpoints)}"
         return f"<LoopMember {self.name!r}{place}: {self._state()}>"
 
@@ -171,9 +173,12 @@ class LoopMember(Served):
             own["unsafe-no-fsync"] = "true"
         else:
             own |= await self._address_flags()
-        arguments = [f"--{name}={text}" for name, text in (own | self._flags).items()]
-        config = load(complete_flags(arguments), {}, server_log)
-        config.validate()
+        arguments = [hidden(f"--{name}={text}") for name, text in (own | self._flags).items()]
+        try:
+            config = load(complete_flags(arguments), {}, server_log)
+            config.validate()
+        except Exception as error:
+            raise error.with_traceback(None) from None  # the variables of the parser hold all flags
         config = replace(config, follows_peers=self._options.follows_peers)
         await self._run(partial(ServerMember, config, server_log))
         if self._ports is not None:

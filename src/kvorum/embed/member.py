@@ -15,10 +15,11 @@ from typing import Final, NoReturn, Self, final
 
 from kvorum.client import hints
 from kvorum.client.threads.portal import has_green_threads
+from kvorum.client.transport.hidden import hidden
 from kvorum.embed import log
 from kvorum.embed.contexts import Started, uninterrupted
 from kvorum.embed.failures import Failures, MemberDiedError, OnFailure, died
-from kvorum.embed.flags import FlagValue, check_client_urls, merge_flags
+from kvorum.embed.flags import TEMPORARY, FlagValue, check_client_urls, hidden_flags, merge_flags
 from kvorum.embed.options import NO_PEERS, USUAL_TIMEOUT, Options
 from kvorum.embed.options import START_SECONDS as START_SECONDS
 from kvorum.embed.peers import Peers
@@ -56,7 +57,8 @@ class Member(Started):
             etcd.client().put("greeting", "hello")
 
     ``async with`` works as well. The member stops at the end of the block, or when this program ends, even if
-    it crashes. Without ``data_dir`` its data is removed then, and is never synced to disk.
+    it crashes. Without ``data_dir`` its data is removed then, and is never synced to disk. Dropping the
+    object does not stop it, because clients may still use it.
 
     It can be stopped, killed, paused and started again. It keeps its data and its address meanwhile.
     """
@@ -65,7 +67,7 @@ class Member(Started):
         self,
         flags: Mapping[str, FlagValue] | None = None,
         *,
-        data_dir: str | os.PathLike[str] | None = None,
+        data_dir: str | os.PathLike[str] = TEMPORARY,
         in_memory: bool = False,
         name: str = "default",
         peers: Peers = NO_PEERS,
@@ -77,7 +79,7 @@ class Member(Started):
 
         Args:
             flags: Flags of ``kvorum``, by name.
-            data_dir: Where to keep the data. None is a temporary directory.
+            data_dir: Where to keep the data. Without this argument it is temporary. None is an error.
             in_memory: Whether the temporary directory is in memory. This has an effect only on Linux.
             name: The name of the member, also in the log.
             peers: The peer addresses of all members of the cluster by name, including this one.
@@ -89,6 +91,7 @@ class Member(Started):
         Raises:
             ValueError, TypeError: The arguments are invalid, or contradict each other.
         """
+        flags, more_flags = hidden_flags(flags), hidden_flags(more_flags)
         super().__init__()
         self.name: Final = name
         self.ready: Final[threading.Event] = _Ready()
@@ -134,7 +137,15 @@ class Member(Started):
         """The last process whose leftovers were removed."""
         hints.explain(self.endpoints, self)
 
-    def __repr__(self) -> str:
+    def __del__(self) -> None:
+        """Free what a stopped member has kept for a restart. The readers refer to one that runs."""
+        with suppress(AttributeError):  # ``__init__`` has failed
+            if self._readers:
+                os.close(self._input)
+            if self._temporary_dir and not self._is_inherited:
+                shutil.rmtree(self._temporary_dir, ignore_errors=True)
+
+    def _describe(self) -> str:
         return f"<Member {self.name!r} at {','.join(self.endpoints) or 'port 0'}: {self._state()}>"
 
     # -- state ---------------------------------------------------------------------------------------------
@@ -461,7 +472,7 @@ class Member(Started):
         if "log-outputs" in flags:  # the standard output is for the address and the failpoints
             outputs = flags["log-outputs"].split(",")
             flags["log-outputs"] = ",".join("stderr" if name in _STDOUT else name for name in outputs)
-        return ["kvorum", "--ephemeral", *(f"--{name}={text}" for name, text in flags.items())]
+        return ["kvorum", "--ephemeral", *(hidden(f"--{name}={text}") for name, text in flags.items())]
 
     def _read_output(self, descriptor: int) -> None:
         """Read the address, then the failpoints that were set."""

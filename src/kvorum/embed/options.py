@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final, final
 
-from kvorum.embed.flags import kept_directory
+from kvorum.embed.flags import check_tls, kept_directory
 from kvorum.embed.peers import PeerList, Peers
 from kvorum.embed.ports import MemberPorts
 
@@ -33,17 +33,20 @@ class Options:
         self,
         name: str,
         flags: dict[str, str],
-        data_dir: str | os.PathLike[str] | None,
+        data_dir: str | os.PathLike[str],
         peers: Peers,
         *,
         in_memory: bool,
     ) -> None:
+        if not (isinstance(name, str) and name.strip()):
+            raise ValueError(f'name is {name!r}; pass a text such as name="a", or leave it out')
         self.flags: Final = flags
         """The caller's flags, which override all others."""
         self.kept_dir: Final = kept_directory(flags, data_dir, in_memory)
         self.peers: Final = None if peers is NO_PEERS else PeerList(name, peers, flags)
         if self.peers is not None and self.kept_dir is None:
             raise ValueError("peers needs a data_dir, because a member must keep its log and its vote")
+        check_tls(flags, "http" if self.peers is None else self.peers.own.scheme)
         self.follows_peers: Final = self.peers is not None or (
             self.kept_dir is not None and flags.keys().isdisjoint(_PEER_ADDRESS_FLAGS)
         )

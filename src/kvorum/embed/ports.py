@@ -36,6 +36,10 @@ class ReservedPort:
         """Make the port free for all programs."""
         self._socket.close()
 
+    def __del__(self) -> None:
+        with suppress(AttributeError):  # ``__init__`` has failed
+            self.release()
+
 
 @final
 class MemberPorts:

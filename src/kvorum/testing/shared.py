@@ -8,7 +8,7 @@ from kvorum.base.golang import parse_bool
 from kvorum.client import AsyncClient, Client, EtcdError
 from kvorum.client.threads.portal import Portal
 from kvorum.embed import Cluster, Member, StartError
-from kvorum.embed.flags import FlagValue, merge_flags
+from kvorum.embed.flags import FlagValue, hidden_flags, merge_flags
 from kvorum.proto import rpc_pb2 as pb
 
 S = TypeVar("S", Member, Cluster)
@@ -44,7 +44,7 @@ class Shared(Generic[S]):
 
     def fresh(self, flags: Flags | None = None) -> S:
         """Return the member or cluster, without data and without faults. Other flags need a new one."""
-        flags = {**_TEST_FLAGS, **(flags or {})}
+        flags = hidden_flags({**_TEST_FLAGS, **(flags or {})})
         for name in ("data-dir", "wal-dir"):
             if name in merge_flags(flags, {}):
                 raise ValueError(f"etcd_flags cannot set {name}, because each new member must be empty")
@@ -52,7 +52,8 @@ class Shared(Generic[S]):
             self._served._close_links()
         for client in _clients(self._served):
             # The shared client stays, unless a thread of the last test still uses it, as for a lock.
-            if not client.closed and (client is not self._client or client._portal.busy):
+            is_shared = self._client is not None and client._portal is self._client._portal
+            if not client.closed and (not is_shared or client._portal.busy):
                 client.close()
         if self._served is None or flags != self._flags or not self._is_emptied(self._served):
             self._close()

@@ -6,6 +6,8 @@ from functools import partial
 from typing import Final, Self, final
 
 from kvorum.base.urls import SCHEMES, Url, is_ip_address, is_loopback, join_host_port
+from kvorum.client.address import refuse_secrets
+from kvorum.client.transport.hidden import hidden_urls
 from kvorum.embed.contexts import Started
 from kvorum.embed.endpoints import Served
 from kvorum.embed.links.connection import Address, Fault, Resolver
@@ -35,6 +37,7 @@ class Link(Started):
             ValueError, TypeError: There is no target, or an invalid one.
             RuntimeError: The address of a member is not known yet.
         """
+        targets = tuple(map(hidden_urls, targets))
         super().__init__()
         routes = [route for target in targets for route in _routes(target)]
         if not routes:
@@ -47,7 +50,7 @@ class Link(Started):
             if isinstance(target, Served):
                 target._links = [*(each for each in target._links if not each._relay.closed), self]
 
-    def __repr__(self) -> str:
+    def _describe(self) -> str:
         state = "closed" if self._relay.closed else self._relay.fault.value
         return f"<Link at {','.join(self._endpoints)}: {state}>"
 
@@ -114,6 +117,7 @@ def _routes(target: object) -> Iterator[tuple[Url, Resolver]]:
 
 
 def _parse(text: str) -> Url:
+    refuse_secrets(text)
     scheme, _, address = text.rpartition("://")
     url = Url(scheme or "http", address.rstrip("/"))
     if url.scheme not in SCHEMES or not (
