@@ -46,8 +46,6 @@ def test_forms_of_host(host, netloc):
 def test_arguments_that_have_no_effect_are_reported():
     with pytest.warns(UserWarning, match=r"ignores grpc\.service_config$"):
         etcd3.client(grpc_options={"grpc.service_config": "{}", "grpc.http2.max_pings_without_data": 0})
-    with pytest.warns(UserWarning, match="uses no TLS"):
-        etcd3.client(cert_cert="a.pem", cert_key="a.key")
     with pytest.raises(TypeError, match="get_secure_creds"):
         etcd3.Endpoint("a", 1, creds=grpc.ssl_channel_credentials())
     with pytest.raises(ValueError, match="both user and password"):

@@ -50,7 +50,7 @@ def test_each_option_of_a_range_applies(client):
 def test_a_prefix_never_deletes_other_keys(client):
     for key in (b"a\xff1", b"b", b"\xff\xff"):
         client.put(key, "")
-    with pytest.raises(etcd3.RpcError, match="key is not provided"):
+    with pytest.raises(ValueError, match="to delete every key"):
         client.delete_prefix("")
     assert client.delete_prefix(b"a\xff").deleted == 1
     assert keys(client.get_prefix(b"\xff")) == [b"\xff\xff"]

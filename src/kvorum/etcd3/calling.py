@@ -18,7 +18,16 @@ from kvorum.client.transport.clusters import MIXED_CLUSTERS
 from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 from kvorum.etcd3 import etcdrpc, exceptions
 from kvorum.etcd3.exceptions import ConnectionFailedError, is_rpc_error, rpc_error
-from kvorum.etcd3.options import GrpcOptions, Hosts, addresses_of, channel_options, tls_advice
+from kvorum.etcd3.options import (
+    PEM,
+    GrpcOptions,
+    Hosts,
+    addresses_of,
+    channel_options,
+    hidden_pem,
+    tls_advice,
+)
+from kvorum.etcd3.record import safe_repr
 from kvorum.etcd3.transport import Channel, Metadata
 from kvorum.etcd3.watch import Watcher
 
@@ -63,6 +72,8 @@ class Endpoint:
                 " creds=MultiEndpointEtcd3Client.get_secure_creds(ca_cert, cert_key, cert_cert)"
             )
         self._addresses: Final = addresses_of(host, port, secure)
+        if creds is not None and not all(address.secured for address in self._addresses):
+            raise ValueError("with secure=False, the endpoint would not use its creds; pass secure=True")
         self._options: Final = dict(opts or ())
         self._channel: Channel | None = None
         self.netloc = ",".join(map(str, self._addresses))
@@ -73,6 +84,7 @@ class Endpoint:
         self.in_use = False
         self.last_failed: float = 0
 
+    @safe_repr
     def __repr__(self) -> str:
         return f"Endpoint({self.protocol}://{self.netloc})"
 
@@ -117,7 +129,7 @@ class Calling:
         failover: bool = False,
     ) -> None:
         user, password = hidden_user(user), hidden(password)
-        if (user is None) != (password is None):
+        if (user is None) != (password is None) or (password and not user):
             raise ValueError("authentication needs both user and password")
         self.endpoints = {endpoint.netloc: endpoint for endpoint in endpoints or ()}
         if not self.endpoints:
@@ -146,6 +158,7 @@ class Calling:
     def _after_fork(self) -> None:
         self._needs_steering = True
 
+    @safe_repr
     def __repr__(self) -> str:
         user = f" user={self._user.partition(':')[0]!r}" if self._user else ""
         return f"<{type(self).__name__} {','.join(self.endpoints)}{user}{' closed' * self._channel.closed}>"
@@ -170,6 +183,9 @@ class Calling:
         ca_cert: File | None, cert_key: File | None = None, cert_cert: File | None = None
     ) -> Tls:
         """Return the ``creds`` of an ``Endpoint`` for these PEM files. Raises OSError if one is missing."""
+        ca_cert, cert_key, cert_cert = map(hidden_pem, (ca_cert, cert_key, cert_cert))
+        if any(PEM.search(str(name)) for name in (ca_cert, cert_key, cert_cert)):
+            raise ValueError('pass the names of PEM files, as in cert_key="client.key", not their contents')
         ca, cert, key = (os.path.abspath(name) if name else "" for name in (ca_cert, cert_cert, cert_key))
         for name in (ca_cert, cert_key, cert_cert):
             if name is not None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import warnings
+import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Literal, Protocol, TypeAlias, Unpack, overload
 
@@ -17,11 +17,11 @@ from kvorum.etcd3.leases import Lease
 from kvorum.etcd3.locks import Lock
 from kvorum.etcd3.members import Member
 from kvorum.etcd3.messages import GetOptions, ReadOptions, UnsortedOptions, end_of
-from kvorum.etcd3.options import GrpcOptions, Hosts, addresses_of
+from kvorum.etcd3.options import GrpcOptions, Hosts, addresses_of, hidden_pem
 from kvorum.etcd3.record import Record
 from kvorum.etcd3.transactions import BaseCompare, Operation
 from kvorum.etcd3.transport import EtcdTokenCallCredentials
-from kvorum.etcd3.utils import AnyLease, Text, response_to_event_iterator
+from kvorum.etcd3.utils import AnyLease, Text, refuse_negative, response_to_event_iterator
 from kvorum.etcd3.watch import Inbox, PrefixWatchOptions, WatchOptions, WatchResponse
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
@@ -167,6 +167,8 @@ class MultiEndpointEtcd3Client(Extendable):
         **kwargs: Unpack[UnsortedOptions],
     ) -> pb.RangeResponse:
         """Return the member's whole response for a range. ``range_end`` is not included."""
+        if not range_end:  # the member would read only ``range_start``
+            raise ValueError(rf'range_end is {range_end!r}; pass b"\0" for all keys from range_start on')
         return self._range(range_start, range_end, sort_order=sort_order, sort_target=sort_target, **kwargs)
 
     def get_range(
@@ -221,7 +223,12 @@ class MultiEndpointEtcd3Client(Extendable):
         return response if return_response else response.deleted > 0
 
     def delete_prefix(self, prefix: Text) -> pb.DeleteRangeResponse:
-        """Delete the keys with a prefix. The member refuses an empty one."""
+        """Delete the keys with a prefix. An empty one raises ValueError."""
+        if not prefix:
+            raise ValueError(
+                f"the prefix is {prefix!r}; to delete every key, call"
+                r' transaction([], [client.transactions.delete(b"\0", range_end=b"\0")])'
+            )
         request = self._build_delete_request(prefix, range_end=end_of(prefix))
         response: pb.DeleteRangeResponse = self._call(self.kvstub.DeleteRange, request)
         return response
@@ -248,6 +255,7 @@ class MultiEndpointEtcd3Client(Extendable):
 
     def compact(self, revision: int, physical: bool = False) -> None:
         """Remove the history before a revision. With ``physical``, return only when the space is free."""
+        refuse_negative("revision", revision)
         self._call(self.kvstub.Compact, pb.CompactionRequest(revision=revision, physical=physical))
 
     # -- watches -------------------------------------------------------------------------------------------
@@ -302,7 +310,11 @@ class MultiEndpointEtcd3Client(Extendable):
                     self._raise(item)
                 yield item
 
-        return responses(), cancel
+        iterator = responses()
+        # Nothing else reads the inbox, which would grow for ever. A generator that has not begun runs no
+        # ``finally`` clause.
+        weakref.finalize(iterator, self.watcher.cancel, watch_id).atexit = False
+        return iterator, cancel
 
     def watch(self, key: Text, **kwargs: Unpack[WatchOptions]) -> tuple[Iterator[Event], Cancel]:
         """Begin to watch a key. Return an iterator of events, and a function that ends it."""
@@ -356,6 +368,8 @@ class MultiEndpointEtcd3Client(Extendable):
 
     def lease(self, ttl: int, lease_id: int | None = None) -> Lease:
         """Grant a lease for ``ttl`` seconds. It expires unless the program refreshes it."""
+        if ttl is None or ttl <= 0:  # the member would grant its shortest lease, and soon delete the keys
+            raise ValueError(f"ttl is {ttl}; pass seconds, as in ttl=60. A key without a lease never expires")
         response = self._call(self.leasestub.LeaseGrant, pb.LeaseGrantRequest(TTL=ttl, ID=lease_id))
         return Lease(response.ID, response.TTL, self)
 
@@ -490,12 +504,16 @@ class Etcd3Client(MultiEndpointEtcd3Client):
         grpc_options: GrpcOptions | None = None,
     ) -> None:
         host, user, password = hidden_urls(host), hidden_user(user), hidden(password)
+        ca_cert, cert_key, cert_cert = map(hidden_pem, (ca_cert, cert_key, cert_cert))
         secure = ca_cert is not None or any(address.secured for address in addresses_of(host, port, False))
         self.uses_secure_channel = secure
         if secure and (cert_key is None) != (cert_cert is None):
             raise ValueError("a client certificate needs both cert_cert and cert_key")
         if not secure and (cert_key or cert_cert):
-            warnings.warn("without ca_cert the client uses no TLS, and ignores its certificate", stacklevel=2)
+            raise ValueError(
+                "without ca_cert the client would use neither TLS nor its certificate; pass"
+                ' ca_cert="ca.pem", or host="https://HOST" to trust the authorities of this machine'
+            )
         creds = self.get_secure_creds(ca_cert, cert_key, cert_cert) if secure else None
         super().__init__([Endpoint(host, port, secure, creds, opts=grpc_options)], timeout, user, password)
 
@@ -513,4 +531,5 @@ def client(
 ) -> Etcd3Client:
     """Return an ``Etcd3Client``, which describes the arguments."""
     host, user, password = hidden_urls(host), hidden_user(user), hidden(password)
+    ca_cert, cert_key, cert_cert = map(hidden_pem, (ca_cert, cert_key, cert_cert))
     return Etcd3Client(host, port, ca_cert, cert_key, cert_cert, timeout, user, password, grpc_options)

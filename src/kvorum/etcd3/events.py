@@ -3,6 +3,7 @@
 from operator import attrgetter
 from typing import Any
 
+from kvorum.etcd3.record import safe_repr
 from kvorum.proto import kv_pb2
 
 __all__ = ["DeleteEvent", "Event", "PutEvent", "new_event"]
@@ -41,6 +42,7 @@ class Event:
     def __str__(self) -> str:
         return f"{type(self)} key={self.key!r} value={self.value!r}"
 
+    @safe_repr
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.key!r} at revision {self.revision}>"
 

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, cast
 
+from kvorum.etcd3.record import safe_repr
 from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -21,6 +22,7 @@ class Lease:
         self.ttl = ttl
         self.etcd_client = cast("MultiEndpointEtcd3Client", etcd_client)
 
+    @safe_repr
     def __repr__(self) -> str:
         return f"Lease(lease_id={self.id}, ttl={self.ttl})"
 

@@ -15,6 +15,7 @@ from kvorum.client import limits
 from kvorum.client.threads import forks
 from kvorum.etcd3.exceptions import RevisionCompactedError, RpcError, WatchTimedOut
 from kvorum.etcd3.leases import Lease
+from kvorum.etcd3.record import safe_repr
 from kvorum.etcd3.transactions import Create, Delete, Get, Put, Value
 from kvorum.etcd3.utils import Text
 from kvorum.proto import rpc_pb2 as pb
@@ -49,6 +50,7 @@ class Lock:
         self.uuid = os.urandom(16)
         self._first_owner = forks.generation(), self.uuid
 
+    @safe_repr
     def __repr__(self) -> str:
         return f"<Lock {self.key!r} ttl={self.ttl} lease={self.lease and self.lease.id}>"
 

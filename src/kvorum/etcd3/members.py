@@ -3,6 +3,8 @@
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, cast
 
+from kvorum.etcd3.record import safe_repr
+
 if TYPE_CHECKING:
     from kvorum.etcd3.client import Alarm, MultiEndpointEtcd3Client
 
@@ -29,6 +31,7 @@ class Member:
     def __str__(self) -> str:
         return f"Member {self.id}: peer urls: {self.peer_urls}, client urls: {self.client_urls}"
 
+    @safe_repr
     def __repr__(self) -> str:
         return f"Member({self.id}, {self.name!r}, {self.peer_urls}, {self.client_urls})"
 

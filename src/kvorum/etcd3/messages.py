@@ -2,7 +2,7 @@
 
 from typing import Any, Final, TypedDict
 
-from kvorum.etcd3.utils import Text, increment_last_byte, to_bytes
+from kvorum.etcd3.utils import Text, increment_last_byte, refuse_negative, to_bytes
 from kvorum.proto import rpc_pb2 as pb
 
 _RANGE: Final = pb.RangeRequest
@@ -66,7 +66,11 @@ def range_request(
     if not _OPTIONS.issuperset(options):
         raise TypeError(f"unexpected keyword argument {min(options.keys() - _OPTIONS)!r}")
     request = _RANGE(key=to_bytes(key), **options)
+    for name, number in options.items():
+        refuse_negative(name, number)
     if limit or revision:
+        refuse_negative("limit", limit)
+        refuse_negative("revision", revision)
         request.limit, request.revision = limit or 0, revision or 0
     if range_end is not None:
         request.range_end = to_bytes(range_end)

@@ -1,17 +1,19 @@
 """What ``host``, the certificates and ``grpc_options`` mean for Kvorum's client."""
 
+import re
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import IPv4Address, IPv6Address
-from typing import Any, Final, NamedTuple, TypeAlias, final
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar, final
 
 from kvorum.client import limits
 from kvorum.client.address import Address, parse_address, refuse_secrets, warn_of_ignored_parts
 from kvorum.client.security import Tls, latest_context
 from kvorum.client.transport.connection import ConnectionOptions
-from kvorum.client.transport.hidden import hidden_urls
+from kvorum.client.transport.hidden import hidden, hidden_urls
 from kvorum.net import forward_proxy
 
+T = TypeVar("T")
 GrpcOptions: TypeAlias = Iterable[tuple[str, Any]] | Mapping[str, Any]
 Host: TypeAlias = str | IPv4Address | IPv6Address
 Hosts: TypeAlias = Host | Sequence[Host] | None
@@ -28,6 +30,7 @@ _TUNING: Final = (
     "grpc.optimization_target", "grpc.max_concurrent_streams", "grpc.max_message_length",
 )  # fmt: skip
 """The beginnings of options that only tune grpcio. A program gets the same results without them."""
+PEM: Final = re.compile("-----BEGIN|LS0tLS1CRUdJTi")  # the second is the same in base64
 _NO_NAMES: Final = ("is not valid for any names", "contain any ip sans")
 _NAMES_REMEDY: Final = (
     "The common name (CN) of a certificate is not accepted as a host name. Issue the member's certificate"
@@ -43,6 +46,11 @@ class ChannelOptions(NamedTuple):
     connection: ConnectionOptions
     receive_bytes: int
     send_bytes: int
+
+
+def hidden_pem(name: T) -> T:
+    """Hide the contents of a PEM file that stand in place of its name."""
+    return hidden(name) if PEM.search(str(name)) else name
 
 
 def addresses_of(host: Hosts, port: int | str, secure: bool) -> list[Address]:
@@ -96,7 +104,7 @@ def channel_options(
     receive, send = (int(options.pop(f"grpc.max_{way}_message_length", -1)) for way in ("receive", "send"))
     has_proxy = any(not one.path and forward_proxy.proxy_for(one.host, one.port) for one in addresses)
     if not options.pop("grpc.enable_http_proxy", True) and has_proxy:
-        warnings.warn("grpc.enable_http_proxy has no effect; add the members to NO_PROXY", stacklevel=2)
+        raise ValueError("grpc.enable_http_proxy does not bypass the proxy; add the members to NO_PROXY")
     if unknown := [name for name in options if not name.startswith(_TUNING)]:
         warnings.warn(f"kvorum.etcd3 does not use grpcio, and ignores {', '.join(unknown)}", stacklevel=2)
     return ChannelOptions(connection, limits.MESSAGE_BYTES if receive < 0 else receive, send)

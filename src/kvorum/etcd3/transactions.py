@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, Self, TypeAlias, TypeVar
 
-from kvorum.etcd3.record import Record
+from kvorum.etcd3.record import Record, safe_repr
 from kvorum.etcd3.utils import AnyLease, Text, to_bytes
 from kvorum.proto import rpc_pb2 as pb
 
@@ -41,6 +41,7 @@ class BaseCompare(Generic[T]):
     def __gt__(self, other: T) -> Self:
         return self._complete(pb.Compare.GREATER, other)
 
+    @safe_repr
     def __repr__(self) -> str:
         end = "" if self.range_end is None else f", {self.range_end!r}"
         rest = "" if self.op is None else f" {_SIGNS[self.op]} {self.value!r}"

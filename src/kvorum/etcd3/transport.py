@@ -26,6 +26,7 @@ from kvorum.client.transport.session import MORE_FIELDS, ClientSession, ClientSe
 from kvorum.errors import CANCELLED, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, UNAVAILABLE
 from kvorum.etcd3.exceptions import RpcError, rpc_error
 from kvorum.etcd3.options import ChannelOptions
+from kvorum.etcd3.record import safe_repr
 from kvorum.net.http2.frames import encode_fields
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts
@@ -81,6 +82,7 @@ class Channel:
         self.portal: Final = Portal()
         self.portal.close_unused = partial(_close, self._session, self._anonymous)
 
+    @safe_repr
     def __repr__(self) -> str:
         return f"<Channel {','.join(map(str, self._addresses))}{' closed' * self.closed}>"
 

@@ -21,7 +21,16 @@ AnyLease: TypeAlias = _HasId | SupportsInt | str | None
 
 def to_bytes(maybe_bytestring: Text) -> bytes:
     """Return bytes as they are, and text as UTF-8."""
-    return maybe_bytestring if isinstance(maybe_bytestring, bytes) else maybe_bytestring.encode()
+    try:
+        return maybe_bytestring if isinstance(maybe_bytestring, bytes) else maybe_bytestring.encode()
+    except AttributeError:
+        raise TypeError(f"a key or value is str or bytes, not {type(maybe_bytestring).__name__}") from None
+
+
+def refuse_negative(name: str, number: int | None) -> None:
+    """Raise ValueError for a negative limit or revision, which the member would take for none at all."""
+    if number is not None and number < 0:
+        raise ValueError(f"{name}={number} does not count from the end; pass a positive one, or omit it")
 
 
 def increment_last_byte(byte_string: bytes) -> bytes:

@@ -22,9 +22,9 @@ from kvorum.client.transport.session import MORE_FIELDS, ClientSession
 from kvorum.errors import CANCELLED
 from kvorum.etcd3.events import Event
 from kvorum.etcd3.exceptions import RevisionCompactedError, RpcError, StatusCode, WatchTimedOut, rpc_error
-from kvorum.etcd3.record import Record
+from kvorum.etcd3.record import Record, safe_repr
 from kvorum.etcd3.transport import Channel, Metadata
-from kvorum.etcd3.utils import Text, to_bytes
+from kvorum.etcd3.utils import Text, refuse_negative, to_bytes
 from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -167,6 +167,7 @@ class Watcher:
         self._ids: Final = itertools.count()
         self._state = _Running()
 
+    @safe_repr
     def __repr__(self) -> str:
         return f"<Watcher with {len(self._running.callbacks)} watches>"
 
@@ -205,6 +206,9 @@ class Watcher:
             prev_kv: Give events the fields of the former key-value.
         """
         _check_callback(callback)
+        refuse_negative("start_revision", start_revision)
+        if not (key or range_end):
+            raise ValueError(f'no key is named {key!r}; to watch all keys, call watch_prefix("")')
         left_out: Any = filters
         request = pb.WatchCreateRequest(
             key=to_bytes(key) or b"\0",
