@@ -18,15 +18,12 @@ from kvorum.client import AsyncClient, from_environment
 logging.basicConfig(level=logging.INFO, format="%(asctime)s [%(process)d] %(levelname)s %(message)s")
 log = logging.getLogger(__name__)
 
-etcd = AsyncClient(**from_environment())
-election = etcd.election("elections/fastapi")
-
 
 async def report(txn):
     txn.put("reports/fastapi", f"{os.getpid()} {time.time()}")
 
 
-async def write_reports():
+async def write_reports(etcd, election):
     """Only the leader runs this. It is cancelled as soon as the leadership is in doubt.
 
     After an exception, the client logs it, resigns and campaigns again.
@@ -43,10 +40,12 @@ async def write_reports():
 
 @asynccontextmanager
 async def lifespan(app):
-    async with etcd, etcd.cached("config/") as config:
-        job = asyncio.create_task(election.run_as_leader(write_reports))
+    # Each start has its own client, because a test suite starts the application again in another event loop.
+    async with AsyncClient(**from_environment()) as etcd, etcd.cached("config/") as config:
+        election = etcd.election("elections/fastapi")
+        job = asyncio.create_task(election.run_as_leader(lambda: write_reports(etcd, election)))
         try:
-            yield {"config": config}
+            yield {"config": config, "election": election}
         finally:
             job.cancel()  # the process resigns, so that another one takes over at once
             with suppress(asyncio.CancelledError):
@@ -60,4 +59,4 @@ app = FastAPI(lifespan=lifespan)
 async def greet(request: Request):
     # The configuration is read from memory, so this also works while the cluster is down.
     greeting = request.state.config.get("greeting", "Hello")
-    return {"greeting": greeting, "process": os.getpid(), "leader": election.is_leader}
+    return {"greeting": greeting, "process": os.getpid(), "leader": request.state.election.is_leader}

@@ -9,6 +9,7 @@ Run it in this directory, where gunicorn finds gunicorn.conf.py.
 
 import logging
 import os
+import threading
 import time
 
 from flask import Flask
@@ -41,6 +42,16 @@ def write_reports(leadership):
             log.warning("cannot write the report: %s", error)
         leadership.wait(1)
     log.info("the job stops")
+
+
+def start_job():
+    threading.Thread(target=election.run_as_leader, args=[write_reports], daemon=True).start()
+
+
+def stop_job():
+    global election
+    election.stop()  # the worker resigns, so that another one takes over at once
+    election = etcd.election("elections/flask")  # a stop is permanent, and a test may start the job again
 
 
 @app.get("/")
