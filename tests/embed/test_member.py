@@ -309,7 +309,7 @@ def test_asyncio() -> None:
 @pytest.mark.parametrize("keeps", [False, True])
 def test_a_block_continues_with_a_member_that_runs(tmp_path: Path, *, keeps: bool) -> None:
     async def scenario() -> None:
-        etcd = LoopMember(data_dir=tmp_path / "kept.etcd" if keeps else None)
+        etcd = LoopMember(data_dir=tmp_path / "kept.etcd") if keeps else LoopMember()
         await etcd.start()
         async with etcd.async_client() as client:
             await client.put("before", "1")

@@ -1,5 +1,6 @@
 """Arguments from missing settings, secrets in errors, and objects that the program has dropped."""
 
+import asyncio
 import gc
 import os
 import secrets
@@ -47,6 +48,12 @@ def test_a_refusal_shows_no_secret(kind):
         lambda: Link(f"http://app:{SECRET}@127.0.0.1:1"),
     ):
         assert leaks(call, SECRET) == []
+
+
+def test_refused_peers_and_a_failed_start_show_no_secret():
+    for peers in (f"a=http://app:{SECRET}@127.0.0.1:1", {"a": f"http://app:{SECRET}@127.0.0.1:1"}):
+        assert leaks(lambda: Member(**PEERS | {"peers": peers}), SECRET) == []  # noqa: B023
+    assert leaks(lambda: asyncio.run(LoopMember(discovery_password=SECRET, unknown=1).start()), SECRET) == []
 
 
 @pytest.mark.parametrize("kind", [Member, LoopMember, Cluster, Link])

@@ -16,6 +16,7 @@ import pytest
 
 from kvorum.client import UnavailableError
 from kvorum.embed import LoopMember, Member, StartError
+from kvorum.embed.flags import TEMPORARY
 from kvorum.embed.peers import PeerList
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
@@ -55,7 +56,7 @@ def test_a_host_name_opens_the_port_only_at_its_addresses() -> None:
     ("arguments", "message"),
     [
         ({"name": "d"}, "name='d' is not among the peers, which are a, b, c"),
-        ({"data_dir": None}, "needs a data_dir"),
+        ({"data_dir": TEMPORARY}, "needs a data_dir"),
         ({"peers": None}, "not None"),
         ({"peers": " , "}, "peers is empty"),
         ({"peers": {}}, "peers is empty"),

@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Self, final
 
 from kvorum.client import hints
-from kvorum.client.transport.hidden import hidden
+from kvorum.client.transport.hidden import HiddenText
 from kvorum.embed import log
 from kvorum.embed.contexts import despite_cancellation
 from kvorum.embed.endpoints import Served
@@ -20,7 +20,7 @@ from kvorum.embed.failures import MemberDiedError, check_callback
 from kvorum.embed.flags import TEMPORARY, FlagValue, check_client_urls, hidden_flags, merge_flags
 from kvorum.embed.member import StartError
 from kvorum.embed.options import NO_PEERS, Options
-from kvorum.embed.peers import Peers
+from kvorum.embed.peers import Peers, hidden_peers
 from kvorum.embed.ports import MemberPorts
 from kvorum.member.process.fork_client import temporary_directory
 from kvorum.runtime.system.interpreter import NoInterpreterError, module_command
@@ -63,7 +63,7 @@ class LoopMember(Served):
 
         A start has no limit by default, and ``on_failure`` is called in the event loop.
         """
-        flags, more_flags = hidden_flags(flags), hidden_flags(more_flags)
+        flags, more_flags, peers = hidden_flags(flags), hidden_flags(more_flags), hidden_peers(peers)
         super().__init__()
         self.name: Final = name
         self._flags: Final = merge_flags(flags, more_flags)
@@ -146,6 +146,9 @@ class LoopMember(Served):
                     raise StartError(f"{self.name} did not serve clients in {seconds:g} s ({self._state()})")
             if starting.cancelled():
                 raise StartError(f"{self.name} was closed during its start")
+            error = starting.exception()
+            if error is not None and any(isinstance(text, HiddenText) for text in self._flags.values()):
+                raise error.with_traceback(None) from None  # the variables of the server hold all flags
             starting.result()
         except BaseException:
             if self._starting is starting:
@@ -173,12 +176,9 @@ class LoopMember(Served):
             own["unsafe-no-fsync"] = "true"
         else:
             own |= await self._address_flags()
-        arguments = [hidden(f"--{name}={text}") for name, text in (own | self._flags).items()]
-        try:
-            config = load(complete_flags(arguments), {}, server_log)
-            config.validate()
-        except Exception as error:
-            raise error.with_traceback(None) from None  # the variables of the parser hold all flags
+        arguments = [f"--{name}={text}" for name, text in (own | self._flags).items()]
+        config = load(complete_flags(arguments), {}, server_log)
+        config.validate()
         config = replace(config, follows_peers=self._options.follows_peers)
         await self._run(partial(ServerMember, config, server_log))
         if self._ports is not None:

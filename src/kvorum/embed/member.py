@@ -22,7 +22,7 @@ from kvorum.embed.failures import Failures, MemberDiedError, OnFailure, died
 from kvorum.embed.flags import TEMPORARY, FlagValue, check_client_urls, hidden_flags, merge_flags
 from kvorum.embed.options import NO_PEERS, USUAL_TIMEOUT, Options
 from kvorum.embed.options import START_SECONDS as START_SECONDS
-from kvorum.embed.peers import Peers
+from kvorum.embed.peers import Peers, hidden_peers
 from kvorum.embed.ports import MemberPorts, is_in_use
 from kvorum.member.process.fork_client import (
     FAILPOINTS_FROM_INPUT,
@@ -91,7 +91,7 @@ class Member(Started):
         Raises:
             ValueError, TypeError: The arguments are invalid, or contradict each other.
         """
-        flags, more_flags = hidden_flags(flags), hidden_flags(more_flags)
+        flags, more_flags, peers = hidden_flags(flags), hidden_flags(more_flags), hidden_peers(peers)
         super().__init__()
         self.name: Final = name
         self.ready: Final[threading.Event] = _Ready()

@@ -9,6 +9,7 @@ from typing import Final, TypeAlias, final
 
 from kvorum.base.golang import parse_bool
 from kvorum.base.urls import Url, is_ip_address, is_loopback, join_host_port
+from kvorum.client.transport.hidden import HiddenText
 
 Peers: TypeAlias = Mapping[str, str] | str
 """Addresses by name, or a text such as ``a=10.0.0.1:2380,b=10.0.0.2:2380,c=10.0.0.3:2380``."""
@@ -24,12 +25,19 @@ _REPLACED_FLAGS: Final = (
 )  # fmt: skip
 
 
+def hidden_peers(peers: Peers) -> Peers:
+    """Hide peers that have a URL with a password, which ``PeerList`` refuses."""
+    return HiddenText(peers) if re.search(r":[^\s,']*@", str(peers)) else peers
+
+
 @final
 class PeerList:
     """The checked ``peers`` of one member."""
 
     def __init__(self, name: str, peers: Peers, flags: Mapping[str, str]) -> None:
         """Raise ValueError or TypeError if the members could not form a cluster. This resolves no names."""
+        if isinstance(peers, HiddenText):
+            raise ValueError("each of the peers needs host:port, not a URL with a user")
         for flag in _REPLACED_FLAGS:
             if flag in flags:
                 raise ValueError(
