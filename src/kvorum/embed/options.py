@@ -38,7 +38,7 @@ class Options:
         *,
         in_memory: bool,
     ) -> None:
-        if not (isinstance(name, str) and name.strip()):
+        if not (name and str(name).strip()):
             raise ValueError(f'name is {name!r}; pass a text such as name="a", or leave it out')
         self.flags: Final = flags
         """The caller's flags, which override all others."""

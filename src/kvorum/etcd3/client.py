@@ -368,7 +368,7 @@ class MultiEndpointEtcd3Client(Extendable):
 
     def lease(self, ttl: int, lease_id: int | None = None) -> Lease:
         """Grant a lease for ``ttl`` seconds. It expires unless the program refreshes it."""
-        if ttl is None or ttl <= 0:  # the member would grant its shortest lease, and soon delete the keys
+        if not ttl or ttl < 0:  # the member would grant its shortest lease, and soon delete the keys
             raise ValueError(f"ttl is {ttl}; pass seconds, as in ttl=60. A key without a lease never expires")
         response = self._call(self.leasestub.LeaseGrant, pb.LeaseGrantRequest(TTL=ttl, ID=lease_id))
         return Lease(response.ID, response.TTL, self)
