@@ -17,7 +17,6 @@ from kvorum.client import (
     EtcdError,
     Event,
     FutureRevisionError,
-    PermissionDeniedError,
     Put,
     limits,
     prefix,
@@ -161,9 +160,7 @@ def test_a_plain_callback_that_blocks_the_event_loop_is_named(
 
 
 @pytest.mark.long
-def test_outages_compactions_restores_and_permissions(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_outages_compactions_and_restores(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     seen, errors = queue.SimpleQueue(), queue.SimpleQueue()
     with (
         Member(process.kvorum(), tmp_path / "member.etcd") as member,
@@ -187,18 +184,6 @@ def test_outages_compactions_restores_and_permissions(
         member.start()
         with pytest.raises(FutureRevisionError):
             subscription.wait(wait_seconds=SECONDS)
-
-        for name in ("root", "ann"):
-            client.users.add(name, "secret")
-        client.users.grant("root", "root")
-        client.users.grant("ann", "root")
-        client.users.enable_auth()
-        with Client(member.endpoint, user="ann", password="secret", timeout=SECONDS) as ann:
-            subscription = ann.on_change("a", seen.put)
-            ann.users.revoke("ann", "root")
-            member.restart()
-            with pytest.raises(PermissionDeniedError):
-                subscription.wait(wait_seconds=SECONDS)
 
 
 FORK_AND_EXIT = """

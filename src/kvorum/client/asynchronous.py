@@ -13,7 +13,7 @@ from kvorum.client.address import parse_endpoints
 from kvorum.client.admin import AsyncLeases, AsyncMaintenance, AsyncMembers, AsyncRoles, AsyncUsers
 from kvorum.client.expiry import Seconds, Ttl, put_expiring, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
-from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
+from kvorum.client.keys import EVERYTHING, KeyRange, Keys, Text, encode, key_range
 from kvorum.client.lease import AsyncLease
 from kvorum.client.lower_bounds import execute
 from kvorum.client.mistakes import (
@@ -29,6 +29,7 @@ from kvorum.client.recipes.barrier import AsyncBarrier
 from kvorum.client.recipes.cached import AsyncCached
 from kvorum.client.recipes.election import AsyncElection
 from kvorum.client.recipes.lock import AsyncLock
+from kvorum.client.recipes.misuse import check_recipe
 from kvorum.client.recipes.queue import AsyncQueue
 from kvorum.client.recipes.registry import AsyncRegistry
 from kvorum.client.recipes.semaphore import AsyncSemaphore
@@ -493,8 +494,7 @@ class AsyncClient:
         """Return a lock, which one client at a time can hold.
 
         Args:
-            name: The lock's name. As in etcd, a lock ``a`` waits for all keys below ``a/``, also for those of
-                a lock ``a/b``.
+            name: The lock's name. An election or a semaphore with the same name shares its line.
             ttl: After how many seconds the lock is free if its owner dies.
             value: What ``contenders`` shows of this client, such as its host name.
             wait_seconds: How long the beginning of the block waits for other owners before it raises
@@ -502,7 +502,8 @@ class AsyncClient:
             hold_seconds: The longest holding time. After it, the lock is ``lost`` and no longer renewed, so
                 that another client gets it within ``ttl``. None means no limit.
         """
-        return AsyncLock(self, name, ttl, value, wait_seconds, hold_seconds)
+        check_recipe(name, 'lock("locks/report")', ttl, wait_seconds, hold_seconds)
+        return AsyncLock(self, name, ttl, encode(value), wait_seconds, hold_seconds)
 
     def semaphore(
         self,
@@ -514,6 +515,12 @@ class AsyncClient:
         hold_seconds: Seconds | None = None,
     ) -> AsyncSemaphore:
         """Return a semaphore, which ``count`` clients at a time can hold. The times are as in ``lock``."""
+        example = 'semaphore("downloads", 5)'
+        check_recipe(name, example, ttl, wait_seconds, hold_seconds)
+        if isinstance(count, bool) or not isinstance(count, SupportsIndex):
+            raise TypeError(f"count is an int, not {type(count).__name__}. Use {example}")
+        if count < 1:
+            raise ValueError(f"count must be at least 1. Use {example}")
         return AsyncSemaphore(self, name, count, ttl, wait_seconds, hold_seconds)
 
     def election(
@@ -527,12 +534,13 @@ class AsyncClient:
         """Return an election, in which one of several clients becomes the leader.
 
         Args:
-            name: The election's name. As in etcd, candidates of ``a/b`` also take part in ``a``.
+            name: The election's name. A lock or a semaphore with the same name shares its line.
             ttl: After how many seconds there is another leader if the present one dies.
             wait_seconds: How long each campaign waits, also those of ``run_as_leader``. None means no limit.
             hold_seconds: The longest time as the leader. After it, the leadership is ``lost`` and no longer
                 renewed, and ``run_as_leader`` campaigns again. None means no limit.
         """
+        check_recipe(name, 'election("scheduler")', ttl, wait_seconds, hold_seconds)
         return AsyncElection(self, name, ttl, wait_seconds, hold_seconds)
 
     def queue(self, name: Text) -> AsyncQueue:
@@ -541,21 +549,23 @@ class AsyncClient:
 
     def barrier(self, name: Text) -> AsyncBarrier:
         """Return a barrier, at which clients wait until another one releases them. The name is its key."""
+        check_recipe(name, 'barrier("migration")')
         return AsyncBarrier(self, name)
 
     def registry(self, name: Text) -> AsyncRegistry:
         """Return the running instances of a service. Their keys begin with the name."""
+        check_recipe(name, 'registry("services/web")')
         return AsyncRegistry(self, name)
 
     @overload
-    def cached(self, start: Text, *, wait_seconds: Seconds | None = None) -> AsyncCached[str]: ...
+    def cached(self, start: Keys, *, wait_seconds: Seconds | None = None) -> AsyncCached[str]: ...
     @overload
     def cached(
-        self, start: Text, decode: Callable[[bytes], T], *, wait_seconds: Seconds | None = None
+        self, start: Keys, decode: Callable[[bytes], T], *, wait_seconds: Seconds | None = None
     ) -> AsyncCached[T]: ...
     def cached(
         self,
-        start: Text,
+        start: Keys,
         decode: Callable[[bytes], Any] = bytes.decode,
         *,
         wait_seconds: Seconds | None = None,
@@ -563,13 +573,18 @@ class AsyncClient:
         """Return the keys that begin with ``start``, as a mapping that follows the store.
 
         Args:
-            start: What the keys begin with, such as ``config/``.
+            start: What the keys begin with, such as ``config/``, or ``EVERYTHING``.
             decode: Converts each stored value: ``json.loads``, or ``bytes`` to keep
                 them. The default returns text.
             wait_seconds: How long ``open`` or the beginning of the block waits during an outage before it
                 raises an EtcdError. None means no limit.
         """
-        return AsyncCached(self, start, decode, seconds_of(wait_seconds))
+        is_all = start is EVERYTHING or (start in ("", b"") and self._session.namespace is not None)
+        example = 'cached("config/"), or cached(EVERYTHING) for all keys'
+        check_recipe("/" if is_all else start, example, wait_seconds=wait_seconds)
+        if not callable(decode):
+            raise TypeError('decode is a function. Use cached("config/", json.loads)')
+        return AsyncCached(self, b"" if isinstance(start, KeyRange) else start, decode, wait_seconds)
 
     async def transact(
         self,

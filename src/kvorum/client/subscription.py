@@ -19,12 +19,16 @@ from typing import TYPE_CHECKING, Final, Self, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError
-from kvorum.client.expiry import Seconds, seconds_of
+from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.background import Background
 from kvorum.client.interruptions.blocks import guarded_async, guarded_by
 from kvorum.client.interruptions.signals import Latch
+from kvorum.client.recipes.waiting import checked_wait, may_pass, refusal_seconds
+from kvorum.client.transport.calls import ClientStream
+from kvorum.client.transport.ends import may_resume
 from kvorum.client.watch import AsyncWatch, Event
-from kvorum.errors import CANCELLED
+from kvorum.client.watching.current import CurrentWatch
+from kvorum.errors import CANCELLED, PERMISSION_DENIED, RESOURCE_EXHAUSTED
 
 if TYPE_CHECKING:
     from kvorum.client.blocking.watch import Watch
@@ -33,6 +37,39 @@ _LOGGER: Final = logging.getLogger(__name__)
 _CLOSED: Final = "the client was closed"
 _RUNNING: Final[set["_Subscription"]] = set()
 """A subscription continues although the program does not refer to it."""
+
+
+class _LastingWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
+    """A watch that, once it has begun, waits through a refusal as a recipe does."""
+
+    _refusals = 0
+    _failures: int
+
+    async def _recover(self, error: EtcdError, call: ClientStream | None) -> None:
+        session = self._session
+        if not self._failures:
+            self._refusals = 0
+        if (
+            not (self._created and may_pass(session, error))
+            or may_resume(error.code, error.message)
+            or error.code == RESOURCE_EXHAUSTED  # the response may fit in fragments
+            or (session.is_stale_token(error) and self._failures < limits.LOGINS)
+        ):
+            await super()._recover(error, call)
+            return
+        if not self._refusals:
+            _LOGGER.warning("the watch of a callback for %s was refused, and retries: %s", self._keys, error)
+            if error.code == PERMISSION_DENIED:
+                session.forget_login()  # etcd 3.5.1 says this also if the token is too old
+        self._attempts.cancel()
+        self._failures += 1
+        self._refusals += 1
+        await self._unless_closed(asyncio.sleep(refusal_seconds(self._refusals - 1)))
+
+
+@final
+class _LastingCurrentWatch(_LastingWatch, CurrentWatch):  # type: ignore[misc]
+    """The same for ``current=True``."""
 
 
 class _Subscription:
@@ -44,6 +81,7 @@ class _Subscription:
         callback: Callable[[Event], object],
         on_error: Callable[[Exception], object] | None,
     ) -> None:
+        watch.__class__ = _LastingCurrentWatch if isinstance(watch, CurrentWatch) else _LastingWatch
         self._source: Final = watch
         self._callback: Final = callback
         self._on_error: Final = on_error
@@ -56,8 +94,13 @@ class _Subscription:
 
     @property
     def active(self) -> bool:
-        """Whether the callback gets further changes. This stays true during an outage."""
+        """Whether the callback gets further changes. This stays true during an outage or a refusal."""
         return self.error is None and not self._stopped
+
+    @property
+    def stale(self) -> bool:
+        """Whether no member sends the changes now: during an outage or a refusal, and after the end."""
+        return not self.active or self._source._failures > 0 or self._source._call is None
 
     @property
     def error(self) -> Exception | None:
@@ -186,7 +229,7 @@ class AsyncSubscription(_Subscription):
             EtcdError: The subscription has ended with this ``error``.
             RuntimeError: The caller is the callback itself, or the child of a fork.
         """
-        seconds = seconds_of(wait_seconds)
+        seconds = checked_wait(wait_seconds)
         if self._can_run:
             if asyncio.current_task() is self._task:
                 raise RuntimeError("a callback cannot wait for its own subscription")
@@ -332,7 +375,7 @@ class Subscription(_Subscription):
             EtcdError: The subscription has ended with this ``error``.
             RuntimeError: The caller is the callback itself, or the child of a fork.
         """
-        seconds = seconds_of(wait_seconds)
+        seconds = checked_wait(wait_seconds)
         if self._process == os.getpid():
             if threading.current_thread() is self._thread:
                 raise RuntimeError("a callback cannot wait for its own subscription")

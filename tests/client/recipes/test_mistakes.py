@@ -1,17 +1,22 @@
 """Uses of recipes that look right and are not, errors that waiting does not cure, and ``repr``."""
 
 import asyncio
+import gc
 import json
+import weakref
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from kvorum import embed
 from kvorum.client import (
+    EVERYTHING,
     AuthenticationError,
     Client,
+    Event,
     Instance,
     LeaseNotFoundError,
     PermissionDeniedError,
@@ -119,21 +124,107 @@ def test_a_lock_that_is_lost_within_its_block_is_noticed(
         lock.release()
 
 
-def test_a_lock_that_waits_for_data_below_its_name_is_logged(client: Client, caplog: Log) -> None:
-    with client.lock("orders"):
-        assert not client.lock("orders").acquire(wait_seconds=0.5)
-    assert "unrelated key" not in caplog.text
-    client.put("orders/1", "")
-    with ThreadPoolExecutor() as pool:
-        waiting = pool.submit(client.lock("orders").acquire)
-        try:
-            wait_until(lambda: "unrelated key 'orders/1'" in caplog.text)
-        finally:
-            client.delete("orders/1")
-    assert waiting.result()
+def test_recipes_leave_out_the_keys_of_others(client: Client) -> None:
+    for key in ("orders/1", "orders/694d7a5e8c1f2b03", "orders/a"):
+        client.put(key, "data", ttl=600)
+    client.put("orders/1", "changed")
+    with client.lock("orders/b"), client.registry("orders/v2").register("h:2"):
+        election = client.election("orders")
+        assert election.leader() is None
+        with client.lock("orders", value="me", wait_seconds=0) as lock:
+            assert not client.lock("orders").acquire(wait_seconds=0)
+            (own,) = lock.contenders()
+            assert own.text == "me"
+            client.put(own.key, "without its lease")
+            assert not client.lock("orders").acquire(wait_seconds=0)
+        client.delete(own.key)
+        with client.semaphore("orders", 2, wait_seconds=0) as semaphore, semaphore:
+            assert not semaphore.acquire(wait_seconds=0)
+        with election, election.observe() as leaders:
+            assert election.campaign("leader", wait_seconds=0)
+            assert next(leaders).text == "leader"
+        orders = client.registry("orders")
+        with orders.register("http://h:1/"), orders.follow() as followed:
+            assert orders.instances() == next(followed) == (Instance("http://h:1/"),)
+    barrier = client.barrier("orders/1")
+    for call in (barrier.hold, barrier.wait, barrier.release):
+        with pytest.raises(ValueError, match="other data"):
+            call()
+    assert client.get("orders/1")
 
 
-def test_a_mapping_names_a_malformed_value_and_says_when_it_is_stale(client: Client, caplog: Log) -> None:
+def test_missing_settings_raise_before_anything_is_sent() -> None:
+    with Client("localhost:1") as client:
+        web = client.registry("web")
+        timed = (client.lock, client.election, partial(client.semaphore, count=1), web.register)
+        calls = [partial(client.semaphore, "a", count) for count in (None, 0, 1.5)]
+        for recipe in (*timed, client.barrier, client.registry, client.cached):
+            calls += [partial(recipe, name) for name in (None, "", b"")]
+        for recipe in timed:
+            calls += [partial(recipe, "a", ttl=ttl) for ttl in (None, 0, -1)]
+            calls.append(partial(recipe, "a", wait_seconds=-1))
+        calls += [partial(client.cached, "a", None), partial(client.barrier("a").wait, wait_seconds=-1)]
+        for call in calls:
+            with pytest.raises((TypeError, ValueError), match=r"Use |Leave it out"):
+                call()
+        assert "secret" not in repr(web.register("redis://ada:secret@host"))
+
+
+def test_a_dropped_mapping_ends_its_work(client: Client) -> None:
+    changes = client.cached(EVERYTHING).open().changes()
+    mirror = weakref.ref(changes._inner._mirror)
+    next(changes)
+    client.put("dropped", "")
+    next(changes)
+    del changes
+    wait_until(lambda: gc.collect() is None or mirror() is None)
+
+
+def test_recipes_that_have_worked_outlast_a_loss_of_permission() -> None:
+    with (
+        embed.Member(bcrypt_cost=4) as member,
+        Client(member.endpoint, user="root", password="secret") as root,
+    ):
+        root.users.add("app", "app")
+        root.roles.add("app")
+        root.roles.grant("app", prefix("app/"))
+        root.users.grant("app", "app")
+        enable_root(member.endpoint)
+        seen: list[Event] = []
+        with (
+            ThreadPoolExecutor() as pool,
+            Client(member.endpoint, user="app", password="app") as app,
+            app.cached("app/config/") as config,
+            app.on_change("app/config/a", seen.append) as plain,
+            app.on_change(prefix("app/config/"), seen.append, current=True) as current,
+            app.election("app/leader", ttl=600) as election,
+            election.observe() as leaders,
+        ):
+            assert election.campaign("app")
+            next(leaders)
+            barrier = app.barrier("app/barrier")
+            barrier.hold()
+            assert not barrier.wait(wait_seconds=0)
+            observing, waiting = pool.submit(next, leaders), pool.submit(barrier.wait)
+            root.users.revoke("app", "app")
+            wait_until(lambda: all(each.stale for each in (config, plain, current, leaders)))
+            wait_until(lambda: not election.is_leader)
+            with pytest.raises(PermissionDeniedError):
+                config.wait(wait_seconds=0.1)
+            with pytest.raises(PermissionDeniedError):
+                app.lock("app/first use").acquire()
+            root.put("app/config/a", "1")
+            root.barrier("app/barrier").release()
+            assert config == {}
+            root.users.grant("app", "app")
+            wait_until(lambda: election.is_leader and config == {"a": "1"} and len(seen) == 2)
+            election.proclaim("again")
+            assert observing.result().text == "again"
+            assert waiting.result()
+            wait_until(lambda: not any(each.stale for each in (config, plain, current, leaders)))
+
+
+def test_a_mapping_names_a_malformed_value_and_says_when_it_is_stale(client: Client) -> None:
     client.put("settings/bad", "{")
     with client.cached("settings/", json.loads, wait_seconds=30) as settings:
         assert not settings.stale
@@ -141,8 +232,8 @@ def test_a_mapping_names_a_malformed_value_and_says_when_it_is_stale(client: Cli
             settings.copy()
         assert "'bad'" in raised.value.__notes__[0]
     assert settings.stale
-    assert "bad" in settings
-    assert "after its `with` block" in caplog.text
+    with pytest.raises(RuntimeError, match="is closed"):
+        settings.get("bad")
 
 
 def test_an_address_stays_listed_until_its_last_process_ends(client: Client, caplog: Log) -> None:

@@ -429,8 +429,7 @@ class Client(Blocking[AsyncClient]):
         """Return a lock, which one client at a time can hold.
 
         Args:
-            name: The lock's name. As in etcd, a lock ``a`` waits for all keys below ``a/``, also for those of
-                a lock ``a/b``.
+            name: The lock's name. An election or a semaphore with the same name shares its line.
             ttl: After how many seconds the lock is free if its owner dies.
             value: What ``contenders`` shows of this client, such as its host name.
             wait_seconds: How long the beginning of the block waits for other owners before it raises
@@ -471,7 +470,7 @@ class Client(Blocking[AsyncClient]):
         """Return an election, in which one of several clients becomes the leader.
 
         Args:
-            name: The election's name. As in etcd, candidates of ``a/b`` also take part in ``a``.
+            name: The election's name. A lock or a semaphore with the same name shares its line.
             ttl: After how many seconds there is another leader if the present one dies.
             wait_seconds: How long each campaign waits, also those of ``run_as_leader``. None means no limit.
             hold_seconds: The longest time as the leader. After it, the leadership is ``lost`` and no longer
@@ -495,16 +494,16 @@ class Client(Blocking[AsyncClient]):
         return Registry.wrap(self._portal, self._inner.registry(name))
 
     @overload
-    def cached(self, start: Text, *, wait_seconds: Seconds | None = None) -> Cached[str]: ...
+    def cached(self, start: Keys, *, wait_seconds: Seconds | None = None) -> Cached[str]: ...
 
     @overload
     def cached(
-        self, start: Text, decode: Callable[[bytes], T], *, wait_seconds: Seconds | None = None
+        self, start: Keys, decode: Callable[[bytes], T], *, wait_seconds: Seconds | None = None
     ) -> Cached[T]: ...
 
     def cached(
         self,
-        start: Text,
+        start: Keys,
         decode: Callable[[bytes], Any] = bytes.decode,
         *,
         wait_seconds: Seconds | None = None,
@@ -512,7 +511,7 @@ class Client(Blocking[AsyncClient]):
         """Return the keys that begin with ``start``, as a mapping that follows the store.
 
         Args:
-            start: What the keys begin with, such as ``config/``.
+            start: What the keys begin with, such as ``config/``, or ``EVERYTHING``.
             decode: Converts each stored value: ``json.loads``, or ``bytes`` to keep
                 them. The default returns text.
             wait_seconds: How long ``open`` or the beginning of the block waits during an outage before it

@@ -10,5 +10,5 @@
     transaction.py    reads and writes as if no other client existed
 
 ``waiting.py`` has the one way in which all of them wait, also during an outage. ``leases.py`` gives a lease
-back, and ``misuse.py`` logs uses that cannot be meant.
+back, and ``misuse.py`` refuses or logs uses that cannot be meant.
 """

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, final
 from kvorum.client import limits
 from kvorum.client.expiry import Seconds, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
+from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.keys import Text
 from kvorum.client.recipes.mirror import Mirror
 from kvorum.client.recipes.waiting import Wait, now
@@ -30,9 +31,9 @@ class AsyncCached(Mapping[str, T]):
 
     The mapping shows the store as it was at one revision. It contains each transaction completely or not at
     all. It never returns to an older revision, unless the cluster is restored from a backup. Usually it is
-    some milliseconds behind. While the members cannot be reached, it keeps its values, is ``stale``, and the
-    client logs a warning. It is also out of date for a moment after the process was paused. Use ``wait`` to
-    catch up. All readers share the decoded values, so do not change them.
+    some milliseconds behind. While the members cannot be reached or refuse it, it keeps its values, is
+    ``stale``, and the client logs a warning. It is also out of date for a moment after the process was
+    paused. Use ``wait`` to catch up. All readers share the decoded values, so do not change them.
 
     After each interruption, the mapping reads all its keys again, so it also follows a restored cluster.
     ``wait`` waits for that.
@@ -44,9 +45,10 @@ class AsyncCached(Mapping[str, T]):
 
     Raises:
         ValueError: ``decode`` has refused this value. The others can still be read.
-        EtcdError: The user may not read the keys any more, the client was closed, or the background task has
-            failed. If that task was only cancelled, as at a shutdown, the mapping keeps its values and is
-            ``stale``, and only waiting for a change raises this error.
+        RuntimeError: The mapping is not open yet, or is closed.
+        EtcdError: The client was closed, or the background task has failed. If that task was only cancelled,
+            as at a shutdown, the mapping keeps its values and is ``stale``, and only waiting for a change
+            raises this error.
     """
 
     def __init__(
@@ -59,6 +61,8 @@ class AsyncCached(Mapping[str, T]):
         self._client: Final = client
         self._mirror: Final = Mirror(client, start, decode)
         self._wait_seconds: Final = seconds_of(wait_seconds)
+        self._finalizer: Finalizer | None = None
+        """Ends the task of an open mapping that the program has dropped."""
 
     def __repr__(self) -> str:
         return f"<AsyncCached {self._mirror.describe()}>"
@@ -100,11 +104,14 @@ class AsyncCached(Mapping[str, T]):
 
             config = await client.cached("config/").open()
 
+        A mapping to which the program no longer refers is closed.
+
         Raises:
             EtcdError: The user may not read the keys, or no member responds at the end of ``wait_seconds``.
         """
         wait = Wait(self._client, self._mirror.subject, self._wait_seconds)
         await wait.outlast(self._mirror.start)
+        self._finalizer = self._finalizer or Finalizer(self._mirror.abandon)
         return self
 
     def copy(self) -> dict[str, T]:
@@ -121,7 +128,7 @@ class AsyncCached(Mapping[str, T]):
 
     def changes(self) -> "AsyncChanges":
         """Return an iterator that returns at once, and then after each change of the mapping."""
-        return AsyncChanges(self._mirror)
+        return AsyncChanges(self)
 
     async def wait(self, revision: int = 0, *, wait_seconds: Seconds | None = None) -> bool:
         """Wait until the mapping shows a revision or a later one.
@@ -139,10 +146,12 @@ class AsyncCached(Mapping[str, T]):
             ``wait_seconds`` although the cluster responds.
 
         Raises:
-            EtcdError: The user may not read the keys, or no member responds at the end of ``wait_seconds``.
+            EtcdError: An outage or a refusal lasts until the end of ``wait_seconds``.
         """
+        if revision is None or revision < 0:
+            raise ValueError(f"{revision} is no revision. Use wait(written.revision), or wait()")
         mirror = self._mirror
-        wait = Wait(self._client, mirror.subject, wait_seconds)
+        wait = Wait(self._client, mirror.subject, wait_seconds, has_worked=mirror.changes > 0)
         await mirror.resume()
         revision = revision or await wait.outlast(mirror.check)
         checks = 0
@@ -158,8 +167,11 @@ class AsyncCached(Mapping[str, T]):
         return True
 
     def close(self) -> None:
-        """Stop following the store. The mapping keeps what it shows."""
+        """Stop following the store. The mapping cannot be read afterwards."""
         self._mirror.close()
+        if self._finalizer is not None:
+            self._finalizer.cancel()
+        self._finalizer = None
 
 
 @final
@@ -170,8 +182,10 @@ class AsyncChanges:
     one. It ends when the mapping is closed.
     """
 
-    def __init__(self, mirror: Mirror[Any]) -> None:
-        self._mirror: Final = mirror
+    def __init__(self, cached: AsyncCached[Any]) -> None:
+        self._cached: Final = cached
+        """Keeps the mapping open."""
+        self._mirror: Final = cached._mirror
         self._seen = -1
 
     def __repr__(self) -> str:
@@ -183,7 +197,7 @@ class AsyncChanges:
     async def __anext__(self) -> int:
         mirror = self._mirror
         await mirror.resume()
-        while mirror.changes == self._seen:
+        while mirror.changes == self._seen or mirror.closed:
             if mirror.closed:
                 raise StopAsyncIteration
             await mirror.wait_news()

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Final, TypeVar, final
 from kvorum.client.errors import CompactedError, FutureRevisionError
 from kvorum.client.expiry import Seconds, Ttl, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
-from kvorum.client.keys import Text, encode, prefix
-from kvorum.client.operations import Comparison, Get, Put
+from kvorum.client.keys import Text, encode
+from kvorum.client.operations import Comparison, Put
 from kvorum.client.recipes.leading import Run, run_task
 from kvorum.client.recipes.leases import checked_hold, lost
-from kvorum.client.recipes.line import Place
+from kvorum.client.recipes.line import Place, keys_of, read_line
 from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.results import KeyValue, KeyValues, key_values
@@ -63,7 +63,7 @@ class AsyncElection:
         self._wait_seconds: Final = seconds_of(wait_seconds)
         self._hold_seconds: Final = checked_hold(hold_seconds)
         self._subject: Final = f"the election {shown(name)}"
-        self._campaigns = False
+        self._campaigns = self._has_worked = False
         self._place: Place | None = None
         self._was_in_doubt = False
         """Whether ``is_leader`` has been false for the present place. Then the program may campaign again."""
@@ -88,8 +88,8 @@ class AsyncElection:
         """Whether the client leads. This costs no call to the members.
 
         It is false as soon as that is in doubt: when four fifths of ``ttl`` have passed since the last
-        confirmed renewal was sent, or the client has seen that its key is gone. If a renewal then still
-        succeeds in time, no other client has led, and it is true again.
+        confirmed renewal was sent, or the client has seen that its key is gone, or may not read it. If a
+        renewal or a read then still succeeds in time, no other client has led, and it is true again.
         """
         place, run = self._place, self._run
         if run is not None:
@@ -153,8 +153,8 @@ class AsyncElection:
 
         Raises:
             WaitTimeoutError: A campaign was not won within the ``wait_seconds`` of the election.
-            EtcdError: The user may not use the keys, or the client was closed. Outages and alarms
-                raise nothing before ``wait_seconds`` have passed.
+            EtcdError: The first campaign is refused, or the client was closed. Outages, alarms and later
+                refusals raise nothing before ``wait_seconds`` have passed.
         """
         return await run_task(self, function, value)
 
@@ -174,7 +174,7 @@ class AsyncElection:
             Whether the client is the leader.
 
         Raises:
-            EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``.
+            EtcdError: The first use is refused, or a failure lasts until the end of ``wait_seconds``.
             RuntimeError: This object campaigns already, or its client is the leader.
         """
         if self._run is not None:
@@ -214,7 +214,7 @@ class AsyncElection:
     async def leader(self) -> KeyValue | None:
         """Return the present leader's key and value, or None if there is no leader."""
         self._used = True
-        found = key_values(await _first(self._client, self._name))
+        found = key_values(await read_line(self._client, self._name, 1))
         return found[0] if found else None
 
     def observe(self) -> "AsyncLeaders":
@@ -224,7 +224,8 @@ class AsyncElection:
 
     async def _campaign(self, value: Text, wait_seconds: Seconds | None) -> bool:
         self._used = True
-        wait = Wait(self._client, self._subject, self._wait_seconds if wait_seconds is None else wait_seconds)
+        seconds = self._wait_seconds if wait_seconds is None else wait_seconds
+        wait = Wait(self._client, self._subject, seconds, has_worked=self._has_worked)
         if self._was_in_doubt or self.lost:
             await self._leave(wait.cleanup_seconds)
         if self._campaigns:
@@ -236,7 +237,7 @@ class AsyncElection:
                 self._place, self._was_in_doubt = place, False
                 place.guard(hold_seconds=self._hold_seconds)
         finally:
-            self._campaigns = self._place is not None
+            self._campaigns, self._has_worked = self._place is not None, wait.has_worked
         return self._campaigns
 
     async def _leave(self, seconds: float | None = None) -> None:
@@ -290,7 +291,7 @@ class AsyncLeaders:
                 connect(leader.text)
 
     It returns the present leader, and then each new leader or new value. A slow reader may miss some of them,
-    but never the last one. While there is no leader, or the cluster is unavailable, it waits.
+    but never the last one. While there is no leader, or it cannot read the election, it waits.
     """
 
     def __init__(self, client: "AsyncClient", name: Text, *, skips: bool = True) -> None:
@@ -303,10 +304,16 @@ class AsyncLeaders:
         self._seen: KeyValue | None = None
         """What was returned last."""
         self._reading: asyncio.Task[pb.RangeResponse] | None = None
+        self._wait: Final = Wait(client, f"an observer of the election {shown(name)}")
         self._closed = False
 
     def __repr__(self) -> str:
         return f"<AsyncLeaders of {shown(self._name)}{', closed' if self._closed else ''}>"
+
+    @property
+    def stale(self) -> bool:
+        """Whether the observer is closed, or its last attempt to read the election has failed."""
+        return self._closed or self._client.closed or self._wait.in_outage or self._wait.refusals > 0
 
     async def __aenter__(self) -> "AsyncLeaders":
         return self
@@ -338,10 +345,13 @@ class AsyncLeaders:
         return reading.result()
 
     async def _read(self) -> pb.RangeResponse:
-        wait = Wait(self._client, f"an observer of the election {shown(self._name)}")
+        wait = self._wait
         while True:
             try:
-                answer = await wait.outlast(lambda client: _first(client, self._name, self._revision))
+                answer = await wait.outlast(
+                    lambda client: read_line(client, self._name, 1, revision=self._revision)
+                )
+                wait.has_worked = True
                 found = key_values(answer)
                 if not self._skips:
                     self._revision = self._revision or found.revision
@@ -362,7 +372,7 @@ class AsyncLeaders:
             self._revision = 0 if self._skips else event.revision
             return True
 
-        keys = found[0].key if found else prefix(encode(self._name) + b"/")
+        keys = found[0].key if found else keys_of(self._name)
         await wait.change(keys, self._revision or found.revision, wanted=note)
 
     def close(self) -> None:
@@ -374,9 +384,3 @@ class AsyncLeaders:
 
 def _second_campaign() -> RuntimeError:
     return RuntimeError("an election object has one campaign at a time; create another one")
-
-
-async def _first(client: "AsyncClient", name: Text, revision: int = 0) -> pb.RangeResponse:
-    """Return the oldest key of a line, which is the leader's."""
-    oldest = Get(prefix(encode(name) + b"/"), 1, revision=revision, sort_by="create_revision")
-    return await client._range(oldest.message())

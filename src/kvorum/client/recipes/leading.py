@@ -23,7 +23,7 @@ from kvorum.client.interruptions.signals import Latch, discard_task, installed_h
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
 from kvorum.client.recipes.line import Place
-from kvorum.client.recipes.waiting import end_of, now
+from kvorum.client.recipes.waiting import end_of, now, refusal_seconds
 from kvorum.client.renewals import clock
 from kvorum.client.threads.portal import Blocking, Portal
 from kvorum.errors import DATA_LOSS, DEADLINE_EXCEEDED
@@ -141,9 +141,8 @@ class Run:
         discard_task(self._supervisor)
         self._supervisor = self._campaign = None  # so that the loop's thread frees the tasks
         if self.leadership is not None and (place := self.leadership._place).in_doubt and not place.has_ended:
-            _LOGGER.warning(
-                "this process no longer leads %s: the renewal of its lease is late", place.subject
-            )
+            cause = "it cannot confirm its key" if place.lost else "the renewal of its lease is late"
+            _LOGGER.warning("this process no longer leads %s: %s", place.subject, cause)
         self.step_down()
         self.leadership = None
         await self._election._leave(limits.WAIT_OVERRUN_SECONDS)
@@ -188,7 +187,7 @@ class Run:
         until = end_of(election._wait_seconds)
         for attempt in count():
             try:
-                if await election._campaign(self._value, until - now()):
+                if await election._campaign(self._value, max(0.0, until - now())):
                     return
             except EtcdError as error:  # an alarm ends, and so does an overload in which new leases expire
                 may_end = isinstance(error, NoSpaceError | LeaseNotFoundError) or error.code == DATA_LOSS
@@ -198,7 +197,7 @@ class Run:
                     _LOGGER.warning(
                         "a campaign for %s has failed, and is retried: %s", election._subject, error
                     )
-                await asyncio.sleep(limits.LONGEST_CALL_RETRY_SECONDS)
+                await asyncio.sleep(min(refusal_seconds(attempt), until - now()))
             else:
                 text = f"{election._subject} was not won within {election._wait_seconds} s"
                 raise WaitTimeoutError(DEADLINE_EXCEEDED, text)
@@ -396,8 +395,8 @@ class BlockingLeading:
 
         Raises:
             WaitTimeoutError: A campaign was not won within the ``wait_seconds`` of the election.
-            EtcdError: The user may not use the keys, or the client was closed. Outages and alarms
-                raise nothing before ``wait_seconds`` have passed.
+            EtcdError: The first campaign is refused, or the client was closed. Outages, alarms and later
+                refusals raise nothing before ``wait_seconds`` have passed.
         """
         wanted = "a blocking function with one argument, the leadership"
         _check_arguments(function, (None,), wanted)

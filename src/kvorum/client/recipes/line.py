@@ -2,27 +2,29 @@
 
 Each client has a key ``<name>/<lease in hexadecimal digits>``, which belongs to its lease. The clients whose
 keys were created first have their turn. etcd's Go package ``concurrency``, ``etcdctl`` and the services Lock
-and Election use the same keys, so that all of them exclude each other.
+and Election use the same keys, so that all of them exclude each other. Other keys below the name, such as
+data or the places of a longer name, are not part of the line.
 """
 
 import asyncio
 import logging
 import math
+import re
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import limits
-from kvorum.client.errors import EtcdError, LeaseNotFoundError, UnavailableError
+from kvorum.client.errors import EtcdError, LeaseNotFoundError, PermissionDeniedError, UnavailableError
 from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.interruptions.signals import discard_task
-from kvorum.client.keys import Text, encode, prefix
+from kvorum.client.keys import KeyRange, Text, encode
 from kvorum.client.operations import Comparison, Get, Put, Txn, create_revision, missing
 from kvorum.client.recipes.leases import lost, lost_at_once, revoke, revoke_now, stop_renewing
-from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import Wait, end_of, is_deletion, is_outage, now, shown
 from kvorum.client.renewals import clock
-from kvorum.client.results import KeyValue, KeyValues, key_values, txn_result
+from kvorum.client.results import KeyValues, key_values, txn_result
 from kvorum.client.threads import forks
+from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts
 
@@ -30,6 +32,43 @@ if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
+_GENERATED_ID: Final = re.compile(rb"[1-9a-f][0-9a-f]{13,14}|[1-7][0-9a-f]{15}")
+"""The form of a lease ID that a member has chosen."""
+
+
+def keys_of(name: Text) -> KeyRange:
+    """Return the range that has the places of a line. The ID of a lease may be negative."""
+    return KeyRange(encode(name) + b"/-", encode(name) + b"/g")
+
+
+async def read_line(
+    client: "AsyncClient", name: Text, limit: int = 0, *, revision: int = 0, up_to: int = 0
+) -> pb.RangeResponse:
+    """Return the oldest places of a line, or the youngest ones whose token is at most ``up_to``.
+
+    The values are read too, because some members leave the lease out together with them. Only if other keys
+    are in the way, a second read gets the whole range.
+    """
+    request = Get(
+        keys_of(name), limit, revision, "create_revision", bool(up_to), max_create_revision=up_to
+    ).message()
+    start = len(encode(name)) + 1
+    while True:
+        answer = await client._range(request)
+        places = [kv for kv in answer.kvs if _is_place(kv.key[start:], kv)]
+        if len(places) == len(answer.kvs):
+            return answer
+        if not request.limit or len(answer.kvs) < limit:
+            places = places[: limit or None]
+            return pb.RangeResponse(header=answer.header, kvs=places, count=len(places))
+        request.limit = 0
+
+
+def _is_place(suffix: bytes, kv: kv_pb2.KeyValue) -> bool:
+    """Return whether a key is named after its lease, or may have been before a put took that lease away."""
+    if kv.lease and suffix == b"%x" % kv.lease:
+        return True
+    return kv.version > 1 and _GENERATED_ID.fullmatch(suffix) is not None
 
 
 @final
@@ -49,7 +88,7 @@ class Place:
             kind: What the log calls the line.
         """
         self._client: Final = client
-        self._line: Final = encode(name) + b"/"
+        self._name: Final = encode(name)
         self._turns: Final = turns
         self._ttl: Final = ttl
         self._lease = client.lease(ttl)
@@ -57,6 +96,8 @@ class Place:
         self._guard: asyncio.Task[None] | None = None
         self._limit: asyncio.TimerHandle | None = None
         self._held_until = math.inf
+        self._known_until = math.inf
+        """While reads of the line are refused: from when on the turn counts as lost, until one succeeds."""
         self._ended: Final = asyncio.Event()
         """Set when the client has left the line, or has noticed that it has lost its turn."""
         self._is_deposed = False
@@ -75,7 +116,7 @@ class Place:
     @property
     def key(self) -> bytes:
         """The client's key."""
-        return self._line + b"%x" % self._lease.id
+        return self._name + b"/%x" % self._lease.id
 
     @property
     def held(self) -> Comparison:
@@ -85,10 +126,10 @@ class Place:
 
     @property
     def lost(self) -> bool:
-        """Whether the lease may have expired, or ``guard`` has seen that the key is gone, or has ended."""
+        """Whether the lease may have expired, or ``guard`` has ended, misses the key, or may not read it."""
         guard = self._guard
         is_over = self._ended.is_set() or (guard is not None and guard.done()) or clock() >= self._held_until
-        return self._lease.lost or is_over
+        return self._lease.lost or is_over or clock() >= self._known_until
 
     @property
     def has_ended(self) -> bool:
@@ -125,7 +166,7 @@ class Place:
             False if it was not the client's turn in time. Then the client has left the line.
 
         Raises:
-            EtcdError: The user may not use the keys, or no member responds at the limit of the wait.
+            EtcdError: The first use is refused, or a failure lasts until the limit of the wait.
         """
         self._value = encode(value)
         taken = False
@@ -210,11 +251,11 @@ class Place:
 
     async def _reason_of_loss(self) -> str:
         """Wait until the turn is lost. Reads between the watches get past a member that hangs."""
-        wait = Wait(self._client, self.subject)
+        wait = Wait(self._client, self.subject, has_worked=True)
         while not self._lease.lost:
             try:
                 async with timeouts.after(self._lease.remaining):
-                    older = await self._older(self._client)
+                    older = await wait.outlast(self._confirm)
                     if older is not None and len(older) >= self._turns:
                         self._is_deposed = True
                         return "a restore has brought back the key of a former owner"
@@ -225,43 +266,49 @@ class Place:
                         return "its key was deleted, or its lease has expired or was revoked"
             except TimeoutError:
                 continue
-            except EtcdError as error:
-                if not is_outage(self._client, error):
-                    raise
-                await asyncio.sleep(min(limits.LONGEST_CALL_RETRY_SECONDS, self._lease.remaining))
         return "its lease was not renewed in time"
+
+    async def _confirm(self, client: "AsyncClient") -> KeyValues | None:
+        """Return ``_older``. After a refusal, renewals may still succeed, but a deletion would go unseen."""
+        try:
+            older = await self._older(client)
+        except EtcdError as error:
+            if not is_outage(client, error):
+                # A program whose password was changed gets as much time for the new one as in an outage.
+                is_denied = isinstance(error, PermissionDeniedError)
+                seconds = 0 if is_denied else self._lease.remaining - self.ttl * limits.DOUBT_SHARE
+                self._known_until = min(self._known_until, clock() + seconds)
+            raise
+        if older is not None and len(older) < self._turns:
+            self._known_until = math.inf
+        return older
 
     async def _wait(self, wait: Wait) -> bool:
         while True:
             older = await wait.outlast(self._older_or_join)
+            wait.has_worked = True
             if len(older) < self._turns:
                 self.revision = older.revision
                 return True
             if wait.is_over:
                 return False
-            await self._warn_if_foreign(wait, older[0])
             # For a lock, only the next older key matters. So a release wakes one client, and not all.
-            keys = older[0].key if self._turns == 1 else prefix(self._line)
+            keys = older[0].key if self._turns == 1 else keys_of(self._name)
             # A read of the line in each period of the lease shows whether the own key still exists.
             await wait.change(keys, older.revision, self._lease.remaining, wanted=is_deletion)
-
-    async def _warn_if_foreign(self, wait: Wait, older: KeyValue) -> None:
-        """Warn if the key in front is no place of this line, but data or a place of a longer name."""
-        if not older.lease:  # some members leave the lease out together with the value
-            key = older.key
-            if (found := await wait.outlast(lambda client: client.get(key))) is None:
-                return
-            older = found
-        if older.key != self._line + b"%x" % older.lease:
-            text = "%s waits for the unrelated key %s; choose a name that has no other keys below it"
-            log_once(self._client, text, self.subject, shown(older.key))
 
     async def _older_or_join(self, client: "AsyncClient") -> KeyValues:
         """Return the keys in front of the client's. If that one is missing, join the line first."""
         for _ in range(limits.RETRIES):
-            if not self.token:
-                await self._join(client)
-            older = await self._older(client)
+            try:
+                if not self.token:
+                    await self._join(client)
+                older = await self._older(client)
+            except EtcdError as error:
+                if not is_outage(client, error) and self._lease._grant is not None:
+                    client._session.renewals.remove(self._lease._grant)  # it would block those behind it
+                    self.token = 0
+                raise
             if older is not None and not self.lost:
                 return older
             self.token = 0
@@ -299,11 +346,7 @@ class Place:
 
         It returns at most as many keys as there are turns: with fewer, it is the client's turn.
         """
-        youngest = Get(
-            prefix(self._line), self._turns + 1, sort_by="create_revision", descending=True, keys_only=True,
-            max_create_revision=self.token,
-        )  # fmt: skip
-        answer = await client.call("KV/Range", youngest.message(), pb.RangeResponse, repeatable=True)
+        answer = await read_line(client, self._name, self._turns + 1, up_to=self.token)
         if not answer.kvs or answer.kvs[0].key != self.key:
             return None
         del answer.kvs[0]

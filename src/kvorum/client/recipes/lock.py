@@ -8,13 +8,13 @@ from kvorum.client import limits
 from kvorum.client.errors import WaitTimeoutError, cleanup_errors
 from kvorum.client.expiry import Seconds, Ttl, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
-from kvorum.client.keys import Text, encode, prefix
+from kvorum.client.keys import Text, encode
 from kvorum.client.operations import Comparison
 from kvorum.client.recipes.leases import checked_hold, lost
-from kvorum.client.recipes.line import Place
+from kvorum.client.recipes.line import Place, keys_of, read_line
 from kvorum.client.recipes.misuse import caller, log_once, warn_if_unused
-from kvorum.client.recipes.waiting import Wait, shown
-from kvorum.client.results import KeyValues
+from kvorum.client.recipes.waiting import Wait, checked_wait, shown
+from kvorum.client.results import KeyValues, key_values
 from kvorum.client.threads import forks
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.runtime import timeouts
@@ -74,6 +74,7 @@ class AsyncLock:
         self._sharing = asyncio.Lock()
         """Makes the users of this object wait for each other, so that ``_place`` belongs to one of them."""
         self._place: Place | None = None
+        self._has_worked = False
         self._inherited = False
         """Whether a parent process held the lock when it forked."""
         self._owner: object = None
@@ -100,7 +101,10 @@ class AsyncLock:
 
     @property
     def lost(self) -> bool:
-        """Whether the lock may have been lost since ``acquire``. It must still be released."""
+        """Whether the lock may have been lost since ``acquire``. It must still be released.
+
+        It is also true while the user may not read the lock's key, until a read finds that key again.
+        """
         return self._inherited if self._place is None else self._place.lost
 
     async def __aenter__(self) -> "AsyncLock":
@@ -124,12 +128,12 @@ class AsyncLock:
             Whether the client has the lock.
 
         Raises:
-            EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``.
+            EtcdError: The first use is refused, or a failure lasts until the end of ``wait_seconds``.
         """
         self._unused.cancel()
-        seconds = self._wait_seconds if wait_seconds is None else seconds_of(wait_seconds)
+        seconds = self._wait_seconds if wait_seconds is None else checked_wait(wait_seconds)
         place = Place(self._client, self._name, self._ttl)
-        wait = Wait(self._client, place.subject, seconds)
+        wait = Wait(self._client, place.subject, seconds, has_worked=self._has_worked)
         name = self._owned_name
         if seconds is None and (owned := _OWNED.get(name)) is not None and owned._owner is caller():
             text = "a task or thread that has %s asks for it again; the lock is not reentrant, so it waits"
@@ -139,13 +143,14 @@ class AsyncLock:
                 await self._sharing.acquire()
         except TimeoutError:
             if self._place is None:  # the other user of this object may be waiting for an outage to end
-                await wait.outlast(lambda client: client.count(prefix(encode(self._name) + b"/")))
+                await wait.outlast(lambda client: client.count(keys_of(self._name)))
             return False
         try:
             if await place.take(wait, self._value):
                 self._place, self._owner, _OWNED[name] = place, caller(), self
                 place.guard(limits.UNWATCHED_SECONDS, self._hold_seconds)
         finally:
+            self._has_worked = wait.has_worked
             if self._place is None:
                 self._sharing.release()
         return self._place is not None
@@ -182,7 +187,7 @@ class AsyncLock:
         token. The result is empty if the lock is free. Users of one lock object appear one at a time.
         """
         self._unused.cancel()
-        return await self._client.range(prefix(encode(self._name) + b"/"), sort_by="create_revision")
+        return key_values(await read_line(self._client, self._name))
 
     async def wait_lost(self, *, wait_seconds: Seconds | None = None) -> bool:
         """Wait until the lock may be lost, at most for ``wait_seconds``. Return ``lost``."""

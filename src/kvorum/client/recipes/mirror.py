@@ -13,8 +13,7 @@ from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError
 from kvorum.client.interruptions.background import Background
 from kvorum.client.interruptions.signals import acquire
 from kvorum.client.keys import KeyRange, Text, encode, prefix
-from kvorum.client.recipes.misuse import log_once
-from kvorum.client.recipes.waiting import is_outage, shown
+from kvorum.client.recipes.waiting import is_outage, may_pass, refusal_seconds, shown
 from kvorum.client.results import KeyValue
 from kvorum.client.threads import forks, uwsgi
 from kvorum.client.threads.portal import Portal, has_green_threads
@@ -151,7 +150,8 @@ class Mirror(Generic[T]):
         """Return what a quick function finds in the entries of one revision. Any thread may call this.
 
         Raises:
-            EtcdError: The members have refused to continue, the task has failed, or the client was closed.
+            EtcdError: The task has failed, or the client was closed.
+            RuntimeError: The mirror is not open.
         """
         self._check_following()
         if self._inherited:
@@ -160,8 +160,10 @@ class Mirror(Generic[T]):
         elif self._is_suspended:
             self._catch_up_briefly()
         if self.closed:
-            text = "%s is read after its `with` block, where it no longer follows the store"
-            log_once(self._client, text, self.subject)
+            raise RuntimeError(
+                f"{self.subject} is closed, so it no longer follows the store. Read it inside its `with`"
+                " block, keep its `copy()`, or use `cached(...).open()` without a block"
+            )
         acquire(lock := self._changing)
         try:
             return look(self._entries)
@@ -193,6 +195,14 @@ class Mirror(Generic[T]):
         self.closed = True
         self._stop_task()
         self._wake()
+
+    def abandon(self) -> None:
+        """Close the mirror, because nothing can read it any more. Any thread may call this."""
+        forks.generation()
+        self.closed, self._inherited = True, False
+        if (task := self._task) is not None:
+            with suppress(RuntimeError):  # the event loop is closed
+                task._loop.call_soon_threadsafe(self.close)
 
     async def wait_news(self, until: float | None = None) -> bool:
         """Wait until ``revision`` has grown. Return False if the time has come before.
@@ -333,6 +343,7 @@ class Mirror(Generic[T]):
     async def _follow(self) -> None:
         """Apply all changes. Read the keys again whenever the watch has failed."""
         must_load = self._inherited or not self.revision
+        refusals = 0
         while True:
             try:
                 if must_load:
@@ -342,13 +353,14 @@ class Mirror(Generic[T]):
                 watch._note_revision(self.revision)
                 watch._resumes = False
                 async with watch:
+                    refusals = 0
                     keep_current(watch)
                     self._wake()  # an attempt may have failed, and ``in_doubt`` is over
                     await self._apply_all(watch)
             except (CompactedError, FutureRevisionError):
                 continue
             except EtcdError as error:
-                if not is_outage(self._client, error):
+                if not may_pass(self._client._session, error):
                     if not self._client.closed:
                         _LOGGER.warning("%s no longer follows the store: %s", self.subject, error)
                     self._error = error
@@ -356,7 +368,10 @@ class Mirror(Generic[T]):
                 self._warn(error)
                 if self._inherited:
                     self._wake()
-                await asyncio.sleep(limits.LONGEST_CALL_RETRY_SECONDS)
+                pause = limits.LONGEST_CALL_RETRY_SECONDS
+                if not is_outage(self._client, error):
+                    pause, refusals = refusal_seconds(refusals), refusals + 1
+                await asyncio.sleep(pause)
 
     async def _apply_all(self, watch: AsyncWatch) -> None:
         """Apply the changes of a watch. It outlasts an outage in silence, so log one that lasts."""

@@ -1,7 +1,7 @@
-"""Warnings about calls that look right and do nothing, or wait forever.
+"""Errors for the arguments of recipes, and warnings about uses that look right and do nothing.
 
-They are no errors, because each has a rare use that is correct. Each is logged once for a client. Unlike
-those of ``mistakes.py``, they arise in the event loop or the garbage collector, far from the program's line.
+A warning is for what no call can know to be wrong, such as a lock that is never acquired. It arises in the
+event loop or the garbage collector, and is logged once for a client.
 """
 
 import asyncio
@@ -10,7 +10,10 @@ import threading
 import weakref
 from typing import TYPE_CHECKING, Final
 
+from kvorum.client.expiry import Seconds, Ttl, ttl_seconds
 from kvorum.client.interruptions.signals import Finalizer
+from kvorum.client.recipes.leases import checked_hold
+from kvorum.client.recipes.waiting import checked_wait
 from kvorum.client.threads.portal import TAKING_THREAD
 
 if TYPE_CHECKING:
@@ -19,6 +22,29 @@ if TYPE_CHECKING:
 
 _LOGGER: Final = logging.getLogger(__name__)
 _LOGGED: Final["weakref.WeakKeyDictionary[ClientSession, set[str]]"] = weakref.WeakKeyDictionary()
+
+
+def check_recipe(
+    name: object,
+    example: str,
+    ttl: Ttl = 1,
+    wait_seconds: Seconds | None = None,
+    hold_seconds: Seconds | None = None,
+) -> None:
+    """Raise TypeError or ValueError for what a missing setting leaves in the arguments of a recipe.
+
+    Call this before the constructor, because a traceback may ask a half-built object for its ``repr``.
+    """
+    if not isinstance(name, str | bytes):
+        raise TypeError(f"the first argument is str or bytes, not {type(name).__name__}. Use {example}")
+    if not name:
+        raise ValueError(f"the first argument is empty. Use {example}")
+    try:
+        ttl_seconds(ttl)
+        checked_wait(wait_seconds)
+        checked_hold(hold_seconds)
+    except (TypeError, ValueError) as error:
+        raise type(error)(f"{error}. Leave it out for the default: {example}") from None
 
 
 def log_once(client: "AsyncClient", text: str, *arguments: object) -> None:

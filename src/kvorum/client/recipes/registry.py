@@ -16,11 +16,10 @@ from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.recipes.cached import AsyncCached
 from kvorum.client.recipes.leases import lost_at_once, revoke, revoke_now
-from kvorum.client.recipes.misuse import warn_if_unused
-from kvorum.client.recipes.waiting import Wait, shown
+from kvorum.client.recipes.misuse import check_recipe, warn_if_unused
+from kvorum.client.recipes.waiting import Wait, checked_wait, refusal_seconds, shown
 from kvorum.client.watch import Event
 from kvorum.runtime import timeouts
-from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -55,7 +54,7 @@ class AsyncRegistry:
     respond. An instance that is back registers itself again. One whose key another client has deleted does
     not, and logs a warning. Processes that register the same address keep it listed until the last one ends.
 
-    The list of ``web`` also has the instances of ``web/admin``, because the name is a prefix of the keys.
+    The list of ``web`` has neither the instances of ``web/admin`` nor other keys below its name.
 
     The keys are those of ``naming/endpoints`` of etcd's Go client, so gRPC clients in Go find the instances.
     """
@@ -79,20 +78,24 @@ class AsyncRegistry:
             wait_seconds: How long the beginning of the block waits during an outage before it raises an
                 EtcdError. None means no limit.
         """
+        check_recipe(address, 'register("10.0.0.1:80")', ttl, wait_seconds)
         value = json.dumps({"Op": 0, "Addr": address, "Metadata": metadata}, allow_nan=False)
         return AsyncRegistration(self._client, self._prefix + address.encode(), value, ttl, wait_seconds)
 
     async def instances(self) -> Sequence[Instance]:
         """Return the instances that are registered now."""
         found = await self._client.range(prefix(self._prefix))
-        return _known(_instance(kv.value) for kv in found)
+        return _known(
+            (kv.key[len(self._prefix) :].decode(errors="surrogateescape"), _instance(kv.value))
+            for kv in found
+        )
 
     def follow(self, *, wait_seconds: Seconds | None = None) -> "AsyncInstances":
         """Return the instances, which follow the store during the block of an ``async with``.
 
         ``wait_seconds`` is as in ``register``.
         """
-        return AsyncInstances(AsyncCached(self._client, self._prefix, _instance, wait_seconds))
+        return AsyncInstances(AsyncCached(self._client, self._prefix, _instance, checked_wait(wait_seconds)))
 
 
 @final
@@ -111,6 +114,7 @@ class AsyncRegistration:
         self._subject: Final = f"the registration {shown(key)}"
         self._lease = client.lease(ttl)
         self._is_listed = False
+        self._reading: Final = Wait(client, self._subject)
         self._keeper: Background | None = None
         self._unused: Final = warn_if_unused(client, "%s never began: use `with`", self._subject)
 
@@ -122,7 +126,7 @@ class AsyncRegistration:
         """Whether the instance may be missing from the list now, or nothing keeps it there any more."""
         if self._keeper is None or self._lease._inherited:
             return True
-        return self._keeper.ended or self._lease.lost or not self._is_listed
+        return self._keeper.ended or self._lease.lost or not self._is_listed or self._reading.refusals > 0
 
     async def __aenter__(self) -> "AsyncRegistration":
         self._unused.cancel()
@@ -167,10 +171,10 @@ class AsyncRegistration:
 
     async def _keep(self) -> None:
         """Register the instance again whenever it is missing, until the client is closed."""
-        wait = Wait(self._client, self._subject)
+        wait = Wait(self._client, self._subject, has_worked=True)
         while True:
             with suppress(EtcdError):  # a user may be allowed to write the key, but not to read it
-                await self._watch_key(wait)
+                await self._watch_key(self._reading)
             if self._is_listed:
                 await self._lease.wait_lost()
             if self._lease.lost:
@@ -184,8 +188,7 @@ class AsyncRegistration:
                         return
                     if not refusals:
                         _LOGGER.warning("%s was refused, and is retried: %s", self._subject, error.message)
-                    longest = limits.LONGEST_LOGIN_PAUSE_SECONDS  # a member works long to check a password
-                    await asyncio.sleep(backoff(refusals, limits.LONGEST_CALL_RETRY_SECONDS, longest))
+                    await asyncio.sleep(refusal_seconds(refusals))
                     refusals += 1
 
     async def _watch_key(self, wait: Wait) -> None:
@@ -201,6 +204,7 @@ class AsyncRegistration:
             with suppress(TimeoutError):
                 async with timeouts.after(self._lease.remaining):
                     found = await wait.outlast(lambda client: client.range(self._key))
+                    wait.has_worked = True
                     if not found:
                         self._is_listed = False
                         return
@@ -224,12 +228,13 @@ class AsyncInstances:
             async for instances in web:
                 connect([instance.address for instance in instances])
 
-    The first result comes at once. While no member can be reached, the last list stays, and is ``stale``.
+    The first result comes at once. During an outage or a refusal, the last list stays, and is ``stale``.
     """
 
     def __init__(self, cached: "AsyncCached[Instance | None]") -> None:
         self._cached: Final = cached
         self._changes = cached.changes()
+        self._last: Sequence[Instance] | None = None
 
     def __repr__(self) -> str:
         return f"<AsyncInstances {self._cached._mirror.describe()}>"
@@ -241,7 +246,7 @@ class AsyncInstances:
 
     async def __aenter__(self) -> "AsyncInstances":
         await self._cached.__aenter__()
-        self._changes = self._cached.changes()
+        self._changes, self._last = self._cached.changes(), None
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -251,15 +256,19 @@ class AsyncInstances:
         return self
 
     async def __anext__(self) -> Sequence[Instance]:
-        await anext(self._changes)
-        return self.list()
+        while True:
+            await anext(self._changes)
+            if (found := self.list()) != self._last:  # the change may be that of another key
+                self._last = found
+                return found
 
     def _unread(self, _: object) -> None:
+        self._last = None
         self._changes._unread(_)
 
     def list(self) -> Sequence[Instance]:
         """Return the instances as they are now. This costs no call to the members."""
-        return _known(self._cached.values())
+        return _known(self._cached.items())
 
     def close(self) -> None:
         """Stop following the store, and end the iteration."""
@@ -277,5 +286,9 @@ def _instance(value: bytes) -> Instance | None:
     return Instance(fields["Addr"], fields.get("Metadata"))
 
 
-def _known(instances: Iterable[Instance | None]) -> Sequence[Instance]:
-    return tuple(instance for instance in instances if instance is not None)
+def _known(found: Iterable[tuple[str, Instance | None]]) -> Sequence[Instance]:
+    """Return the instances among the keys below a service's name, without those of longer names.
+
+    A program in Go may end its key with something else than its address.
+    """
+    return tuple(each for name, each in found if each and (name == each.address or "/" not in name))

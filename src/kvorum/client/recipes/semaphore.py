@@ -47,8 +47,6 @@ class AsyncSemaphore:
         wait_seconds: Seconds | None = None,
         hold_seconds: Seconds | None = None,
     ) -> None:
-        if count < 1:
-            raise ValueError("count must be at least 1")
         self._client: Final = client
         self._name: Final = name
         self._count: Final = count
@@ -57,6 +55,7 @@ class AsyncSemaphore:
         self._hold_seconds: Final = checked_hold(hold_seconds)
         self._places: Final[dict[Place, object]] = {}
         """The places, the oldest first, each with the task or thread that has taken it."""
+        self._has_worked = False
         self._inherited = 0
         """How many places a parent process had when it forked."""
         forks.register(self)
@@ -97,12 +96,13 @@ class AsyncSemaphore:
             Whether the client has a place.
 
         Raises:
-            EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``.
+            EtcdError: The first use is refused, or a failure lasts until the end of ``wait_seconds``.
         """
         self._unused.cancel()
         place = Place(self._client, self._name, self._ttl, turns=self._count, kind="semaphore")
         seconds = self._wait_seconds if wait_seconds is None else wait_seconds
-        taken = await place.take(Wait(self._client, place.subject, seconds))
+        taken = await place.take(Wait(self._client, place.subject, seconds, has_worked=self._has_worked))
+        self._has_worked = True
         if taken:
             place.guard(limits.UNWATCHED_SECONDS, self._hold_seconds)
             self._places[place] = caller()

@@ -1,4 +1,9 @@
-"""How recipes wait: for a change of keys, and for the end of an outage."""
+"""How recipes wait: for a change of keys, and for the end of a failure.
+
+Every recipe waits through an outage. One that has worked also waits through a refusal, such as a missing
+permission or an alarm, because an operator can end it. At the first use, a refusal more likely means a wrong
+setting, so it is raised.
+"""
 
 import asyncio
 import logging
@@ -12,15 +17,20 @@ from typing import TYPE_CHECKING, Final, TypeVar, final
 from kvorum.client import limits
 from kvorum.client.errors import (
     CompactedError,
+    ConditionFailedError,
+    ConflictError,
     EtcdError,
     FutureRevisionError,
+    KeyNotFoundError,
+    LeaseNotFoundError,
 )
-from kvorum.client.expiry import Seconds, seconds_of
+from kvorum.client.expiry import Seconds, is_oversized, seconds_of
 from kvorum.client.keys import Keys, Text, encode
 from kvorum.client.transport.connection import NO_TLS
 from kvorum.client.transport.ends import is_unavailable
 from kvorum.client.watch import Event
 from kvorum.runtime import timeouts
+from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -30,6 +40,14 @@ T = TypeVar("T")
 _LOGGER: Final = logging.getLogger(__name__)
 _TLS_REFUSAL: Final = re.compile(rf"_alert_\w*(certificate|unknown_ca)|record_layer_failure|{NO_TLS}")
 """The reasons of a failed connection if a member refuses the client's certificate, or does not use TLS."""
+_RESULTS: Final = (
+    CompactedError, ConditionFailedError, ConflictError, FutureRevisionError, KeyNotFoundError,
+    LeaseNotFoundError,
+)  # fmt: skip
+"""The errors that tell the state of the store. The same request would get them again."""
+_LONGEST_REFUSAL_SECONDS: Final = 10.0
+"""The longest pause after a refusal. Members work long to check a password, and limit failed logins."""
+_CREDENTIALS: Final = re.compile(r"(?<=://).*@")
 _REPORTED: Final["weakref.WeakKeyDictionary[ClientSession, set[str]]"] = weakref.WeakKeyDictionary()
 """The recipes of each client that have logged the present outage. A thousand waiting tasks log one line."""
 
@@ -39,15 +57,24 @@ def now() -> float:
     return asyncio.get_running_loop().time()
 
 
+def checked_wait(wait_seconds: Seconds | None) -> float | None:
+    """Return the limit of a wait in seconds. Raises TypeError or ValueError."""
+    seconds = seconds_of(wait_seconds)
+    if seconds is not None and seconds < 0:
+        raise ValueError("wait_seconds is negative. Use wait_seconds=0 to only try, or None for no limit")
+    return seconds
+
+
 def end_of(wait_seconds: Seconds | None) -> float:
     """Return when a wait ends, by the clock of ``now``. None is a wait without an end."""
-    seconds = seconds_of(wait_seconds)
+    seconds = checked_wait(wait_seconds)
     return math.inf if seconds is None else now() + seconds
 
 
 def shown(name: Text) -> str:
     """Return a name in quotes, for a log line or a ``repr``. Raises TypeError if it is no text."""
-    return f"{name if isinstance(name, str) else encode(name).decode(errors='backslashreplace')!r:.200}"
+    text = name if isinstance(name, str) else encode(name).decode(errors="backslashreplace")
+    return f"{_CREDENTIALS.sub('<hidden>@', text)!r:.200}"  # the address of an instance may be a URL
 
 
 def is_outage(client: "AsyncClient", error: EtcdError) -> bool:
@@ -55,6 +82,16 @@ def is_outage(client: "AsyncClient", error: EtcdError) -> bool:
     if client.closed or _has_wrong_tls(client) or client._session.channel.was_always_mixed(error):
         return False
     return is_unavailable(error.code, error.message) or client._session.is_stale_token(error)
+
+
+def may_pass(session: "ClientSession", error: EtcdError) -> bool:
+    """Return whether a recipe that has worked tries again after an error: an outage, or a refusal."""
+    return not (session.closed or isinstance(error, _RESULTS) or is_oversized(error))
+
+
+def refusal_seconds(refusals: int) -> float:
+    """Return the pause after a refusal, which follows so many others."""
+    return backoff(refusals, limits.LONGEST_CALL_RETRY_SECONDS, _LONGEST_REFUSAL_SECONDS)
 
 
 def _has_wrong_tls(client: "AsyncClient") -> bool:
@@ -73,14 +110,26 @@ class Wait:
         client: The client.
         subject: Who waits, for the log: ``the lock 'reports'``.
         wait_seconds: The limit, or None.
+        has_worked: Whether the recipe has worked before, so that it also retries after a refusal.
     """
 
-    def __init__(self, client: "AsyncClient", subject: str, wait_seconds: Seconds | None = None) -> None:
+    def __init__(
+        self,
+        client: "AsyncClient",
+        subject: str,
+        wait_seconds: Seconds | None = None,
+        *,
+        has_worked: bool = False,
+    ) -> None:
         self._client: Final = client
         self._subject: Final = subject
         self.until: Final = end_of(wait_seconds)
+        self.has_worked = has_worked
+        """The recipe sets this once its steps have shown that its settings are right."""
         self.in_outage = False
         """Whether the last step has failed because the cluster is unavailable."""
+        self.refusals = 0
+        """How many steps were refused since the last that has succeeded."""
 
     @property
     def is_over(self) -> bool:
@@ -105,7 +154,7 @@ class Wait:
         """Return the result of a step, which must be safe to repeat after a write with an unknown outcome.
 
         Raises:
-            EtcdError: Waiting does not cure the error, or the cluster is still unavailable at the limit.
+            EtcdError: Waiting does not cure the error, or it still occurs at the limit.
         """
         began = now()
         while True:
@@ -113,15 +162,18 @@ class Wait:
                 result = await step(self.client)
             except EtcdError as error:
                 self.in_outage = is_outage(self._client, error)
-                if not self.in_outage or self.is_over:
+                if self.is_over or not (self.in_outage or self._outlasts(error)):
                     raise
-                if now() - began >= limits.QUIET_OUTAGE_SECONDS:
+                pause = limits.LONGEST_CALL_RETRY_SECONDS
+                if not self.in_outage:
+                    pause, self.refusals = refusal_seconds(self.refusals), self.refusals + 1
+                if self.refusals or now() - began >= limits.QUIET_OUTAGE_SECONDS:
                     self._report(error)
-                await asyncio.sleep(min(limits.LONGEST_CALL_RETRY_SECONDS, self.until - now()))
+                await asyncio.sleep(min(pause, self.until - now()))
                 if self.is_over:
                     raise
             else:
-                self.in_outage = False
+                self.in_outage, self.refusals = False, 0
                 if _REPORTED and self._subject in (reported := _REPORTED.get(self._client._session, set())):
                     reported.remove(self._subject)
                     _LOGGER.info("%s has reached the cluster again", self._subject)
@@ -144,8 +196,8 @@ class Wait:
             wanted: Tells which changes matter.
 
         Returns:
-            False if the time is over, the watch was interrupted, or the cluster is unavailable. The caller
-            then reads the keys again. That read also reveals an outage, which a running watch does not.
+            False if the time is over, or the watch has failed. The caller then reads the keys again. That
+            read also reveals an outage, which a running watch does not.
         """
         seconds = min(seconds, limits.POLL_SECONDS, self.until - now())
         try:
@@ -157,16 +209,20 @@ class Wait:
                         if wanted(event):
                             return True
         except EtcdError as error:
-            if not is_outage(self._client, error):
+            if not (is_outage(self._client, error) or self._outlasts(error)):
                 raise
             await asyncio.sleep(min(limits.LONGEST_CALL_RETRY_SECONDS, self.until - now()))
         return False
+
+    def _outlasts(self, error: EtcdError) -> bool:
+        return self.has_worked and may_pass(self._client._session, error)
 
     def _report(self, error: EtcdError) -> None:
         reported = _REPORTED.setdefault(self._client._session, set())
         if self._subject not in reported:
             reported.add(self._subject)
-            _LOGGER.warning("%s waits until the cluster is available: %s", self._subject, error.message)
+            state = "waits until the cluster is available" if self.in_outage else "was refused, and retries"
+            _LOGGER.warning("%s %s: %s", self._subject, state, error.message)
 
 
 def is_deletion(event: Event) -> bool:

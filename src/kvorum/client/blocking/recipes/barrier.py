@@ -18,6 +18,8 @@ class Barrier(Blocking[AsyncBarrier]):
 
     The barrier is a key without a lease. So it holds also if the process that has created it ends or is
     paused, until any client calls ``release``. It is the same as ``recipe.Barrier`` of etcd's Go client.
+
+    Its key has no value. If one with a value has the name, the methods leave it alone and raise ValueError.
     """
 
     def __repr__(self) -> str:
@@ -44,6 +46,6 @@ class Barrier(Blocking[AsyncBarrier]):
             False if the barrier was held all the time.
 
         Raises:
-            EtcdError: The user may not read the key, or no member responds at the end of ``wait_seconds``.
+            EtcdError: The first use is refused, or a failure lasts until the end of ``wait_seconds``.
         """
         return self._portal.run(self._inner.wait(wait_seconds=wait_seconds))

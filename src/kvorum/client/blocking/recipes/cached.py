@@ -24,9 +24,9 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
 
     The mapping shows the store as it was at one revision. It contains each transaction completely or not at
     all. It never returns to an older revision, unless the cluster is restored from a backup. Usually it is
-    some milliseconds behind. While the members cannot be reached, it keeps its values, is ``stale``, and the
-    client logs a warning. It is also out of date for a moment after the process was paused. Use ``wait`` to
-    catch up. All readers share the decoded values, so do not change them.
+    some milliseconds behind. While the members cannot be reached or refuse it, it keeps its values, is
+    ``stale``, and the client logs a warning. It is also out of date for a moment after the process was
+    paused. Use ``wait`` to catch up. All readers share the decoded values, so do not change them.
 
     After each interruption, the mapping reads all its keys again, so it also follows a restored cluster.
     ``wait`` waits for that.
@@ -38,9 +38,10 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
 
     Raises:
         ValueError: ``decode`` has refused this value. The others can still be read.
-        EtcdError: The user may not read the keys any more, the client was closed, or the background task has
-            failed. If that task was only cancelled, as at a shutdown, the mapping keeps its values and is
-            ``stale``, and only waiting for a change raises this error.
+        RuntimeError: The mapping is not open yet, or is closed.
+        EtcdError: The client was closed, or the background task has failed. If that task was only cancelled,
+            as at a shutdown, the mapping keeps its values and is ``stale``, and only waiting for a change
+            raises this error.
     """
 
     def __repr__(self) -> str:
@@ -85,6 +86,8 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
 
             config = client.cached("config/").open()
 
+        A mapping to which the program no longer refers is closed.
+
         Raises:
             EtcdError: The user may not read the keys, or no member responds at the end of ``wait_seconds``.
         """
@@ -123,12 +126,12 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
             ``wait_seconds`` although the cluster responds.
 
         Raises:
-            EtcdError: The user may not read the keys, or no member responds at the end of ``wait_seconds``.
+            EtcdError: An outage or a refusal lasts until the end of ``wait_seconds``.
         """
         return self._portal.run(self._inner.wait(revision, wait_seconds=wait_seconds))
 
     def close(self) -> None:
-        """Stop following the store. The mapping keeps what it shows."""
+        """Stop following the store. The mapping cannot be read afterwards."""
         with suppress(EtcdError):  # the client is closed already
             self._portal.call(lambda: self._inner.close())
 

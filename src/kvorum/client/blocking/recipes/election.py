@@ -46,8 +46,8 @@ class Election(Blocking[AsyncElection], BlockingLeading):
         """Whether the client leads. This costs no call to the members.
 
         It is false as soon as that is in doubt: when four fifths of ``ttl`` have passed since the last
-        confirmed renewal was sent, or the client has seen that its key is gone. If a renewal then still
-        succeeds in time, no other client has led, and it is true again.
+        confirmed renewal was sent, or the client has seen that its key is gone, or may not read it. If a
+        renewal or a read then still succeeds in time, no other client has led, and it is true again.
         """
         return self._inner.is_leader
 
@@ -85,7 +85,7 @@ class Election(Blocking[AsyncElection], BlockingLeading):
             Whether the client is the leader.
 
         Raises:
-            EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``.
+            EtcdError: The first use is refused, or a failure lasts until the end of ``wait_seconds``.
             RuntimeError: This object campaigns already, or its client is the leader.
         """
         return self._portal.take(self._inner.campaign(value, wait_seconds=wait_seconds), self._inner.resign)
@@ -132,11 +132,16 @@ class Leaders(Blocking[AsyncLeaders]):
                 connect(leader.text)
 
     It returns the present leader, and then each new leader or new value. A slow reader may miss some of them,
-    but never the last one. While there is no leader, or the cluster is unavailable, it waits.
+    but never the last one. While there is no leader, or it cannot read the election, it waits.
     """
 
     def __repr__(self) -> str:
         return repr(self._inner).replace("Async", "", 1)
+
+    @property
+    def stale(self) -> bool:
+        """Whether the observer is closed, or its last attempt to read the election has failed."""
+        return self._inner.stale
 
     def __enter__(self) -> "Leaders":
         self._portal.enter(self._inner)

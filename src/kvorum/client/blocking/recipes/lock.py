@@ -55,7 +55,10 @@ class Lock(Blocking[AsyncLock]):
 
     @property
     def lost(self) -> bool:
-        """Whether the lock may have been lost since ``acquire``. It must still be released."""
+        """Whether the lock may have been lost since ``acquire``. It must still be released.
+
+        It is also true while the user may not read the lock's key, until a read finds that key again.
+        """
         return self._inner.lost
 
     def __enter__(self) -> "Lock":
@@ -76,7 +79,7 @@ class Lock(Blocking[AsyncLock]):
             Whether the client has the lock.
 
         Raises:
-            EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``.
+            EtcdError: The first use is refused, or a failure lasts until the end of ``wait_seconds``.
         """
         return self._portal.take(self._inner.acquire(wait_seconds=wait_seconds), self._inner.release)
 

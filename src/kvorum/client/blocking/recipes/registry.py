@@ -28,7 +28,7 @@ class Registry(Blocking[AsyncRegistry]):
     respond. An instance that is back registers itself again. One whose key another client has deleted does
     not, and logs a warning. Processes that register the same address keep it listed until the last one ends.
 
-    The list of ``web`` also has the instances of ``web/admin``, because the name is a prefix of the keys.
+    The list of ``web`` has neither the instances of ``web/admin`` nor other keys below its name.
 
     The keys are those of ``naming/endpoints`` of etcd's Go client, so gRPC clients in Go find the instances.
     """
@@ -94,7 +94,7 @@ class Instances(Blocking[AsyncInstances]):
             for instances in web:
                 connect([instance.address for instance in instances])
 
-    The first result comes at once. While no member can be reached, the last list stays, and is ``stale``.
+    The first result comes at once. During an outage or a refusal, the last list stays, and is ``stale``.
     """
 
     def __repr__(self) -> str:

@@ -57,7 +57,7 @@ class Semaphore(Blocking[AsyncSemaphore]):
             Whether the client has a place.
 
         Raises:
-            EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``.
+            EtcdError: The first use is refused, or a failure lasts until the end of ``wait_seconds``.
         """
         return self._portal.take(self._inner.acquire(wait_seconds=wait_seconds), self._inner.release)
 
