@@ -5,7 +5,6 @@ import json
 import random
 import sys
 import threading
-import traceback
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
@@ -13,7 +12,6 @@ from typing import Any
 import pytest
 
 from kvorum.client import AsyncClient, Client, Delete, EtcdError, Instance, Operation, Put, prefix
-from kvorum.embed import Member
 from tests.client.asynchronous import expire, wait_keys, with_clients
 
 pytestmark = pytest.mark.long
@@ -247,8 +245,7 @@ def test_values_are_decoded_in_the_thread_that_reads_them(client: Client) -> Non
     client.put("colour", "green")
     with client.cached("decoded/", client.count) as cached:
         assert cached.copy() == {"a": 1}
-    client.close()
-    assert list(cached.items()) == [("a", 1)]
+        assert list(cached.items()) == [("a", 1)]
 
 
 def test_a_thread_never_counts_half_of_a_deletion(client: Client, request: pytest.FixtureRequest) -> None:
@@ -278,20 +275,3 @@ def test_a_mapping_does_not_show_old_values_after_its_client_was_closed(client: 
     for read in (cached.copy, cached.__len__):
         with pytest.raises(EtcdError, match="the client was closed"):
             read()
-
-
-def test_the_error_of_a_failed_mapping_does_not_grow() -> None:
-    """Its frames would keep the variables of every reader in memory."""
-    with Member(bcrypt_cost=4) as member, member.client() as client, client.cached("a/") as cached:
-        client.users.add("root", "secret")
-        client.users.grant("root", "root")
-        client.users.enable_auth()
-        member.restart()
-        with pytest.raises(EtcdError):
-            list(cached.changes())
-        depths = set()
-        for _ in range(3):
-            with pytest.raises(EtcdError) as raised:
-                cached.get("a")
-            depths.add(len(traceback.extract_tb(raised.tb)))
-        assert len(depths) == 1

@@ -344,7 +344,7 @@ async def test_a_shared_semaphore_keeps_the_place_that_is_not_lost(client: Async
 
 def test_contenders_are_the_owner_and_then_those_who_wait(client: Client) -> None:
     assert not client.lock("contended").contenders()
-    with client.lock("contended", value="ann") as lock, client.lease(60) as lease:
-        client.put("contended/0", "bob", lease=lease)
+    with client.lock("contended", value="ann") as lock:
+        client.put("contended/1", "bob", lease=client.leases.grant(60, id=1))
         owner, waiter = client.lock("contended").contenders()
         assert (owner.text, owner.create_revision, waiter.text) == ("ann", lock.token, "bob")

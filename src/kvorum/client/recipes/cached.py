@@ -148,8 +148,8 @@ class AsyncCached(Mapping[str, T]):
         Raises:
             EtcdError: An outage or a refusal lasts until the end of ``wait_seconds``.
         """
-        if revision is None or revision < 0:
-            raise ValueError(f"{revision} is no revision. Use wait(written.revision), or wait()")
+        if not isinstance(revision, int) or revision < 0:
+            raise ValueError(f"{revision!r} is no revision. Use wait(written.revision), or wait()")
         mirror = self._mirror
         wait = Wait(self._client, mirror.subject, wait_seconds, has_worked=mirror.changes > 0)
         await mirror.resume()

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError
 from kvorum.client.expiry import Seconds, seconds_of
-from kvorum.client.recipes.waiting import is_outage
+from kvorum.client.recipes.waiting import is_outage, may_pass, now, refusal_seconds
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts
@@ -56,11 +56,15 @@ async def revoke(client: "AsyncClient", lease: "AsyncLease", seconds: float | No
 
 
 async def _retry(client: "AsyncClient", lease: "AsyncLease", tried: asyncio.Event) -> None:
+    refusals, expiry = 0, now() + lease.ttl  # a cluster that refuses still lets the lease expire
     while True:
         try:
             await revoke_now(client, lease)
         except EtcdError as error:
-            retries = is_outage(client, error)
+            pause = limits.LONGEST_CALL_RETRY_SECONDS
+            if not (retries := is_outage(client, error)):
+                pause, refusals = refusal_seconds(refusals), refusals + 1
+                retries = may_pass(client._session, error) and now() + pause < expiry
             if not tried.is_set() and not client.closed:
                 until = "a retry succeeds or it expires" if retries else "it expires"
                 _LOGGER.warning(
@@ -68,7 +72,7 @@ async def _retry(client: "AsyncClient", lease: "AsyncLease", tried: asyncio.Even
                 )
             tried.set()
             if retries:
-                await asyncio.sleep(limits.LONGEST_CALL_RETRY_SECONDS)
+                await asyncio.sleep(pause)
                 continue
         return
 

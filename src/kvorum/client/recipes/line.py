@@ -66,7 +66,7 @@ async def read_line(
 
 def _is_place(suffix: bytes, kv: kv_pb2.KeyValue) -> bool:
     """Return whether a key is named after its lease, or may have been before a put took that lease away."""
-    if kv.lease and suffix == b"%x" % kv.lease:
+    if kv.lease and suffix in (b"%x" % kv.lease, b"%d" % kv.lease):  # other clients may use decimal digits
         return True
     return kv.version > 1 and _GENERATED_ID.fullmatch(suffix) is not None
 

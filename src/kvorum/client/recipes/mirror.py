@@ -13,7 +13,7 @@ from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError
 from kvorum.client.interruptions.background import Background
 from kvorum.client.interruptions.signals import acquire
 from kvorum.client.keys import KeyRange, Text, encode, prefix
-from kvorum.client.recipes.waiting import is_outage, may_pass, refusal_seconds, shown
+from kvorum.client.recipes.waiting import is_outage, refusal_seconds, shown
 from kvorum.client.results import KeyValue
 from kvorum.client.threads import forks, uwsgi
 from kvorum.client.threads.portal import Portal, has_green_threads
@@ -92,7 +92,6 @@ class Mirror(Generic[T]):
         self._task: Background | None = None
         self._started = False
         self._watch: AsyncWatch | None = None
-        self._error: EtcdError | None = None
         self._inherited = False
         """Whether the entries are those of a parent process, and readers must wait for newer ones."""
         self.revision = 0
@@ -119,7 +118,7 @@ class Mirror(Generic[T]):
         return self._is_stale()
 
     def _is_open(self) -> bool:
-        if not self._started or self.closed or self._client.closed or self._error is not None:
+        if not self._started or self.closed or self._client.closed:
             return False
         return (task := self._task) is None or not task.ended
 
@@ -179,7 +178,7 @@ class Mirror(Generic[T]):
         else:
             await self._load(client)
         self.closed = self._has_warned = False
-        self._error = self._watch = None
+        self._watch = None
         self._follow_again()
 
     async def resume(self) -> None:
@@ -256,7 +255,7 @@ class Mirror(Generic[T]):
                 "the keys are not read yet: use `with` first, or `open` for the mapping of `cached`"
             )
         task = self._task
-        if (error := self._error or (None if task is None else task.failure)) is not None:
+        if task is not None and (error := task.failure) is not None:
             raise error.with_traceback(None)  # each raise would add its frames to those before
         if not self.closed and self._client.closed:
             raise EtcdError(CANCELLED, "the client was closed")
@@ -266,7 +265,7 @@ class Mirror(Generic[T]):
         self._task = self._watch = None
         self._confirm_at = 0.0
         self._changing, self._news = threading.RLock(), asyncio.Event()
-        self._inherited = self._started and not self.closed and self._error is None
+        self._inherited = self._started and not self.closed
         if self._inherited:
             self._client._session.at_first_call.append(self._follow_in_child)
 
@@ -360,10 +359,7 @@ class Mirror(Generic[T]):
             except (CompactedError, FutureRevisionError):
                 continue
             except EtcdError as error:
-                if not may_pass(self._client._session, error):
-                    if not self._client.closed:
-                        _LOGGER.warning("%s no longer follows the store: %s", self.subject, error)
-                    self._error = error
+                if self._client.closed:
                     return
                 self._warn(error)
                 if self._inherited:
