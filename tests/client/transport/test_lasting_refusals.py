@@ -49,7 +49,7 @@ def test_a_revocation_without_an_answer_is_not_reported_as_unprocessed() -> None
 def test_an_observer_pauses_while_its_only_endpoint_leads_to_a_learner() -> None:
     async def run() -> None:
         refused: asyncio.Queue[float] = asyncio.Queue()
-        leaders = [KeyValue(key=b"e/1", value=b"x", create_revision=5, mod_revision=5)]
+        leaders = [KeyValue(key=b"e/1", value=b"x", create_revision=5, mod_revision=5, lease=1)]
 
         def answer(served: Served, stream_id: int, path: str) -> None:
             if leaders:

@@ -128,7 +128,7 @@ class AsyncCached(Mapping[str, T]):
 
     def changes(self) -> "AsyncChanges":
         """Return an iterator that returns at once, and then after each change of the mapping."""
-        return AsyncChanges(self)
+        return AsyncChanges(self._mirror, self)
 
     async def wait(self, revision: int = 0, *, wait_seconds: Seconds | None = None) -> bool:
         """Wait until the mapping shows a revision or a later one.
@@ -148,7 +148,7 @@ class AsyncCached(Mapping[str, T]):
         Raises:
             EtcdError: An outage or a refusal lasts until the end of ``wait_seconds``.
         """
-        if not isinstance(revision, int) or revision < 0:
+        if revision is None or revision < 0:  # type: ignore[redundant-expr]  # a setting may be missing
             raise ValueError(f"{revision!r} is no revision. Use wait(written.revision), or wait()")
         mirror = self._mirror
         wait = Wait(self._client, mirror.subject, wait_seconds, has_worked=mirror.changes > 0)
@@ -182,10 +182,10 @@ class AsyncChanges:
     one. It ends when the mapping is closed.
     """
 
-    def __init__(self, cached: AsyncCached[Any]) -> None:
-        self._cached: Final = cached
-        """Keeps the mapping open."""
-        self._mirror: Final = cached._mirror
+    def __init__(self, mirror: Mirror[Any], owner: object = None) -> None:
+        self._owner: Final = owner
+        """The mapping, which would be closed if nothing referred to it."""
+        self._mirror: Final = mirror
         self._seen = -1
 
     def __repr__(self) -> str:

@@ -45,8 +45,9 @@ _RESULTS: Final = (
     LeaseNotFoundError,
 )  # fmt: skip
 """The errors that tell the state of the store. The same request would get them again."""
-_LONGEST_REFUSAL_SECONDS: Final = 10.0
-"""The longest pause after a refusal. Members work long to check a password, and limit failed logins."""
+_BRIEF_REFUSALS: Final = 30
+_BRIEF_REFUSAL_SECONDS: Final = 10.0
+"""The longest pause after the first so many refusals, while an operator is probably still at work."""
 _CREDENTIALS: Final = re.compile(r"(?<=://).*@")
 _REPORTED: Final["weakref.WeakKeyDictionary[ClientSession, set[str]]"] = weakref.WeakKeyDictionary()
 """The recipes of each client that have logged the present outage. A thousand waiting tasks log one line."""
@@ -90,8 +91,9 @@ def may_pass(session: "ClientSession", error: EtcdError) -> bool:
 
 
 def refusal_seconds(refusals: int) -> float:
-    """Return the pause after a refusal, which follows so many others."""
-    return backoff(refusals, limits.LONGEST_CALL_RETRY_SECONDS, _LONGEST_REFUSAL_SECONDS)
+    """Return the pause after a refusal, which follows so many others. A failed login is costly."""
+    longest = _BRIEF_REFUSAL_SECONDS if refusals < _BRIEF_REFUSALS else limits.LONGEST_LOGIN_PAUSE_SECONDS
+    return backoff(refusals, limits.LONGEST_CALL_RETRY_SECONDS, longest)
 
 
 def _has_wrong_tls(client: "AsyncClient") -> bool:
