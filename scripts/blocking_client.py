@@ -13,7 +13,6 @@ import re
 import subprocess
 import sys
 import tempfile
-import textwrap
 from collections.abc import Container, Sequence
 from pathlib import Path
 from typing import Final
@@ -42,7 +41,6 @@ _IN_CALLERS_THREAD: Final = frozenset({"copy", "items", "list", "values"})
 _BY_HAND: Final = {"AsyncElection": ("recipes.leading", "BlockingLeading", ("run_as_leader", "stop"))}
 """Methods that differ in the blocking client, with the module and the base class that has them."""
 _ON_CHANGE: Final = """check_callbacks(callback, on_error, blocking=True)
-        warn_of_single_key(keys)
         watch = self._portal.run(begun(
             lambda: watch_for_callback(self._inner, keys, current, start_revision, previous, puts, deletes)
         ))
@@ -62,13 +60,12 @@ _TRANSACTIONS: Final = {
         self._inner, lambda txn: function(Transaction.wrap(self._portal, txn)), when, attempts,
         self._portal.run
     )""",
-    "AsyncTransaction.__aiter__": "return BlockingLoop(self._inner, self.__next__)",
     "AsyncTransaction.put": "self._inner.put(key, value, lease=lease, ttl=ttl)",
     "AsyncTransaction.put_json": "self._inner.put_json(key, value, lease=lease, ttl=ttl)",
     "AsyncTransaction.delete": "self._inner.delete(key)",
     "AsyncTransaction.rollback": "self._inner.rollback()",
 }
-"""The body of a transaction runs in the caller's thread, and its warnings name the caller's lines."""
+"""The function of a transaction runs in the caller's thread, and its writes only fill a buffer."""
 _TAKING: Final = {
     "AsyncCached.open": "self._portal.enter(self._inner)\n        return self",
     "AsyncLease.grant": "self._portal.take(self._inner._grant_unless_alive(), self._inner.revoke)",
@@ -152,7 +149,8 @@ def method(
         body += "\n        self._portal.close_unused = self._inner._close_unused"
         body += "\n        self._inner._session.portal = weakref.ref(self._portal)"
     elif name == "__enter__":
-        body = "return self" if owner else "self._portal.enter(self._inner)\n        return self"
+        body = "self._inner._check_block()" if owner else "self._portal.enter(self._inner)"
+        body += "\n        return self"
     elif name == "__exit__":
         head = "    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:\n"
         body = "self.close()" if owner else _LEAVING.get(class_name, "self._portal.leave(self._inner, error)")
@@ -175,29 +173,19 @@ def method(
         value = body.removeprefix("return ")
         body = f"return {target}.wrap(self._portal, {value})"
     if owner and name == "watch":
-        body = "warn_of_single_key(keys)\n        "
-        body += f"return Watch.wrap(self._portal, self._portal.run(begun(lambda: {inner})))"
+        body = f"return Watch.wrap(self._portal, self._portal.run(begun(lambda: {inner})))"
     if owner and name == "on_change":
         body = _ON_CHANGE
     if "close" in names and not owner and name in ("close", "__exit__"):
         body = f"with suppress(EtcdError):  # the client is closed already\n            {body}"
     body = (_TRANSACTIONS | _TAKING).get(f"{class_name}.{function.name}", body)
-    return head + hiding(function) + warnings(function) + f"        {body}\n"
+    return head + hiding(function) + f"        {body}\n"
 
 
 def hiding(function: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
     """Return the statements that hide secret arguments. A traceback has the blocking method's frame, too."""
     statements = map(ast.unparse, function.body)
     return "".join(f"        {text}\n" for text in statements if re.fullmatch(r"[\w, ]+ = \(?hidden.*", text))
-
-
-def warnings(function: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
-    """Return the statements of a coroutine that warn. Only the caller's thread knows the line to name."""
-    if not isinstance(function, ast.AsyncFunctionDef):
-        return ""
-    statements = [ast.unparse(node).replace("self.", "self._inner.") for node in function.body]
-    found = [text for text in statements if re.fullmatch(r"(if .*:\n +)?warn\w*\(.*\)", text)]
-    return "".join(textwrap.indent(text, " " * 8) + "\n" for text in found)
 
 
 def call(function: ast.FunctionDef | ast.AsyncFunctionDef, returns: str, inner: str, undo: str) -> str:

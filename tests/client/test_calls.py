@@ -74,9 +74,8 @@ def test_a_value_that_is_none_does_not_count_as_written(client: Client) -> None:
     nothing: Any = None
     with pytest.raises(TypeError, match="str or bytes, not NoneType"):
         client.put("nothing", nothing)
-    transaction = next(client.transaction())
     with pytest.raises(TypeError, match="str or bytes, not NoneType"):
-        transaction.put("nothing", nothing)
+        client.transact(lambda txn: txn.put("nothing", nothing))
 
 
 def test_a_wrong_argument_is_named(client: Client) -> None:
@@ -106,7 +105,6 @@ def test_ranges(client: Client) -> None:
     some = client.range(prefix("range/"), limit=2, sort_by="value", descending=True)
     assert ([kv.text for kv in some], some.more, some.total) == (["2", "2"], True, 7)
     assert client.count(span("range/2", "range/5")) == 3
-    assert not client.delete(span("range/2", ""))
     assert not client.delete(span("range/2", "\0"))
     assert client.range(span("", "range/3"))[-1].name == "range/2"
     assert b"range/2" in [kv.key for kv in client.range(from_key(""), keys_only=True)]

@@ -142,14 +142,6 @@ def test_the_iterators_of_recipes_lose_nothing_before_their_first_read(client: C
         list(client.cached("start/cached/").changes())
 
 
-def test_a_key_that_looks_like_a_prefix_gets_a_warning(client: Client, member: Member) -> None:
-    with pytest.warns(RuntimeWarning, match="names one key") as caught:  # noqa: PT031 - each one warns
-        client.watch("start/").close()
-        client.on_change("start/", print).cancel()
-        AsyncClient(member.endpoint).watch("start/", start_revision=1)
-    assert [warning.filename for warning in caught] == [__file__] * 3
-
-
 def test_the_repr_of_a_watch_has_its_keys_and_state(client: Client) -> None:
     with client.watch(prefix("start/")) as events:
         assert repr(events) == f"<Watch prefix(b'start/') revision={events.revision} active>"

@@ -11,6 +11,7 @@ import pytest
 
 from kvorum.client import Client, EtcdError, KeyRange, PermissionDeniedError, Tls, prefix
 from kvorum.client.admin import Access
+from kvorum.client.keys import intended
 from kvorum.console import limits
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.go_strings import with_bytes
@@ -53,7 +54,6 @@ def is_permitted(attempt: Callable[[], object]) -> bool:
 
 
 @pytest.mark.parametrize("seed", range(6))
-@pytest.mark.filterwarnings("ignore:an empty prefix")  # the random ranges include that one
 def test_the_check_agrees_with_the_member(seed: int, guarded: Member, own: Console, root: Client) -> None:
     random, user = Random(seed), f"random{seed}"
     keys = [bytes(key) for size in (1, 2) for key in product(b"\0a\xff", repeat=size)]
@@ -65,7 +65,7 @@ def test_the_check_agrees_with_the_member(seed: int, guarded: Member, own: Conso
         for start in random.choices([b"", *keys], k=3):
             end = random.choice([b"", b"\0", prefix(start).end, *random.sample(keys, 2)])
             with suppress(EtcdError):  # some releases refuse a range without keys
-                root.roles.grant(role, KeyRange(start, end), random.choice(accesses))
+                root.roles.grant(role, intended(KeyRange(start, end)), random.choice(accesses))
     login = own.log_in(user, "secret")
     with Client(guarded.endpoint, user=user, password="secret") as client:
         for key in keys:

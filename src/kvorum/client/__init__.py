@@ -15,7 +15,7 @@
     operations.py     the parts of a transaction
     lower_bounds.py   transactions that compare a value by >=
     expiry.py         keys and leases that are not renewed
-    mistakes.py       warnings about calls that are probably wrong
+    mistakes.py       errors for arguments that are probably wrong
     results.py        what calls return
     errors.py         what they raise
     watch.py, lease.py, admin.py

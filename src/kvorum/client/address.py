@@ -5,7 +5,6 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple, final
 
 from kvorum.base.urls import split_host_port
-from kvorum.client.mistakes import warn
 from kvorum.client.transport.hidden import hidden_urls
 
 DEFAULT_PORT = 2379
@@ -84,15 +83,12 @@ def refuse_secrets(endpoints: str) -> None:
         raise ValueError("an endpoint cannot have a query")
 
 
-def warn_of_ignored_parts(endpoints: str) -> None:
-    """Warn if endpoints have more than a scheme, a host and a port. Like etcdctl, the client drops that."""
-    for parts in filter(None, map(_AFTER_HOST.match, _urls(endpoints))):
-        path, has_query = parts["path"], bool(parts["query"])
-        del parts  # a warning may be raised as an error, and a query may have a password
-        if path.strip("/"):
-            warn(f"the path {path!r} of an endpoint is ignored, so calls reach all keys. {_USE_NAMESPACE}")
-        if has_query:
-            warn("the query or fragment of an endpoint is ignored. Pass settings as arguments of the client")
+def refuse_ignored_parts(endpoints: str) -> None:
+    """Raise ValueError for more than a scheme, a host and a port. Like etcdctl, the tools drop the rest."""
+    if any(match["path"].strip("/") for match in map(_AFTER_HOST.match, _urls(endpoints)) if match):
+        raise ValueError(f"an endpoint cannot have a path. {_USE_NAMESPACE}")
+    if any(match["query"] for match in map(_AFTER_HOST.match, _urls(endpoints)) if match):
+        raise ValueError("an endpoint cannot have a query or fragment. Pass settings as arguments")
 
 
 def _urls(endpoints: str) -> list[str]:
@@ -100,8 +96,10 @@ def _urls(endpoints: str) -> list[str]:
     return [part.strip() for part in endpoints.split(",") if not _SOCKET.match(part)]
 
 
-def parse_endpoints(endpoints: str | Sequence[str]) -> tuple[Address, ...]:
+def parse_endpoints(endpoints: str | Sequence[str], *, strict: bool = False) -> tuple[Address, ...]:
     """Parse one endpoint, several with commas between them, or a sequence. Equal ones count once.
+
+    With ``strict``, also refuse what etcdctl ignores or misreads, such as a path.
 
     Raises:
         ValueError: An endpoint is malformed, or the list is empty.
@@ -116,8 +114,9 @@ def parse_endpoints(endpoints: str | Sequence[str]) -> tuple[Address, ...]:
     refuse_secrets(joined)
     found = dict.fromkeys(parse_address(part) for part in hidden_urls(joined.split(",")) if part.strip())
     if not found:
-        raise ValueError("no endpoints")
-    warn_of_ignored_parts(joined)
-    if any(address.host.isdigit() and address.host != "0" for address in found):
-        warn('an endpoint that is only a number names a host, not a port. Write "host:port"')
+        raise ValueError('no endpoints: pass at least one, such as "host:2379"')
+    if strict:
+        refuse_ignored_parts(joined)
+        if any(address.host.isdigit() and address.host != "0" for address in found):
+            raise ValueError('an endpoint that is only a number names a host, not a port. Write "host:port"')
     return tuple(found)

@@ -1,6 +1,8 @@
 """Administrative calls: members, maintenance, leases, users and roles."""
 
 import asyncio
+import logging
+import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -13,7 +15,7 @@ from kvorum.client.errors import AuthenticationError, EtcdError, UnavailableErro
 from kvorum.client.expiry import Ttl, grant
 from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.keys import Keys, key_range
-from kvorum.client.mistakes import warn, warn_of_all_keys, warn_of_single_key
+from kvorum.client.mistakes import check_bounded, check_not_negative
 from kvorum.client.operations import one_of
 from kvorum.client.transport.deadlines import retry_seconds
 from kvorum.client.transport.hidden import hidden, hidden_urls
@@ -24,6 +26,10 @@ from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from kvorum.client.transport.session import ClientSession
+
+_LOGGER: Final = logging.getLogger(__name__)
+_ENDPOINT: Final = re.compile(r":\d+/?$|://|^unixs?:")
+"""Tells an endpoint from the name of a file, which could also be that of a host."""
 
 
 @final
@@ -200,6 +206,8 @@ class AsyncMaintenance(_Service):
     async def defragment(self, endpoint: str) -> None:
         """Return freed space to the file system. The timeout applies only to the connection."""
         endpoint = hidden_urls(endpoint)
+        if not endpoint:
+            raise ValueError('name the member, as in defragment("host:2379")')
         await self._session.call_slow(
             "Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse, self._timeout, endpoint
         )
@@ -235,6 +243,7 @@ class AsyncMaintenance(_Service):
     async def hash(self, revision: int = 0, endpoint: str | None = None) -> int:
         """Return the hash of all keys up to a revision. Members with the same data have the same hash."""
         endpoint = hidden_urls(endpoint)
+        check_not_negative("revision", revision)
         response = await self._session.call(
             "Maintenance/HashKV",
             pb.HashKVRequest(revision=revision),
@@ -252,8 +261,10 @@ class AsyncMaintenance(_Service):
         which needs no quorum and also works at a learner.
         """
         endpoint = hidden_urls(endpoint)
+        if endpoint is not None and not (isinstance(endpoint, str) and _ENDPOINT.search(endpoint)):
+            raise ValueError("snapshot takes a member's host:port. Write `file.writelines(snapshot())`")
         text = "no backup was made: iterate over snapshot(), and write its pieces to a file"
-        return self._snapshot(endpoint, allow_stale, Finalizer(lambda: warn(text)))
+        return self._snapshot(endpoint, allow_stale, Finalizer(lambda: _LOGGER.warning(text)))
 
     async def _snapshot(
         self, endpoint: str | None, allow_stale: bool, unread: Finalizer
@@ -434,8 +445,8 @@ class AsyncUsers(_Service):
     async def add(self, name: str, password: str | None) -> None:
         """Add a user. One without a password authenticates by the common name of its certificate."""
         password = hidden(password)
-        if password == "":
-            warn("the user gets an empty password. Use None for a user without password authentication")
+        if password is not None and not password:
+            raise ValueError("the password is empty. For a user without a password, write add(name, None)")
         request = pb.AuthUserAddRequest(name=name, password=password or "")
         request.options.no_password = password is None
         await self._session.call("Auth/UserAdd", request, pb.AuthUserAddResponse, self._timeout)
@@ -449,7 +460,7 @@ class AsyncUsers(_Service):
         """Change the password of a user."""
         password = hidden(password)
         if not password:
-            warn("the new password is empty or None, so the user loses the protection of a password")
+            raise ValueError("the password is empty or None. Write change_password(name, new_password)")
         request = pb.AuthUserChangePasswordRequest(name=name, password=password)
         response = pb.AuthUserChangePasswordResponse
         await self._session.call("Auth/UserChangePassword", request, response, self._timeout)
@@ -500,8 +511,7 @@ class AsyncRoles(_Service):
 
     async def grant(self, role: str, keys: Keys, access: Access = "readwrite") -> None:
         """Permit a role to read or write keys. This replaces the role's access to exactly these keys."""
-        warn_of_single_key(keys)
-        warn_of_all_keys(keys, "gives the role")
+        check_bounded(keys, "give the role")
         start, end = key_range(keys)
         permission = auth_pb2.Permission(permType=one_of(_ACCESS, access, "access"), key=start, range_end=end)
         request = pb.AuthRoleGrantPermissionRequest(name=role, perm=permission)

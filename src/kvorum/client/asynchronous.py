@@ -1,7 +1,8 @@
 """``AsyncClient``, the client for asyncio. ``Client`` offers the same to other programs."""
 
+import asyncio
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from numbers import Real
 from operator import index
 from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar, final, overload
@@ -16,14 +17,7 @@ from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import EVERYTHING, KeyRange, Keys, Text, encode, key_range
 from kvorum.client.lease import AsyncLease
 from kvorum.client.lower_bounds import execute
-from kvorum.client.mistakes import (
-    NOT_GRANTED,
-    warn,
-    warn_not_granted,
-    warn_of_all_keys,
-    warn_of_negative,
-    warn_of_single_key,
-)
+from kvorum.client.mistakes import check_bounded, check_granted, check_not_negative, check_range, check_watch
 from kvorum.client.operations import Comparison, Get, LowerBoundError, Operation, SortBy, Txn
 from kvorum.client.recipes.barrier import AsyncBarrier
 from kvorum.client.recipes.cached import AsyncCached
@@ -46,10 +40,10 @@ from kvorum.client.results import (
     put_result,
     txn_result,
 )
-from kvorum.client.security import Tls, context_of, latest_context
+from kvorum.client.security import Tls, check_tls, hidden_tls
 from kvorum.client.subscription import AsyncSubscription, check_callbacks
 from kvorum.client.transport.calls import only_reads
-from kvorum.client.transport.connection import ConnectionOptions
+from kvorum.client.transport.connection import options_for
 from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 from kvorum.client.transport.session import ClientSession, ClientSettings
 from kvorum.client.transport.tracing import CallTracing
@@ -109,30 +103,25 @@ class AsyncClient:
                 do not show it. It is prepended as it is, so end it with a separator.
 
         Raises:
-            ValueError: An endpoint or the token is malformed.
+            ValueError: An endpoint or the token is malformed, or a setting would have no effect.
             OSError: A certificate cannot be read.
         """
         endpoints, user = hidden_urls(endpoints), hidden_user(user)
-        password, token = hidden(password), hidden(token)
-        addresses = parse_endpoints(endpoints)
+        password, token, tls = hidden(password), hidden(token), hidden_tls(tls)
+        addresses = parse_endpoints(endpoints, strict=True)
         _check_identity(user, password, token)
         _check_message_bytes(max_message_bytes)
-        if not isinstance(tls, Tls | None):
-            raise TypeError("tls must be a kvorum.client.Tls; an https endpoint needs none")
+        if tls is not None:
+            check_tls(tls, addresses)
         if not isinstance(namespace, str | bytes):
             raise TypeError(f'namespace is str or bytes, such as "/app/", not {type(namespace).__name__}')
         seconds = seconds_of(timeout, "timeout")
         if seconds is not None and seconds <= 0:
-            warn(f"with timeout={timeout}, calls have no time for a response. Use timeout=None for no limit")
-        if tls is None:
-            options = ConnectionOptions(context_of(None, addresses))
-        else:
-            latest = latest_context(tls, addresses)
-            options = ConnectionOptions(server_name=tls.server_name, latest_context=latest)
+            raise ValueError(f"timeout={timeout} leaves no time for a call. Use timeout=None for no limit")
         self._session = ClientSession(
             ClientSettings(
                 addresses,
-                options,
+                options_for(tls, addresses),
                 user,
                 password,
                 token,
@@ -145,16 +134,21 @@ class AsyncClient:
         self._is_copy = False
 
     def __repr__(self) -> str:
-        user = self._session._settings.user.partition(":")[0]  # etcdctl's `user:password` is a common mistake
+        given = self._session._settings.user or ""
+        # etcdctl's `user:password` is a common mistake
+        user = (given if isinstance(given, str) else str(given, "utf-8", "replace")).partition(":")[0]
         parts = [self._session.endpoints, user and f"user={user!r}", f"timeout={self._timeout}"]
         if namespace := self._session._settings.namespace:
             parts.append(f"namespace={namespace!r}")
         return f"<AsyncClient {', '.join(filter(None, parts))}{', closed' if self.closed else ''}>"
 
     async def __aenter__(self) -> "AsyncClient":
-        if self._is_copy:
-            warn("the end of this block closes the original client, too. Use `with_timeout` without `with`")
+        self._check_block()
         return self
+
+    def _check_block(self) -> None:
+        if self._is_copy:
+            raise TypeError("this block would close the original client. Use `with_timeout` without `with`")
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
@@ -163,9 +157,36 @@ class AsyncClient:
         """Close the connections. The client's leases are no longer renewed."""
         await self._session.close()
 
-    def _close_unused(self) -> Coroutine[Any, Any, None] | None:
-        """Return what closes a client to which nothing refers, or None if it renews leases."""
-        return None if self._session.renewals.active else self._session.close()
+    async def _close_unused(self) -> None:
+        """Close a blocking client to which nothing refers, as soon as it has no lease to renew."""
+        while self._session.renewals.active:  # noqa: ASYNC110 - this is rare, and not urgent
+            await asyncio.sleep(limits.IDLE_RENEWALS_SECONDS)
+        await self._session.close()
+
+    def set_password(self, password: str) -> None:
+        """Use another password for the next login, also in the clients of ``with_timeout``.
+
+        Call this just before or after the password is changed in the cluster. In between, calls may raise
+        AuthenticationError, while watches and the renewals of leases keep trying.
+        """
+        password = hidden(password)
+        if not (password and self._session._settings.user):
+            raise ValueError("set_password needs a password, and a client that was created with user=...")
+        _check_identity(self._session._settings.user, password, "")
+        self._session.set_password(password)
+
+    async def set_endpoints(self, endpoints: str | Sequence[str]) -> None:
+        """Use other endpoints of the same cluster, also in the clients of ``with_timeout``.
+
+        Leases and locks stay. A watch stays with its member until that fails, and then resumes at a new one.
+        After an error, the client keeps its endpoints.
+
+        Raises:
+            ValueError: An endpoint is malformed, would end the use of TLS, or belongs to another cluster.
+            UnavailableError: None of them responds, or they belong to different clusters.
+        """
+        endpoints = hidden_urls(endpoints)
+        await self._session.set_endpoints(parse_endpoints(endpoints, strict=True), self._timeout)
 
     @property
     def closed(self) -> bool:
@@ -196,8 +217,8 @@ class AsyncClient:
             revision: Return the key as it was at this revision. 0 means the latest.
             serializable: Read from one member without a quorum, so the result may be stale.
         """
-        if revision and revision < 0:
-            warn_of_negative("revision")
+        if revision:
+            check_not_negative("revision", revision)
         # ``Get`` would take a seventh of the call's time.
         request = pb.RangeRequest(key=encode(key), revision=revision, serializable=serializable)
         kvs = (await self._range(request)).kvs
@@ -225,22 +246,12 @@ class AsyncClient:
             keys_only: Leave out the values.
             serializable: Read from one member without a quorum, so the result may be stale.
         """
-        warn_of_single_key(keys)
-        if revision and revision < 0:
-            warn_of_negative("revision")
-        if limit and limit < 0:
-            warn_of_negative("limit")
-        wanted = Get(
-            key_range(keys), limit, revision, sort_by, descending, keys_only, serializable=serializable
-        )
+        wanted = Get(keys, limit, revision, sort_by, descending, keys_only, serializable=serializable)
         return key_values(await self._range(wanted.message()))
 
     async def count(self, keys: Keys, *, revision: int = 0, serializable: bool = False) -> int:
         """Return the number of keys in a range."""
-        warn_of_single_key(keys)
-        if revision and revision < 0:
-            warn_of_negative("revision")
-        wanted = Get(key_range(keys), revision=revision, count_only=True, serializable=serializable)
+        wanted = Get(keys, revision=revision, count_only=True, serializable=serializable)
         return (await self._range(wanted.message())).count
 
     async def pages(
@@ -254,7 +265,8 @@ class AsyncClient:
             revision: The revision to read. 0 means the latest one when the iteration starts.
             keys_only: Leave out the values.
         """
-        warn_of_single_key(keys)
+        check_range(keys)
+        check_not_negative("page_size", page_size)
         start, end = key_range(keys)
         while True:
             wanted = Get(KeyRange(start, end), page_size, revision, keys_only=keys_only)
@@ -264,16 +276,13 @@ class AsyncClient:
             if not found.more:
                 return
             start = found[-1].key + b"\0"
-            revision = revision if revision > 0 else found.revision
+            revision = revision or found.revision
 
     async def scan(
         self, keys: Keys, *, page_size: int = limits.PAGE_KEYS, revision: int = 0, keys_only: bool = False
     ) -> AsyncIterator[KeyValue]:
         """Yield the keys of a range one by one. The arguments are those of ``pages``."""
-        warn_of_single_key(keys)
-        async for page in self.pages(
-            key_range(keys), page_size=page_size, revision=revision, keys_only=keys_only
-        ):
+        async for page in self.pages(keys, page_size=page_size, revision=revision, keys_only=keys_only):
             for kv in page:
                 yield kv
 
@@ -299,8 +308,7 @@ class AsyncClient:
             keep_lease: Keep the key's present lease, and so its expiry. Raises KeyNotFoundError if the key
                 does not exist.
         """
-        if lease is NOT_GRANTED:
-            warn_not_granted()
+        check_granted(lease)
         request = pb.PutRequest(key=encode(key), value=encode(value), lease=index(lease), prev_kv=previous)
         if keep_lease:
             request.ignore_lease = True
@@ -315,8 +323,7 @@ class AsyncClient:
 
         ``lease`` and ``ttl`` are as in ``put``. A key that exists keeps its value and its expiry.
         """
-        if lease is NOT_GRANTED:
-            warn_not_granted()
+        check_granted(lease)
         return await create(self, key, value, index(lease), ttl)
 
     async def get_json(self, key: Text, default: Any = None) -> Any:
@@ -334,10 +341,8 @@ class AsyncClient:
         keep_lease: bool = False,
     ) -> PutResult:
         """Set a key to a value as JSON. Raises TypeError or ValueError if JSON cannot express it."""
-        if lease is NOT_GRANTED:
-            warn_not_granted()
         return await self.put(
-            key, json.dumps(value, allow_nan=False), lease=index(lease), ttl=ttl, keep_lease=keep_lease
+            key, json.dumps(value, allow_nan=False), lease=lease, ttl=ttl, keep_lease=keep_lease
         )
 
     async def delete(self, keys: Keys, *, previous: bool = False) -> DeleteResult:
@@ -347,8 +352,7 @@ class AsyncClient:
             keys: A key, or a range.
             previous: Return what is deleted.
         """
-        warn_of_single_key(keys)
-        warn_of_all_keys(keys, "deletes")
+        check_bounded(keys, "delete")
         start, end = key_range(keys)
         request = pb.DeleteRangeRequest(key=start, range_end=end, prev_kv=previous)
         response = await self._session.call("KV/DeleteRange", request, pb.DeleteRangeResponse, self._timeout)
@@ -391,6 +395,8 @@ class AsyncClient:
             revision: The oldest revision that stays readable.
             physical: Return when the space is free. The timeout then applies only to the connection.
         """
+        if index(revision) < 0:
+            raise ValueError(f"revision={revision} does not count from the end. Pass the oldest one to keep")
         request = pb.CompactionRequest(revision=revision, physical=physical)
         call = self._session.call_slow if physical else self._session.call
         await call("KV/Compact", request, pb.CompactionResponse, self._timeout)
@@ -424,7 +430,7 @@ class AsyncClient:
             max_bytes: End with an EtcdError instead of reading a response that is larger. With 0, a response
                 above ``max_message_bytes`` is read in parts.
         """
-        warn_of_single_key(keys)
+        check_watch(keys, start_revision)
         return AsyncWatch(
             self._session,
             keys,
@@ -622,14 +628,6 @@ class AsyncClient:
         """
         return await transact(self, function, when, attempts)
 
-    def transaction(self, *, attempts: int = limits.TRANSACTION_ATTEMPTS) -> AsyncTransaction:
-        """Return a transaction that reads, computes and writes, as a loop. Prefer ``transact``.
-
-        Args:
-            attempts: The maximum number of times to run the body if other clients change what it reads.
-        """
-        return AsyncTransaction(self, attempts)
-
     # -- the cluster ---------------------------------------------------------------------------------------
 
     @property
@@ -694,14 +692,14 @@ class AsyncClient:
 
 
 def _check_identity(user: str, password: str, token: str) -> None:
-    """Raise an error for what no login or call could send, and warn of a password that is not used."""
+    """Raise an error for what no login or call could send, and for a password that would not be used."""
     for name, given in (("user", user), ("password", user and password), ("token", token)):
         if given and not isinstance(given, str | bytes):
             raise TypeError(f"{name} is a str, not {type(given).__name__}")
     if token and not (token.isascii() and token.isprintable()):
         raise ValueError("the token has a line break or another invalid character")
     if password and not user:
-        warn("the password is ignored without a user")
+        raise ValueError("a password is useless without a user. Write Client(user=..., password=...)")
 
 
 def _check_message_bytes(size: object) -> None:

@@ -6,8 +6,7 @@ from typing import NotRequired, TypedDict, TypeVar
 
 from kvorum.base.duration import parse_duration
 from kvorum.base.golang import parse_bool
-from kvorum.client.mistakes import warn
-from kvorum.client.security import Tls
+from kvorum.client.security import Tls, hidden_tls
 from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 
 T = TypeVar("T")
@@ -31,7 +30,8 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Arguments:
     INSECURE_SKIP_TLS_VERIFY and COMMAND_TIMEOUT.
 
     Raises:
-        ValueError: A variable has no valid value, or DISCOVERY_SRV is set in place of ENDPOINTS.
+        ValueError: A variable has no valid value, ENDPOINTS is set but empty, PASSWORD is set without USER,
+            or DISCOVERY_SRV is set in place of ENDPOINTS.
     """
     environment = {name: hidden(text) for name, text in environment.items() if name.startswith("ETCDCTL_")}
 
@@ -49,6 +49,8 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Arguments:
         arguments["endpoints"] = endpoints
     elif variable("DISCOVERY_SRV"):  # the default endpoint may belong to another cluster
         raise ValueError("the client does not support ETCDCTL_DISCOVERY_SRV; set ETCDCTL_ENDPOINTS")
+    elif "ETCDCTL_ENDPOINTS" in environment:
+        raise ValueError("ETCDCTL_ENDPOINTS is empty; set it to host:2379, or unset it for localhost:2379")
     if token := hidden(variable("AUTH_JWT_TOKEN")):
         arguments["token"] = token
     elif user := hidden_user(variable("USER")):
@@ -58,11 +60,11 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Arguments:
             arguments["user"] = user
             arguments["password"] = password
     elif variable("PASSWORD"):
-        warn("ETCDCTL_PASSWORD is ignored without ETCDCTL_USER")
-    files = variable("CACERT"), variable("CERT"), variable("KEY")
+        raise ValueError("ETCDCTL_PASSWORD is set without ETCDCTL_USER; set both, or neither")
+    tls = hidden_tls(Tls(variable("CACERT"), variable("CERT"), variable("KEY")))
     verify = not parsed("INSECURE_SKIP_TLS_VERIFY", parse_bool, "false")
-    if any(files) or not verify or not parsed("INSECURE_TRANSPORT", parse_bool, "true"):
-        arguments["tls"] = Tls(*files, verify=verify)
+    if tls != Tls() or not verify or not parsed("INSECURE_TRANSPORT", parse_bool, "true"):
+        arguments["tls"] = tls._replace(verify=verify)
     if variable("COMMAND_TIMEOUT"):
         arguments["timeout"] = parsed("COMMAND_TIMEOUT", parse_duration, "").seconds or None
     return arguments

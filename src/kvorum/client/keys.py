@@ -24,6 +24,12 @@ class KeyRange(NamedTuple):
     end: bytes
 
 
+class WithoutStart(KeyRange):  # type: ignore[misc]  # it is final for users
+    """A span whose start was empty, perhaps because a setting is missing. Deletions and grants refuse it."""
+
+    __slots__ = ()
+
+
 Keys: TypeAlias = str | bytes | KeyRange
 """One key, or a range."""
 
@@ -40,15 +46,19 @@ def encode(text: Text) -> bytes:
 
 
 def prefix(text: Text) -> KeyRange:
-    """Return the range of all keys that begin with ``text``."""
+    """Return the range of all keys that begin with ``text``. Deletions and grants refuse an empty one."""
     start = encode(text)
     return KeyRange(start or _FIRST_KEY, prefix_end(start) or _NO_END)
 
 
 def span(start: Text, end: Text) -> KeyRange:
-    """Return the range of all keys from ``start`` on that are smaller than ``end``."""
-    first, after = encode(start) or _FIRST_KEY, encode(end)
-    return KeyRange(first, after) if after > _FIRST_KEY else _NOTHING
+    """Return the range of all keys from ``start`` on that are smaller than ``end``, which is not empty."""
+    first, after = encode(start), encode(end)
+    if not after:
+        raise ValueError("the end of the span is empty. Use from_key(start) for a range without an end")
+    if after == _NO_END:
+        return _NOTHING
+    return KeyRange(first, after) if first else WithoutStart(_FIRST_KEY, after)
 
 
 def from_key(start: Text) -> KeyRange:
@@ -65,3 +75,8 @@ _NOTHING: Final = KeyRange(b"\1", b"\1")
 def key_range(keys: Keys) -> KeyRange:
     """Return a key as a range, and a range as it is."""
     return keys if isinstance(keys, KeyRange) else KeyRange(encode(keys), b"")
+
+
+def intended(keys: Keys) -> Keys:
+    """Return ``EVERYTHING`` for a range that equals it, in a tool whose user has asked for that range."""
+    return EVERYTHING if keys == EVERYTHING else keys

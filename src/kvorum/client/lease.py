@@ -9,7 +9,7 @@ from kvorum.client import limits
 from kvorum.client.errors import LeaseNotFoundError, cleanup_errors, error_of
 from kvorum.client.expiry import Seconds, Ttl, seconds_of, ttl_seconds
 from kvorum.client.interruptions.blocks import guarded_async
-from kvorum.client.mistakes import NOT_GRANTED, warn
+from kvorum.client.mistakes import NOT_GRANTED
 from kvorum.client.renewals import Grant, clock
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.proto import rpc_pb2 as pb
@@ -17,6 +17,8 @@ from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.transport.session import ClientSession
+
+_NOT_GRANTED: Final = "the lease is not granted yet: use `with` or `grant` first"
 
 
 @final
@@ -28,7 +30,8 @@ class AsyncLease:
             await client.put("services/web", "10.0.0.1", lease=lease)
 
     At the end of the block, the lease is revoked, and its keys are deleted. If the program ends without that,
-    or is cut off from the members, they are deleted after ``ttl`` seconds.
+    or is cut off from the members, they are deleted after ``ttl`` seconds. Dropping this object does not end
+    the renewals, because the garbage collector must not decide when keys are deleted.
 
     ``lost`` is conservative: it is true as soon as ``ttl`` seconds have passed since the last successful
     renewal was *sent*. But a process that was paused may still act on a value that it read before the pause.
@@ -41,9 +44,6 @@ class AsyncLease:
     """
 
     def __init__(self, session: "ClientSession", ttl: Ttl, timeout_seconds: float | None) -> None:
-        if isinstance(ttl, int) and (ttl <= 0 or ttl is True):
-            warn(f"ttl={ttl} is not a positive number of seconds, so the lease gets the members' minimum TTL")
-            ttl = 1
         self._session: Final = session
         self._timeout_seconds: Final = timeout_seconds
         self._wanted_ttl: Final = ttl_seconds(ttl)
@@ -81,7 +81,7 @@ class AsyncLease:
     def __index__(self) -> int:
         """Return the ID. Raise RuntimeError before the lease is granted: 0 would make a key permanent."""
         if self._grant is None:
-            raise RuntimeError("the lease is not granted yet: use `with` or `grant` first")
+            raise RuntimeError(_NOT_GRANTED)
         return self.id
 
     async def __aenter__(self) -> "AsyncLease":
@@ -150,10 +150,10 @@ class AsyncLease:
     async def wait_lost(self, *, wait_seconds: Seconds | None = None) -> bool:
         """Wait until the lease is lost. Return False if it is still alive after ``wait_seconds``."""
         if self._grant is None:
-            warn("wait_lost returns at once, because the lease is not granted yet. Use `with` or `grant`")
+            raise RuntimeError(_NOT_GRANTED)
         grant, seconds = self._grant, seconds_of(wait_seconds)
         until = math.inf if seconds is None else clock() + seconds
-        while grant is not None and not grant.lost:
+        while not grant.lost:
             if clock() >= until:
                 return False
             with suppress(TimeoutError):

@@ -40,6 +40,8 @@ CANCEL_SECONDS: Final = 1.0
 until its lease expires."""
 FORK_SECONDS: Final = 1.0
 """How long a fork waits for the thread of a blocking client to pause, and how long that thread pauses."""
+IDLE_RENEWALS_SECONDS: Final = 1.0
+"""How long the stream for renewals stays open without a lease. It keeps a dropped client alive."""
 UNUSED_SECONDS: Final = 0.1
 """How often a client that was never closed looks whether the last object that uses it is gone."""
 KEEPALIVE_SECONDS: Final = 10.0

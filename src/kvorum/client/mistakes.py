@@ -1,17 +1,11 @@
-"""Warnings about calls that are valid, but probably do not do what the program's author meant.
+"""Errors for arguments that the members would accept, but that do not mean what the program's author meant.
 
-They are warnings and not errors, because released programs may depend on these calls. A warning names the
-line of the program. So ``scripts/blocking_client.py`` copies each statement that calls a ``warn`` function
-into the blocking method, where it runs in the caller's thread.
+Most come from a setting that is missing. Each message shows how to ask for the same thing on purpose.
 """
 
-import sys
-import threading
-import warnings
-from types import FrameType
-from typing import Final, final
+from typing import Final, SupportsIndex, final
 
-from kvorum.client.keys import EVERYTHING, Keys
+from kvorum.client.keys import EVERYTHING, KeyRange, Keys, WithoutStart
 
 
 @final
@@ -25,42 +19,45 @@ UNSPECIFIED: Final[int] = _Zero()
 """The default of a ``lease`` argument, where it matters whether the program has chosen 0."""
 
 
-def warn(text: str) -> None:
-    """Issue a RuntimeWarning for the line that has called the client, unless that line is Kvorum's own."""
-    if threading.current_thread().name == "kvorum-client":
-        return  # the blocking method has warned already
-    frame: FrameType | None = sys._getframe()
-    level = 1
-    while frame is not None and _module(frame).startswith(("kvorum.client.", "kvorum.etcd3.")):
-        frame, level = frame.f_back, level + 1
-    if frame is None or not _module(frame).startswith("kvorum."):
-        warnings.warn(text, RuntimeWarning, stacklevel=level)
-
-
-def _module(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__"))
-
-
-def warn_of_single_key(keys: Keys) -> None:
-    """Warn if a call for ranges has got one key that looks like a prefix or a pattern."""
+def check_range(keys: Keys) -> None:
+    """Raise an error if a call for ranges has got one key that looks like a prefix or a pattern."""
     if isinstance(keys, str) and keys.endswith(("/", "*")):
-        warn(
+        raise ValueError(
             f"a str that ends with {keys[-1]!r} names one key, not the keys that begin with it. Use"
-            " prefix(...) for those, or bytes for this one key"
+            f" prefix({keys.rstrip('*')!r}) for those, or {keys.encode()!r} for this one key"
+        )
+    if isinstance(keys, KeyRange) and None in keys:  # type: ignore[comparison-overlap]  # a missing setting
+        raise TypeError("the bounds of a KeyRange are bytes, not None. Use from_key(start) for no end")
+
+
+def check_bounded(keys: Keys, action: str) -> None:
+    """Do the same, and refuse a range that has all keys without saying so, as ``prefix("")`` has."""
+    check_range(keys)
+    if isinstance(keys, WithoutStart):
+        raise ValueError(rf'an empty start would {action} all keys before the end. Write span(b"\0", end)')
+    if keys is not EVERYTHING and isinstance(keys, tuple) and keys == EVERYTHING:
+        raise ValueError(f"an empty prefix or start would {action} all keys. Pass EVERYTHING to ask for that")
+
+
+def check_not_negative(name: str, number: int) -> None:
+    """Refuse a negative number, which members treat as 0, whereas Python counts from the end with it."""
+    if number and number < 0:
+        raise ValueError(
+            f"{name}={number} does not count from the end. Pass a positive number, or leave out {name}"
         )
 
 
-def warn_of_all_keys(keys: Keys, action: str) -> None:
-    """Warn if a range has all keys without saying so, as the prefix from an empty variable has."""
-    if keys is not EVERYTHING and isinstance(keys, tuple) and keys == EVERYTHING:
-        warn(f"an empty prefix {action} all keys of the cluster. Use EVERYTHING if that is intended")
+def check_watch(keys: Keys, start_revision: int) -> None:
+    """Refuse a watch that would silently miss the changes that the program waits for."""
+    check_range(keys)
+    if not keys:
+        raise ValueError("the key is empty, so it never changes. Pass EVERYTHING to watch all keys")
+    if not isinstance(start_revision, SupportsIndex):
+        raise TypeError("start_revision is a revision, or 0 to watch from now on")
+    check_not_negative("start_revision", start_revision)
 
 
-def warn_of_negative(argument: str) -> None:
-    """Warn of a negative number, which members treat as 0, whereas Python counts from the end with it."""
-    warn(f"a negative {argument} is ignored; it does not count from the end")
-
-
-def warn_not_granted() -> None:
-    """Warn of a put with the ID ``NOT_GRANTED``."""
-    warn("the lease is not granted yet, so its ID is 0 and the key will not expire. Use `with` or `grant`")
+def check_granted(lease: object) -> None:
+    """Refuse the ID of a lease that is not granted, with which a key would never expire."""
+    if lease is NOT_GRANTED:
+        raise ValueError("the lease is not granted yet: use `with etcd.lease(ttl) as lease`, or `grant`")

@@ -16,7 +16,7 @@ from operator import index
 from typing import Final, Generic, Literal, SupportsIndex, TypeAlias, TypeVar, final
 
 from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
-from kvorum.client.mistakes import NOT_GRANTED, warn, warn_not_granted, warn_of_all_keys, warn_of_single_key
+from kvorum.client.mistakes import check_bounded, check_granted, check_not_negative, check_range
 from kvorum.proto import rpc_pb2 as pb
 
 Name = TypeVar("Name")
@@ -68,7 +68,7 @@ class Get(Operation):
     """Leave out keys that were last changed before this revision."""
 
     def __post_init__(self) -> None:
-        warn_of_single_key(self.keys)
+        check_range(self.keys)
 
     def message(self) -> pb.RangeRequest:
         """Return the request."""
@@ -78,6 +78,7 @@ class Get(Operation):
         _fill_keys(request, self.keys)
         for name in _GET_OPTIONS:
             if chosen := getattr(self, name):
+                check_not_negative(name, chosen)
                 setattr(request, name, chosen)
         if self.sort_by is not None or self.descending:
             request.sort_target = one_of(_TARGETS, self.sort_by or "key", "sort_by")
@@ -103,11 +104,10 @@ class Put(Operation):
 
     def __post_init__(self) -> None:
         if self.value is None and not self.keep_value:
-            warn("a Put with the value None keeps the key's value. Add keep_value=True if that is intended")
-        elif self.value is not None and self.keep_value:
+            raise TypeError("the value is None. To keep the key's value, use Put(key, None, keep_value=True)")
+        if self.value is not None and self.keep_value:
             raise ValueError("with keep_value, the value must be None")
-        if self.lease is NOT_GRANTED:
-            warn_not_granted()
+        check_granted(self.lease)
 
     def message(self) -> pb.PutRequest:
         """Return the request."""
@@ -138,8 +138,7 @@ class Delete(Operation):
     """Return what is deleted."""
 
     def __post_init__(self) -> None:
-        warn_of_single_key(self.keys)
-        warn_of_all_keys(self.keys, "deletes")
+        check_bounded(self.keys, "delete")
 
     def message(self) -> pb.DeleteRangeRequest:
         """Return the request."""
@@ -287,7 +286,7 @@ class Subject(Generic[T]):
     __hash__ = None  # type: ignore[assignment]  # ``==`` does not tell whether two of them are equal
 
     def __init__(self, keys: Keys, target: _Target) -> None:
-        self._keys = keys
+        self._keys = key_range(keys)
         self._target: _Target = target
 
     def __eq__(self, other: T) -> Comparison:  # type: ignore[override]  # it returns an expression
@@ -318,7 +317,7 @@ class Subject(Generic[T]):
         raise TypeError(f"{self!r} reads nothing: compare it in the `when` of a transaction, or use `get`")
 
     def __repr__(self) -> str:
-        keys = key_range(self._keys)
+        keys = self._keys
         return (
             f"{'lease_of' if self._target == 'lease' else self._target}({keys if keys.end else keys.start!r})"
         )

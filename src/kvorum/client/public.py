@@ -71,6 +71,7 @@ from kvorum.client.recipes.transaction import AsyncTransaction
 from kvorum.client.results import DeleteResult, KeyValue, KeyValues, PutResult, TxnResult
 from kvorum.client.security import Tls
 from kvorum.client.subscription import AsyncSubscription, Subscription
+from kvorum.client.transport.hidden import show_incomplete
 from kvorum.client.watch import AsyncWatch, Event
 
 __all__ = [
@@ -88,3 +89,5 @@ __all__ = [
     "UnavailableError", "Users", "WaitTimeoutError", "Watch", "create_revision", "exists", "from_environment",
     "from_key", "lease_of", "missing", "mod_revision", "prefix", "span", "value", "version",
 ]  # fmt: skip
+
+show_incomplete(*map(globals().get, __all__))

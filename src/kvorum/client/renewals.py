@@ -5,6 +5,7 @@ import heapq
 import logging
 import sys
 import time
+import weakref
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
@@ -84,7 +85,9 @@ class Renewals:
     """
 
     def __init__(self, session: "ClientSession") -> None:
-        self._session: Final = session
+        self._session: Final[ClientSession] = weakref.proxy(session)
+        self._reference: Final = weakref.ref(session)
+        """Only the renewer keeps the session alive, so that a dropped client without leases is freed."""
         self._grants: Final[dict[int, Grant]] = {}
         self._due: Final[list[tuple[float, int]]] = []
         self._sent: Final[dict[int, tuple[float, float]]] = {}
@@ -104,12 +107,14 @@ class Renewals:
         """Begin to renew a lease."""
         if self._renewer is None or self._renewer.ended:
             uwsgi.check_renewals(green=has_green_threads())
+            session = self._reference()
+            assert session is not None
             self._renewer = Background(
-                asyncio.create_task(self._run()),
-                self._session,
+                asyncio.create_task(self._run(session)),
+                session,
                 "the client's leases are no longer renewed",
                 is_needed=lambda: self.active,
-                on_end=self._forget_lost,
+                on_end=self._forget_renewer,
             )
         grant.renewer = self._renewer
         self._grants[grant.id] = grant
@@ -119,6 +124,12 @@ class Renewals:
         """Stop renewing a lease."""
         grant.ended.set()
         self._grants.pop(grant.id, None)
+        if not self._grants:
+            self.wake()
+
+    def wake(self) -> None:
+        """End the pause of the renewer, because the leases or the password have changed."""
+        self._changed.set()
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run other work for a lease in the background, at most until the client is closed."""
@@ -135,11 +146,16 @@ class Renewals:
             self._renewer.cancel()
         self._forget_lost()
 
+    def _forget_renewer(self) -> None:
+        self._forget_lost()
+        if self._renewer is not None and self._renewer.ended:
+            self._renewer = None
+
     def _plan(self, grant: Grant) -> None:
         heapq.heappush(self._due, (grant.renew_at, grant.id))
         self._changed.set()
 
-    async def _run(self) -> None:
+    async def _run(self, session: "ClientSession") -> None:
         """Renew the leases over a new stream after each failure, unless no lease is left by then."""
         await asyncio.sleep(0)  # an eager task factory runs this before ``add`` has stored the lease
         refused_logins = 0
@@ -150,6 +166,7 @@ class Renewals:
             call = None
             sending = None
             pause = limits.FIRST_RETRY_SECONDS
+            self._changed.clear()
             try:
                 call = await self._open()
                 refused_logins = 0
@@ -162,10 +179,10 @@ class Renewals:
                 if isinstance(error, EtcdError) and error.code == PERMISSION_DENIED:
                     if self._postpone_refused():
                         pause = 0.0  # the other renewals are late already
-                elif isinstance(error, EtcdError) and self._session.is_stale_token(error):
+                elif isinstance(error, EtcdError) and session.is_stale_token(error):
                     pass  # the next stream begins with a login
                 elif call is not None:
-                    self._session.renewal_channel.note_broken(call)
+                    session.renewal_channel.note_broken(call)
                 elif isinstance(error, AuthenticationError):  # a member works long to check a password
                     pause = backoff(refused_logins, pause, limits.LONGEST_RETRY_SECONDS)
                     refused_logins += 1
@@ -174,7 +191,17 @@ class Renewals:
                     sending.cancel()
                 if call is not None:
                     call.cancel()
-            await asyncio.sleep(pause)
+            if refused_logins:
+                await self._wait(pause)
+            else:
+                await asyncio.sleep(pause)
+
+    async def _wait(self, seconds: float | None) -> bool:
+        """Wait for ``wake`` or a new lease, and return whether that has come in time."""
+        with suppress(TimeoutError):
+            async with timeouts.after(seconds):
+                await self._changed.wait()
+        return self._changed.is_set()
 
     async def _open(self) -> ClientStream:
         """Log in if necessary, and open a stream. Raises EtcdError, and logs each new reason for it."""
@@ -206,7 +233,7 @@ class Renewals:
         return sending
 
     async def _send(self, call: ClientStream) -> None:
-        """Send the renewals that are due. End the stream if a renewal gets no answer."""
+        """Send the renewals that are due. End the stream if one gets no answer, or if no lease is left."""
         while True:
             self._changed.clear()
             if self._sent and not call.connection.usable:  # it is replaced, and may be the silent one
@@ -231,9 +258,10 @@ class Renewals:
                 return
             next_at = min(late_at, self._due[0][0] if self._due else inf)
             pause = None if next_at == inf else max(next_at - now, limits.RENEWAL_PAUSE_SECONDS)
-            with suppress(TimeoutError):
-                async with timeouts.after(pause):
-                    await self._changed.wait()
+            if self.active:
+                await self._wait(pause)
+            elif not await self._wait(limits.IDLE_RENEWALS_SECONDS):
+                return
 
     def _postpone_refused(self) -> bool:
         """Renew the refused lease later than the others. Return whether there is one.

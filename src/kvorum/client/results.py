@@ -7,13 +7,16 @@ from itertools import repeat
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, final, overload
 
-from kvorum.client.mistakes import warn
 from kvorum.proto import kv_pb2, rpc_pb2
 
 
 @final
 class KeyValue(NamedTuple):
-    """A key with its value, as it was at one revision."""
+    """A key with its value, as it was at one revision.
+
+    Comparing it with a str or bytes raises TypeError, because the result would always be false. A set or dict
+    may still contain both, since it compares only items with the same hash.
+    """
 
     key: bytes
     value: bytes
@@ -41,20 +44,20 @@ class KeyValue(NamedTuple):
         return json.loads(self.value)
 
     def __eq__(self, other: object) -> bool:
-        _warn_of_text(other)
+        _refuse_text(other)
         return tuple.__eq__(self, other)
 
     def __ne__(self, other: object) -> bool:
-        _warn_of_text(other)
+        _refuse_text(other)
         return tuple.__ne__(self, other)
 
     def __hash__(self) -> int:
         return tuple.__hash__(self)
 
 
-def _warn_of_text(other: object) -> None:
+def _refuse_text(other: object) -> None:
     if isinstance(other, str | bytes):
-        warn("a KeyValue never equals a str or bytes. Compare its text, value, name or key")
+        raise TypeError('a KeyValue never equals a str or bytes. Compare a field, as in `found.text == "on"`')
 
 
 _fields_of: Final = attrgetter(*KeyValue._fields)
@@ -97,8 +100,8 @@ class KeyValues(Sequence[KeyValue]):
         return iter(self._kvs)
 
     def __contains__(self, item: object) -> bool:
-        _warn_of_text(item)
-        return not isinstance(item, str | bytes) and item in self._kvs
+        _refuse_text(item)
+        return item in self._kvs
 
     def __repr__(self) -> str:
         return f"KeyValues({self._kvs!r}, total={self.total}, more={self.more}, revision={self.revision})"

@@ -2,18 +2,23 @@
 
 import logging
 import os
+import re
 import ssl
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final, NamedTuple, final
+from typing import Final, NamedTuple, TypeVar, cast, final
 
 from kvorum.client.address import Address
-from kvorum.client.mistakes import warn
 from kvorum.client.threads.portal import is_too_late_for_threads
+from kvorum.client.transport.hidden import hidden
 from kvorum.runtime.system.changing_files import FileSource
 
+T = TypeVar("T")
+
 _LOGGER: Final = logging.getLogger(__name__)
+_CONTENTS: Final = re.compile(r"-----BEGIN|PRIVATE KEY-|\n.|\0|^(LS0t|M[CHI])[A-Za-z0-9+/=]{60,}$")
+"""Tells PEM, DER, or either in Base64, from the name of a file."""
 
 
 @final
@@ -30,6 +35,31 @@ class Tls(NamedTuple):
     """The name that the members' certificates must have. Empty means the host of the endpoint."""
     verify: bool = True
     """Whether to check the members' certificates. Without that, another server can pose as a member."""
+
+    def __repr__(self) -> str:
+        fields = (f"{name}={item!r}" for name, item in zip(self._fields, hidden_tls(self), strict=True))
+        return f"Tls({', '.join(fields)})"
+
+
+def hidden_tls(tls: T) -> T:
+    """Hide the fields that have the contents of a file in place of its name, since that may be a key."""
+    if isinstance(tls, Tls) and any(map(_is_contents, tls)):
+        return cast("T", Tls._make(hidden(_text(one)) if _is_contents(one) else one for one in tls))
+    return tls
+
+
+def _text(field: object) -> str:
+    return field.decode("latin-1") if isinstance(field, bytes | bytearray) else str(field)
+
+
+def _is_contents(field: object) -> bool:
+    return _CONTENTS.search(_text(field)) is not None
+
+
+def _refuse_contents(tls: Tls) -> None:
+    """Raise ValueError before the error of a missing file can repeat a private key as its name."""
+    if any(map(_is_contents, tls)):
+        raise ValueError('certificates and keys are names of files, as in key="app.key", not their contents')
 
 
 def context_of(tls: Tls | None, addresses: Sequence[Address]) -> ssl.SSLContext | None:
@@ -56,6 +86,7 @@ def context_for(tls: Tls, protocol: str) -> ssl.SSLContext:
     )
     from kvorum.net.tls.info import TlsError, TlsInfo
 
+    _refuse_contents(tls)
     ca, cert, key = (os.fspath(name or "") for name in (tls.ca, tls.cert, tls.key))
     info = TlsInfo(cert, cert and (key or cert), trusted_ca_file=ca, self_signed=not tls.verify)
     try:
@@ -82,20 +113,24 @@ def latest_context(tls: Tls, addresses: Sequence[Address]) -> Callable[[], Await
     Raises:
         OSError: A file cannot be read, or is not a certificate.
     """
-    _warn_of_ignored_settings(tls, addresses)
+    _refuse_contents(tls)
     files = [os.path.abspath(name) if name else "" for name in (tls.ca, tls.cert, tls.key)]  # before a chdir
     tls = tls._replace(ca=files[0], cert=files[1], key=files[2])
     return FileSource(files, partial(context_of, tls, addresses), _warn).fresh
 
 
-def _warn_of_ignored_settings(tls: Tls, addresses: Sequence[Address]) -> None:
-    if (tls.ca or tls.cert) and all(address.secured is False for address in addresses):
-        warn("the certificates are ignored, and calls are not encrypted. Use https:// or unixs:// endpoints")
-    if tls.key and not tls.cert:
-        warn("the key of Tls is ignored without a cert")
+def check_tls(tls: Tls, addresses: Sequence[Address]) -> None:
+    """Raise an error for settings that would be ignored, as etcdctl and so the tools do."""
+    if not isinstance(tls, Tls):
+        raise TypeError("tls must be a kvorum.client.Tls; an https endpoint needs none")
+    if not isinstance(tls.ca, str | bytes | os.PathLike):
+        raise TypeError('ca is a file, as in Tls(ca="ca.crt"). Leave it out to trust the CAs of this machine')
     if tls.verify not in (True, False):
-        effect = "checked. Pass a file of CA certificates as ca=" if tls.verify else "not checked"
-        warn(f"verify is True or False. With {tls.verify!r}, the members' certificates are {effect}")
+        raise TypeError('verify is True or False. Pass a file of CA certificates as ca="ca.crt"')
+    if (tls.ca or tls.cert) and all(address.secured is False for address in addresses):
+        raise ValueError("calls would not be encrypted. Use https:// or unixs:// endpoints, or leave out tls")
+    if tls.key and not tls.cert:
+        raise ValueError('a key is useless without a cert. Write Tls(cert="app.crt", key="app.key")')
 
 
 def _warn(error: Exception) -> None:

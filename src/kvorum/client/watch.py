@@ -4,6 +4,7 @@ If its stream fails, the client retries, and the watch resumes after the last ch
 """
 
 import asyncio
+import logging
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -29,6 +30,7 @@ from kvorum.client.watching.progress import keep_current
 from kvorum.client.watching.start import WatchStart
 from kvorum.errors import (
     CODE_NAMES,
+    ERR_AUTH_FAILED,
     ERR_COMPACTED,
     ERR_FUTURE_REV,
     ERR_NO_LEADER,
@@ -40,10 +42,12 @@ from kvorum.errors import (
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts
+from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
     from kvorum.client.transport.session import ClientSession
 
+_LOGGER: Final = logging.getLogger(__name__)
 _NOT_BEGUN: Final = "the member has not begun the watch in time"
 _RESTORED: Final = "the history that the watch has seen was replaced, as by the restore of a backup"
 _CHECKED_KEYS: Final = 10_000
@@ -122,6 +126,7 @@ class AsyncWatch:
 
     Guarantees: events come in the order of their revisions, each one once. If the connection or the member
     fails, the watch continues at another member where it stopped. A slow reader delays only its own events.
+    If its login is refused then, it logs a warning and keeps trying, so that it survives a new password.
 
     The watch asks for progress every 5 s, so that it can resume after a compaction although its keys are
     quiet. With etcd before 3.5.13 or its gRPC proxy, it relies on their notification every ten minutes.
@@ -502,8 +507,8 @@ class AsyncWatch:
         except FutureRevisionError:
             has_gone_back = before <= reached
         except EtcdError as error:
-            if may_resume(error.code, error.message):  # the watch itself reports other errors that concern it
-                raise
+            if may_resume(error.code, error.message) or error.message == ERR_AUTH_FAILED.message:
+                raise  # the watch itself reports other errors that concern it
             has_gone_back = False
         if has_gone_back:
             raise FutureRevisionError(ERR_FUTURE_REV.code, ERR_FUTURE_REV.message)
@@ -581,6 +586,9 @@ class AsyncWatch:
 
     async def _recover(self, error: EtcdError, call: ClientStream | None) -> None:
         """Prepare the next attempt after an error that another one may not get. Raise every other error."""
+        if self._created and self._resumes and error.message == ERR_AUTH_FAILED.message:
+            await self._wait_for_password(error)
+            return
         self._failure = error.code, error.message
         self._member_failures = 0 if error.message == ERR_NO_LEADER.message else self._member_failures + 1
         if call is not None and self._asks_for_fragments(error, call):
@@ -612,6 +620,14 @@ class AsyncWatch:
             await self._unless_closed(asyncio.sleep(retry_seconds(self._failures)))
         elif is_soon:  # each stream may end just after its confirmation
             await self._unless_closed(asyncio.sleep(limits.FIRST_RETRY_SECONDS))
+
+    async def _wait_for_password(self, error: EtcdError) -> None:
+        """Pause after a refused login, since the program may be about to call ``set_password``."""
+        if self._failure != (error.code, error.message):
+            _LOGGER.warning("the watch of %s waits for set_password: %s", self._keys, error.message)
+        self._failure, self._failures = (error.code, error.message), self._failures + 1
+        pause = backoff(self._failures, limits.FIRST_RETRY_SECONDS, limits.LONGEST_RETRY_SECONDS)
+        await self._unless_closed(asyncio.sleep(pause))
 
     def _asks_for_fragments(self, error: EtcdError, call: ClientStream) -> bool:
         """Ask for fragments from now on if a stream ended in a large response. Return whether to retry now.
@@ -650,6 +666,7 @@ class AsyncWatch:
                 keep_current(self)
             self._created = True
             self._cluster_id = self._cluster_id or response.header.cluster_id
+            self._session.cluster_id = response.header.cluster_id or self._session.cluster_id
             self._failures = self._member_failures = 0
             self._attempts.cancel()
             self._has_new_login = False

@@ -136,7 +136,8 @@ def _client_arguments(given: Mapping[str, Value], environment: Mapping[str, str]
     for flag in _CLUSTER_FLAGS:
         if flag.name in given:
             variables[f"ETCDCTL_{flag.name.upper().replace('-', '_')}"] = str(given[flag.name])
-    cluster = from_environment(variables)
+    variables.pop("ETCDCTL_PASSWORD", None)  # each user logs in with the browser
+    cluster = from_environment({name: text for name, text in variables.items() if text})
     cluster["endpoints"] = ",".join(  # with schemes, so that they can be compared with advertised URLs
         (address._replace(secured="tls" in cluster) if address.secured is None else address).endpoint
         for address in parse_endpoints(cluster.get("endpoints", _ENDPOINTS.default))

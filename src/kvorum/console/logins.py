@@ -2,12 +2,14 @@
 
 import asyncio
 import secrets
-from collections.abc import Callable
-from functools import partial
 from typing import Final, NamedTuple, final
 
 from kvorum.client import AsyncClient, prefix
+from kvorum.client.address import parse_endpoints
 from kvorum.client.environment import Arguments
+from kvorum.client.limits import CALL_SECONDS
+from kvorum.client.transport.connection import options_for
+from kvorum.client.transport.session import ClientSession, ClientSettings
 from kvorum.console import limits
 from kvorum.console.calls import ConsoleError
 from kvorum.diagnosis.readable import permitted_ranges
@@ -34,19 +36,21 @@ class Logins:
     """
 
     def __init__(self, cluster: Arguments) -> None:
-        without_user: Arguments = {**cluster, "user": "", "password": "", "token": ""}
-        self._client_with: Final[Callable[..., AsyncClient]] = partial(
-            AsyncClient, **without_user, max_message_bytes=limits.RESPONSE_BYTES
+        # As in etcdctl, certificates may go with plain endpoints, which the constructor of a client refuses.
+        addresses = parse_endpoints(cluster["endpoints"])
+        self._settings: Final = ClientSettings(
+            addresses, options_for(cluster.get("tls"), addresses), max_message_bytes=limits.RESPONSE_BYTES
         )
+        self._timeout: Final = cluster.get("timeout", CALL_SECONDS)
         self._anonymous: Final = UserClient("", self._new_client())
         self._users: Final[dict[str, UserClient]] = {}
         """By the ID of the login, oldest first."""
         self._expiries: Final[dict[str, asyncio.Task[None]]] = {}
 
     def _new_client(self, user: str = "", password: str = "") -> AsyncClient:
-        client = self._client_with(user=user, password=password)
-        client._session.allow_mixed_clusters()  # the console reports endpoints of other clusters by itself
-        return client
+        session = ClientSession(self._settings._replace(user=user, password=password))
+        session.allow_mixed_clusters()  # the console reports endpoints of other clusters by itself
+        return AsyncClient._of(session, self._timeout)
 
     def find(self, login_id: str | None) -> UserClient:
         """Return the client of a login, or the one without a user. Raises ConsoleError if it has ended."""

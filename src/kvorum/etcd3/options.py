@@ -7,7 +7,7 @@ from ipaddress import IPv4Address, IPv6Address
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar, final
 
 from kvorum.client import limits
-from kvorum.client.address import Address, parse_address, refuse_secrets, warn_of_ignored_parts
+from kvorum.client.address import Address, parse_address, refuse_ignored_parts, refuse_secrets
 from kvorum.client.security import Tls, latest_context
 from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.client.transport.hidden import hidden, hidden_urls
@@ -62,7 +62,7 @@ def addresses_of(host: Hosts, port: int | str, secure: bool) -> list[Address]:
         refuse_secrets(text)
         resolver = next((start for start in _RESOLVERS if text.startswith(start)), "")
         names = text if text.removeprefix(resolver).isdigit() else hidden_urls(text.removeprefix(resolver))
-        warn_of_ignored_parts(names)
+        refuse_ignored_parts(names)
         found += [_address(name.strip(), port, secure) for name in names.split(",") if name.strip()]
     if not found:
         raise ValueError("host is empty")

@@ -10,6 +10,7 @@ import pytest
 
 from kvorum.client import (
     AsyncClient,
+    AsyncTransaction,
     Client,
     DeadlineExceededError,
     LeaseNotFoundError,
@@ -69,10 +70,13 @@ class Load:
 
     async def transfer(self, client: AsyncClient) -> None:
         """Move 1 from one account to another."""
-        async for t in client.transaction():
+
+        async def change(t: AsyncTransaction) -> None:
             left, right = await t.get("account/left"), await t.get("account/right")
             t.put("account/left", str((int(left.text) if left else 0) - 1))
             t.put("account/right", str((int(right.text) if right else 0) + 1))
+
+        await client.transact(change)
         self.done["transfer"] += 1
 
     async def work(self, client: AsyncClient) -> None:

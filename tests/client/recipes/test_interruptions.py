@@ -174,17 +174,12 @@ def test_a_program_can_still_patch_the_end_of_a_block(client):
     leave.assert_called_once_with(client, None, None, None)
 
 
-@pytest.mark.parametrize("is_loop", [False, True])
-def test_a_transaction_is_written_whole_or_not_at_all(client, is_loop):
+def test_a_transaction_is_written_whole_or_not_at_all(client):
     def increment(txn):
         for key in "ab":
             txn.put_json(key, txn.get_json(key, 0) + 1)
 
-    def loop():
-        for txn in client.transaction():
-            increment(txn)
-
-    list(interruptions(loop if is_loop else lambda: client.transact(increment)))
+    list(interruptions(lambda: client.transact(increment)))
     assert client.get_json("a") == client.get_json("b") > 0
 
 

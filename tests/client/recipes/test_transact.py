@@ -1,10 +1,7 @@
-"""``transact`` commits and returns a result, and a loop that abandons its writes warns."""
+"""``transact`` commits and returns a result."""
 
 import asyncio
-import inspect
 import threading
-import warnings
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext, suppress
 from typing import Any
@@ -164,89 +161,6 @@ def test_a_commit_with_an_unknown_outcome_is_not_repeated() -> None:
     asyncio.run(scenario())
 
 
-def warned_lines(warned: pytest.WarningsRecorder) -> list[str]:
-    """Return the lines of this file that the warnings name."""
-    assert {warning.filename for warning in warned} == {__file__}
-    lines = inspect.getsource(inspect.getmodule(warned_lines)).splitlines()  # type: ignore[arg-type]
-    return [lines[warning.lineno - 1].strip() for warning in warned]
-
-
-def test_a_loop_warns_where_it_abandons_writes(client: Client) -> None:
-    def returns() -> int:
-        for txn in client.transaction():
-            with nullcontext():
-                txn.put("abandoned", "")
-            return 1
-        return 0
-
-    def wrapped() -> Iterator[Transaction]:
-        yield from client.transaction()
-
-    def breaks() -> None:
-        for _, txn in enumerate(client.transaction()):
-            txn.delete("abandoned")
-            break  # enumerate
-        for txn in wrapped():
-            txn.put("abandoned", "")
-            break  # generator
-        txn.put("abandoned", "too late")
-
-    with pytest.warns(RuntimeWarning, match="not (be )?committed") as warned:
-        returns(), breaks()
-    late = 'txn.put("abandoned", "too late")'
-    assert warned_lines(warned) == ["return 1", "break  # enumerate", "break  # generator", late]
-    assert client.get("abandoned") is None
-
-
-@with_clients(1)
-async def test_an_asynchronous_loop_warns_unless_it_is_cancelled(client: AsyncClient) -> None:
-    written = asyncio.Event()
-
-    async def write(wait: bool) -> str:
-        async for txn in client.transaction():
-            txn.put("abandoned", "")
-            if wait:
-                written.set()
-                await asyncio.Event().wait()
-            return "left"
-        return ""
-
-    with pytest.warns(RuntimeWarning, match="not committed") as warned:  # noqa: PT031
-        task = asyncio.create_task(write(True))
-        await written.wait()
-        task.cancel()
-        await asyncio.wait([task])
-        await write(False)
-    assert warned_lines(warned) == ['return "left"']
-
-
-def test_a_loop_is_quiet_after_an_exception_a_rollback_or_only_reads(client: Client) -> None:
-    def fails(error: type[BaseException]) -> None:
-        for txn in client.transaction():
-            with nullcontext():
-                txn.put("quiet", "")
-                raise error
-
-    with warnings.catch_warnings(record=True) as warned:
-        warnings.simplefilter("always", RuntimeWarning)
-        for error in (ValueError, KeyboardInterrupt, SystemExit):
-            with pytest.raises(error):
-                fails(error)
-        with suppress(ValueError):
-            for txn in client.transaction():
-                txn.put("quiet", "")
-                int("x")
-        for txn in client.transaction():
-            txn.get("quiet")
-            break
-        for txn in client.transaction():
-            txn.put("quiet", "")
-            txn.rollback()
-            break
-    assert warned == []
-    assert client.get("quiet") is None
-
-
 def test_a_transaction_reads_and_writes_json(client: Client) -> None:
     def count(txn: Transaction) -> object:
         counts = txn.get_json("json/counts", {"calls": 0})
@@ -259,6 +173,5 @@ def test_a_transaction_reads_and_writes_json(client: Client) -> None:
     with pytest.raises(ValueError, match="JSON"):
         client.transact(lambda txn: txn.put_json("json/counts", float("nan")))
     assert client.get_json("json/counts") == {"calls": 2}
-    with pytest.warns(RuntimeWarning, match="takes the key from its lease") as warned:
+    with pytest.raises(ValueError, match="from its lease"):
         client.transact(lambda txn: txn.put_json("json/counts", txn.get_json("json/counts")))
-    assert warned[0].filename == __file__

@@ -93,9 +93,12 @@ def test_a_commit_that_is_refused_leaves_no_lease(client: Client) -> None:
 
 
 def test_a_put_with_the_lease_of_an_own_write_keeps_its_ttl(client: Client) -> None:
-    for txn in client.transaction():
+
+    def change(txn: Transaction) -> None:
         txn.put("own ttl", "1", ttl=600)
         txn.put("own ttl", "2", lease=txn.range("own ttl")[0].lease)
+
+    client.transact(change)
     client.leases.revoke(client.range("own ttl")[0].lease)
     assert not client.txn([exists("own ttl")])
 

@@ -1,4 +1,4 @@
-"""Transactions as loops: the result is that of some order, without losses."""
+"""Concurrent transactions: the result is that of some order, without losses."""
 
 import asyncio
 import random
@@ -8,7 +8,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from kvorum.client import AsyncClient, Client, ConflictError, prefix
+from kvorum.client import AsyncClient, AsyncTransaction, Client, ConflictError, Transaction, prefix
 from tests.client.asynchronous import with_clients
 from tests.support.examples import examples
 from tests.support.process import Member
@@ -28,8 +28,9 @@ def test_concurrent_transfers_keep_the_sum(member: Member, seed: int, accounts: 
 
     async def transfer(client: AsyncClient) -> None:
         for _ in range(5):
-            source, target = draw.sample(range(accounts), 2)
-            async for t in client.transaction():
+
+            async def change(t: AsyncTransaction) -> None:
+                source, target = draw.sample(range(accounts), 2)
                 kvs = [await t.get(f"sum/{account}") for account in (source, target)]
                 left, right = (int(kv.text) if kv else 0 for kv in kvs)
                 t.put(f"sum/{source}", str(left - 1))
@@ -38,14 +39,16 @@ def test_concurrent_transfers_keep_the_sum(member: Member, seed: int, accounts: 
                 else:
                     t.put(f"sum/{target}", str(right + 1))
 
+            await client.transact(change)
+
+    async def total(t: AsyncTransaction) -> int:
+        kvs = [await t.get(f"sum/{account}") for account in range(accounts)]
+        return sum(int(kv.text) for kv in kvs if kv)
+
     async def check(client: AsyncClient) -> None:
         """Read all accounts in a transaction without writes."""
         for _ in range(5):
-            total = 0
-            async for t in client.transaction():
-                kvs = [await t.get(f"sum/{account}") for account in range(accounts)]
-                total = sum(int(kv.text) for kv in kvs if kv)
-            assert total == 0
+            assert await client.transact(total) == 0
 
     async def scenario() -> None:
         async with AsyncClient(member.endpoint) as one, AsyncClient(member.endpoint) as other:
@@ -58,38 +61,12 @@ def test_concurrent_transfers_keep_the_sum(member: Member, seed: int, accounts: 
     asyncio.run(scenario())
 
 
-@with_clients(1)
-async def test_a_loop_that_is_left_early_writes_nothing(client: AsyncClient) -> None:
-    transaction = client.transaction()
-
-    async def leave() -> None:
-        async for t in transaction:
-            t.put("left", "1")
-            break
-
-    with pytest.warns(RuntimeWarning, match="not committed"):
-        await leave()
-
-    async def fail() -> None:
-        async for t in client.transaction():
-            t.put("left", "2")
-            raise InterruptedError
-
-    with pytest.raises(InterruptedError):
-        await fail()
-    async for t in transaction:
-        assert await t.get("left") is None, "the writes before ``break`` are gone"
-    assert await client.get("left") is None
-    with pytest.raises(RuntimeError, match="body of its loop"):
-        transaction.put("left", "3")
-
-
 @with_clients(2)
 async def test_the_body_runs_again_after_a_conflict(one: AsyncClient, other: AsyncClient) -> None:
     await other.put("conflict", "1")
     seen: list[str] = []
-    transaction = one.transaction()
-    async for t in transaction:
+
+    async def change(t: AsyncTransaction) -> AsyncTransaction:
         found = await t.get("conflict")
         assert found is not None
         seen.append(found.text)
@@ -103,6 +80,9 @@ async def test_the_body_runs_again_after_a_conflict(one: AsyncClient, other: Asy
         assert changed.text == found.text + "!"
         t.delete("conflict/other")
         assert await t.get("conflict/other") is None
+        return t
+
+    transaction = await one.transact(change)
     assert seen == ["1", "2"]
     found = await one.get("conflict")
     assert found is not None
@@ -114,12 +94,15 @@ async def test_a_transaction_gives_up_after_some_conflicts(one: AsyncClient, oth
     attempts = 0
 
     async def add() -> None:
-        nonlocal attempts
-        async for t in one.transaction(attempts=3):
+
+        async def change(t: AsyncTransaction) -> None:
+            nonlocal attempts
             attempts += 1
             await t.get("busy")
             await other.put("busy", str(attempts))
             t.put("busy", "mine")
+
+        await one.transact(change, attempts=3)
 
     with pytest.raises(ConflictError):
         await add()
@@ -132,9 +115,12 @@ async def test_a_transaction_gives_up_after_some_conflicts(one: AsyncClient, oth
 def test_threads_add_without_a_loss(client: Client) -> None:
     def work() -> None:
         for _ in range(10):
-            for t in client.transaction():
+
+            def change(t: Transaction) -> None:
                 found = t.get("added")
                 t.put("added", str(int(found.text) + 1 if found else 1))
+
+            client.transact(change)
 
     threads = [threading.Thread(target=work) for _ in range(3)]
     for thread in threads:

@@ -13,6 +13,7 @@ import pytest
 
 from kvorum.client import (
     AsyncClient,
+    AsyncTransaction,
     DeadlineExceededError,
     EtcdError,
     Get,
@@ -573,9 +574,12 @@ def test_concurrent_reads_of_a_transaction_show_one_revision() -> None:
 
     async def run() -> None:
         async with serving(changing) as (endpoint, _), AsyncClient(endpoint) as client:
-            async for t in client.transaction():
+
+            async def change(t: AsyncTransaction) -> None:
                 found = await asyncio.gather(t.get("a"), t.get("b"), t.get("a"))
                 assert [kv.mod_revision for kv in found if kv] == [t.revision] * 3
+
+            await client.transact(change)
 
     asyncio.run(run())
 

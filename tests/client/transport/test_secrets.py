@@ -22,8 +22,9 @@ PASSWORD = secrets.token_hex(8)
 def shown(value: object, depth: int = 3) -> str:
     """Return what a tracker records of a value: its ``repr``, and that of the items of containers."""
     items = value.values() if isinstance(value, Mapping) else value if isinstance(value, list | tuple) else ()
+    shortened = repr(value[:80]) if isinstance(value, str | bytes) else ""  # as Rich does
     try:
-        return repr(value) + "".join(shown(item, depth - 1) for item in items if depth)
+        return repr(value) + shortened + "".join(shown(item, depth - 1) for item in items if depth)
     except AttributeError:  # the constructor of this object has failed
         return ""
 
@@ -70,6 +71,13 @@ def test_an_outage_shows_no_password_or_token() -> None:
             assert leaks(lambda: next(client.watch("a")), raises=EtcdError) == []
             assert leaks(lambda: client.lease(5).grant(), raises=EtcdError) == []
     assert leaks(lambda: etcd3.client(dead, user="app", password=PASSWORD)) == []
+
+
+def test_a_private_key_in_place_of_its_file_is_not_shown() -> None:
+    key = f"-----BEGIN PRIVATE KEY-----\n{PASSWORD}\n-----END PRIVATE KEY-----\n"
+    for tls in (Tls(cert="app.crt", key=key), Tls(cert=key.encode()), Tls(key=Path(key))):
+        assert PASSWORD not in repr(tls)
+        assert leaks(lambda: Client("a:1", tls=tls), raises=ValueError) == []  # noqa: B023
 
 
 def test_a_cancelled_login_shows_no_password() -> None:

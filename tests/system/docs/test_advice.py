@@ -42,6 +42,6 @@ def test_each_embedded_member_that_keeps_its_data_compacts():
 
 
 def test_the_python_guide_leaves_older_forms_to_the_reference():
-    for form in (".transaction(", ".txn(", ".watch("):
+    for form in (".txn(", ".watch("):
         assert form not in page("docs/using/python.md")
         assert form in page("docs/reference/python.md")

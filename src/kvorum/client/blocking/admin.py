@@ -18,7 +18,6 @@ from kvorum.client.admin import (
 )
 from kvorum.client.expiry import Ttl
 from kvorum.client.keys import Keys
-from kvorum.client.mistakes import warn, warn_of_all_keys, warn_of_single_key
 from kvorum.client.threads.portal import Blocking
 from kvorum.client.transport.hidden import hidden, hidden_urls
 
@@ -166,8 +165,6 @@ class Users(Blocking[AsyncUsers]):
     def add(self, name: str, password: str | None) -> None:
         """Add a user. One without a password authenticates by the common name of its certificate."""
         password = hidden(password)
-        if password == "":
-            warn("the user gets an empty password. Use None for a user without password authentication")
         self._portal.run(self._inner.add(name, password))
 
     def remove(self, name: str) -> None:
@@ -177,8 +174,6 @@ class Users(Blocking[AsyncUsers]):
     def change_password(self, name: str, password: str) -> None:
         """Change the password of a user."""
         password = hidden(password)
-        if not password:
-            warn("the new password is empty or None, so the user loses the protection of a password")
         self._portal.run(self._inner.change_password(name, password))
 
     def grant(self, name: str, role: str) -> None:
@@ -218,8 +213,6 @@ class Roles(Blocking[AsyncRoles]):
 
     def grant(self, role: str, keys: Keys, access: Access = "readwrite") -> None:
         """Permit a role to read or write keys. This replaces the role's access to exactly these keys."""
-        warn_of_single_key(keys)
-        warn_of_all_keys(keys, "gives the role")
         self._portal.run(self._inner.grant(role, keys, access))
 
     def revoke(self, role: str, keys: Keys) -> None:

@@ -20,14 +20,6 @@ from kvorum.client.blocking.recipes.transaction import Transaction
 from kvorum.client.blocking.watch import Watch
 from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.keys import Keys, Text
-from kvorum.client.mistakes import (
-    NOT_GRANTED,
-    warn,
-    warn_not_granted,
-    warn_of_all_keys,
-    warn_of_negative,
-    warn_of_single_key,
-)
 from kvorum.client.operations import Comparison, Operation, SortBy
 from kvorum.client.results import (
     DeleteResult,
@@ -36,7 +28,7 @@ from kvorum.client.results import (
     PutResult,
     TxnResult,
 )
-from kvorum.client.security import Tls
+from kvorum.client.security import Tls, hidden_tls
 from kvorum.client.subscription import Subscription, check_callbacks
 from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 from kvorum.client.watch import Event
@@ -96,11 +88,11 @@ class Client(Blocking[AsyncClient]):
                 do not show it. It is prepended as it is, so end it with a separator.
 
         Raises:
-            ValueError: An endpoint or the token is malformed.
+            ValueError: An endpoint or the token is malformed, or a setting would have no effect.
             OSError: A certificate cannot be read.
         """
         endpoints, user = (hidden_urls(endpoints), hidden_user(user))
-        password, token = (hidden(password), hidden(token))
+        password, token, tls = (hidden(password), hidden(token), hidden_tls(tls))
         self._portal = Portal()
         self._inner = AsyncClient(
             endpoints,
@@ -120,8 +112,7 @@ class Client(Blocking[AsyncClient]):
         return repr(self._inner).replace("Async", "", 1)
 
     def __enter__(self) -> "Client":
-        if self._inner._is_copy:
-            warn("the end of this block closes the original client, too. Use `with_timeout` without `with`")
+        self._inner._check_block()
         return self
 
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
@@ -131,6 +122,28 @@ class Client(Blocking[AsyncClient]):
         """Close the connections. The client's leases are no longer renewed."""
         self._portal.close(self._inner.close())
         self._inner._session.closed = True  # also if no call has started the thread
+
+    def set_password(self, password: str) -> None:
+        """Use another password for the next login, also in the clients of ``with_timeout``.
+
+        Call this just before or after the password is changed in the cluster. In between, calls may raise
+        AuthenticationError, while watches and the renewals of leases keep trying.
+        """
+        password = hidden(password)
+        self._portal.call(lambda: self._inner.set_password(password))
+
+    def set_endpoints(self, endpoints: str | Sequence[str]) -> None:
+        """Use other endpoints of the same cluster, also in the clients of ``with_timeout``.
+
+        Leases and locks stay. A watch stays with its member until that fails, and then resumes at a new one.
+        After an error, the client keeps its endpoints.
+
+        Raises:
+            ValueError: An endpoint is malformed, would end the use of TLS, or belongs to another cluster.
+            UnavailableError: None of them responds, or they belong to different clusters.
+        """
+        endpoints = hidden_urls(endpoints)
+        self._portal.run(self._inner.set_endpoints(endpoints))
 
     @property
     def closed(self) -> bool:
@@ -152,8 +165,6 @@ class Client(Blocking[AsyncClient]):
             revision: Return the key as it was at this revision. 0 means the latest.
             serializable: Read from one member without a quorum, so the result may be stale.
         """
-        if revision and revision < 0:
-            warn_of_negative("revision")
         return self._portal.run(self._inner.get(key, revision=revision, serializable=serializable))
 
     def range(
@@ -178,11 +189,6 @@ class Client(Blocking[AsyncClient]):
             keys_only: Leave out the values.
             serializable: Read from one member without a quorum, so the result may be stale.
         """
-        warn_of_single_key(keys)
-        if revision and revision < 0:
-            warn_of_negative("revision")
-        if limit and limit < 0:
-            warn_of_negative("limit")
         return self._portal.run(
             self._inner.range(
                 keys,
@@ -197,9 +203,6 @@ class Client(Blocking[AsyncClient]):
 
     def count(self, keys: Keys, *, revision: int = 0, serializable: bool = False) -> int:
         """Return the number of keys in a range."""
-        warn_of_single_key(keys)
-        if revision and revision < 0:
-            warn_of_negative("revision")
         return self._portal.run(self._inner.count(keys, revision=revision, serializable=serializable))
 
     def pages(
@@ -213,7 +216,6 @@ class Client(Blocking[AsyncClient]):
             revision: The revision to read. 0 means the latest one when the iteration starts.
             keys_only: Leave out the values.
         """
-        warn_of_single_key(keys)
         return self._portal.iterate(
             self._inner.pages(keys, page_size=page_size, revision=revision, keys_only=keys_only)
         )
@@ -222,7 +224,6 @@ class Client(Blocking[AsyncClient]):
         self, keys: Keys, *, page_size: int = limits.PAGE_KEYS, revision: int = 0, keys_only: bool = False
     ) -> Iterator[KeyValue]:
         """Yield the keys of a range one by one. The arguments are those of ``pages``."""
-        warn_of_single_key(keys)
         return self._portal.iterate(
             self._inner.scan(keys, page_size=page_size, revision=revision, keys_only=keys_only)
         )
@@ -249,8 +250,6 @@ class Client(Blocking[AsyncClient]):
             keep_lease: Keep the key's present lease, and so its expiry. Raises KeyNotFoundError if the key
                 does not exist.
         """
-        if lease is NOT_GRANTED:
-            warn_not_granted()
         return self._portal.run(
             self._inner.put(key, value, lease=lease, previous=previous, ttl=ttl, keep_lease=keep_lease)
         )
@@ -260,8 +259,6 @@ class Client(Blocking[AsyncClient]):
 
         ``lease`` and ``ttl`` are as in ``put``. A key that exists keeps its value and its expiry.
         """
-        if lease is NOT_GRANTED:
-            warn_not_granted()
         return self._portal.run(self._inner.create(key, value, lease=lease, ttl=ttl))
 
     def get_json(self, key: Text, default: Any = None) -> Any:
@@ -278,8 +275,6 @@ class Client(Blocking[AsyncClient]):
         keep_lease: bool = False,
     ) -> PutResult:
         """Set a key to a value as JSON. Raises TypeError or ValueError if JSON cannot express it."""
-        if lease is NOT_GRANTED:
-            warn_not_granted()
         return self._portal.run(self._inner.put_json(key, value, lease=lease, ttl=ttl, keep_lease=keep_lease))
 
     def delete(self, keys: Keys, *, previous: bool = False) -> DeleteResult:
@@ -289,8 +284,6 @@ class Client(Blocking[AsyncClient]):
             keys: A key, or a range.
             previous: Return what is deleted.
         """
-        warn_of_single_key(keys)
-        warn_of_all_keys(keys, "deletes")
         return self._portal.run(self._inner.delete(keys, previous=previous))
 
     def txn(
@@ -349,7 +342,6 @@ class Client(Blocking[AsyncClient]):
             max_bytes: End with an EtcdError instead of reading a response that is larger. With 0, a response
                 above ``max_message_bytes`` is read in parts.
         """
-        warn_of_single_key(keys)
         return Watch.wrap(
             self._portal,
             self._portal.run(
@@ -397,7 +389,6 @@ class Client(Blocking[AsyncClient]):
             deletes: Deliver deletions.
         """
         check_callbacks(callback, on_error, blocking=True)
-        warn_of_single_key(keys)
         watch = self._portal.run(
             begun(
                 lambda: watch_for_callback(
@@ -560,14 +551,6 @@ class Client(Blocking[AsyncClient]):
             attempts,
             self._portal.run,
         )
-
-    def transaction(self, *, attempts: int = limits.TRANSACTION_ATTEMPTS) -> Transaction:
-        """Return a transaction that reads, computes and writes, as a loop. Prefer ``transact``.
-
-        Args:
-            attempts: The maximum number of times to run the body if other clients change what it reads.
-        """
-        return Transaction.wrap(self._portal, self._inner.transaction(attempts=attempts))
 
     @property
     def members(self) -> Members:

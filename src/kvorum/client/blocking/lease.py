@@ -5,7 +5,6 @@ from typing import final
 from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.lease import AsyncLease
-from kvorum.client.mistakes import warn
 from kvorum.client.threads.portal import Blocking
 
 
@@ -18,7 +17,8 @@ class Lease(Blocking[AsyncLease]):
             client.put("services/web", "10.0.0.1", lease=lease)
 
     At the end of the block, the lease is revoked, and its keys are deleted. If the program ends without that,
-    or is cut off from the members, they are deleted after ``ttl`` seconds.
+    or is cut off from the members, they are deleted after ``ttl`` seconds. Dropping this object does not end
+    the renewals, because the garbage collector must not decide when keys are deleted.
 
     ``lost`` is conservative: it is true as soon as ``ttl`` seconds have passed since the last successful
     renewal was *sent*. But a process that was paused may still act on a value that it read before the pause.
@@ -87,6 +87,4 @@ class Lease(Blocking[AsyncLease]):
 
     def wait_lost(self, *, wait_seconds: Seconds | None = None) -> bool:
         """Wait until the lease is lost. Return False if it is still alive after ``wait_seconds``."""
-        if self._inner._grant is None:
-            warn("wait_lost returns at once, because the lease is not granted yet. Use `with` or `grant`")
         return self._portal.run(self._inner.wait_lost(wait_seconds=wait_seconds))

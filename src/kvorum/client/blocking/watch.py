@@ -8,7 +8,10 @@ from kvorum.client.errors import EtcdError
 from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.threads.portal import Blocking
-from kvorum.client.watch import AsyncWatch, Event
+from kvorum.client.watch import (
+    AsyncWatch,
+    Event,
+)
 
 
 @final
@@ -25,6 +28,7 @@ class Watch(Blocking[AsyncWatch]):
 
     Guarantees: events come in the order of their revisions, each one once. If the connection or the member
     fails, the watch continues at another member where it stopped. A slow reader delays only its own events.
+    If its login is refused then, it logs a warning and keeps trying, so that it survives a new password.
 
     The watch asks for progress every 5 s, so that it can resume after a compaction although its keys are
     quiet. With etcd before 3.5.13 or its gRPC proxy, it relies on their notification every ten minutes.

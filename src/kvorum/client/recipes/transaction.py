@@ -4,16 +4,11 @@ import asyncio
 import inspect
 import json
 import random
-import sys
-import warnings
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from functools import partial
 from itertools import count
-from opcode import opname
 from operator import index
-from types import FrameType
-from typing import TYPE_CHECKING, Any, Final, Generic, Self, SupportsIndex, TypeVar, final
+from typing import TYPE_CHECKING, Any, Final, Self, SupportsIndex, TypeVar, final
 
 from kvorum.client import limits
 from kvorum.client.errors import (
@@ -26,9 +21,9 @@ from kvorum.client.errors import (
     UnavailableError,
 )
 from kvorum.client.expiry import Ttl, is_oversized, ttl_seconds, write_expiring
-from kvorum.client.interruptions.signals import Finalizer, is_from_handler
+from kvorum.client.interruptions.signals import is_from_handler
 from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
-from kvorum.client.mistakes import UNSPECIFIED, warn, warn_of_single_key
+from kvorum.client.mistakes import UNSPECIFIED, check_range
 from kvorum.client.operations import Comparison, Delete, Put, Txn
 from kvorum.client.recipes.reads import Reads, includes
 from kvorum.client.results import KeyValue
@@ -43,33 +38,14 @@ T = TypeVar("T")
 
 @final
 class AsyncTransaction:
-    """The reads and writes of a transaction, whose body is retried until it runs without a conflict.
+    """The reads and writes of one call of the function of ``transact``.
 
-    The body is the function that ``transact`` calls, or that of a loop:
-
-        async for t in client.transaction():
-            balance = await t.get("balance/ada")
-            t.put("balance/ada", str(int(balance.text) - 5))
-
-    All reads show the store at one revision. At the end of the body, the writes are executed together, but
-    only if no key that was read has changed since. If one has, the body runs again with the new values. So
-    the result is the same as if the transactions had run one after the other.
-
-    Prefer ``transact`` if signal handlers raise exceptions, because Python drops one that comes just as the
-    loop is left early.
-
-    Leaving the loop by ``break``, ``return`` or an exception writes nothing. If ``break`` or ``return``
-    abandons writes, there is a RuntimeWarning: use ``transact`` to commit them, or ``rollback`` to discard
-    them. Because the body can run several times, it should have no other effects. A process that is paused in
-    the body does no harm: it begins again, or the loop raises CompactedError if its revision was compacted.
-    After a restore, a read in the loop may also raise FutureRevisionError or ConflictError.
+    All reads show the store at one revision. When the function returns, the writes are executed together, but
+    only if no key that was read has changed since. If one has, the function runs again with the new values.
+    So the result is the same as if the transactions had run one after the other.
 
     A transaction that writes may read 128 keys and write 128, unless ``--max-txn-ops`` is higher. A range
     counts as its keys and one more. Each condition in ``when`` lowers both limits by one.
-
-    Raises, at the end of the body:
-        ConflictError: Other clients have changed the keys in each of the attempts.
-        UnavailableError, DeadlineExceededError: The connection has failed. The writes may have been executed.
     """
 
     def __init__(self, client: "AsyncClient", attempts: int, when: Sequence[Comparison] = ()) -> None:
@@ -77,16 +53,14 @@ class AsyncTransaction:
         self._client: Final = client
         self._attempts: Final = attempts
         self._attempt = 0
-        """The number of the running attempt. 0 before and after the loop."""
-        self._reads = Reads(client)
+        """The number of the running attempt. 0 before and after the function."""
+        self._reads: Final = Reads(client)
         self._writes: Final[dict[bytes, Put | Delete]] = {}
-        self._left = False
-        """Whether the program has left the loop in the middle of the running attempt."""
         self._outdated: EtcdError | None = None
         """The error of a read, which the function of ``transact`` may have caught."""
 
     def __repr__(self) -> str:
-        if not self._attempt or self._left:
+        if not self._attempt:
             return f"<AsyncTransaction not running, revision={self.revision}>"
         counts = f"reads={len(self._reads)}, writes={len(self._writes)}"
         return f"<AsyncTransaction attempt={self._attempt}, revision={self.revision}, {counts}>"
@@ -96,31 +70,13 @@ class AsyncTransaction:
         """The revision that the transaction reads, and after its end the one that it has written."""
         return self._reads.revision
 
-    def __aiter__(self) -> AsyncIterator["AsyncTransaction"]:
-        return _AsyncLoop(self, self.__anext__)
-
-    async def __anext__(self) -> "AsyncTransaction":
-        self._left = False
-        if self._attempt and await self._commit():
-            self._attempt = 0
-            raise StopAsyncIteration
-        if self._attempt == self._attempts:
-            self._attempt = 0
-            raise self._conflict()
-        if self._attempt:
-            await pause_after_conflict(self._attempt)
-        self._attempt += 1
-        self._reads = Reads(self._client)
-        self._writes.clear()
-        return self
-
     async def get(self, key: Text) -> KeyValue | None:
         """Return a key with its value, or None if it does not exist.
 
         A key that this transaction has put has its new value, and the revisions 0.
 
         Raises:
-            CompactedError: The body took so long that the revision which it reads is compacted.
+            CompactedError: The function took so long that the revision which it reads is compacted.
             EtcdError: No member responds, or the user may not read the key.
         """
         self._check_running()
@@ -137,7 +93,7 @@ class AsyncTransaction:
         The result reflects the puts and deletions of this transaction. It is a conflict if another client
         creates, changes or deletes any key of the range before the commit.
         """
-        warn_of_single_key(keys)
+        check_range(keys)
         self._check_running()
         wanted = key_range(keys)
         found: dict[bytes, KeyValue | None] = {kv.key: kv for kv in await self._read(wanted)}
@@ -152,20 +108,20 @@ class AsyncTransaction:
         Args:
             key: The key.
             value: The value.
-            lease: The lease to attach the key to, or its ID, or 0 for no lease. Leaving it out warns
-                if the transaction has read that the key has a lease.
+            lease: The lease to attach the key to, or its ID, or 0 for no lease. It is required if the
+                transaction has read that the key has a lease, unless there is a ``ttl``.
             ttl: Delete the key this many seconds after the commit, rounded up as in the client's ``put``.
                 The transaction's keys with the same ``ttl`` share a lease.
         """
-        self._check_writable()
+        self._check_running()
         name = encode(key)
         if ttl is not None:
             lease = _NewLease.instead_of(lease, ttl)
         read = self._reads.found.get(name)
         if lease is UNSPECIFIED and read is not None and read.lease:
-            warn(
-                "this put takes the key from its lease, so it will not expire any more. Pass the `lease` of"
-                " the KeyValue that was read to keep it, or lease=0 if that is intended"
+            raise ValueError(
+                "this put would take the key from its lease, so that it never expires. Pass"
+                " lease=found.lease to keep the lease, or lease=0 to make the key permanent"
             )
         self._writes[name] = Put(name, encode(value), lease)
 
@@ -182,12 +138,12 @@ class AsyncTransaction:
 
     def delete(self, key: Text) -> None:
         """Delete a key at the end of the transaction."""
-        self._check_writable()
+        self._check_running()
         name = encode(key)
         self._writes[name] = Delete(name)
 
     def rollback(self) -> None:
-        """Discard the puts and deletions that the body has made so far."""
+        """Discard the puts and deletions that the function has made so far."""
         self._check_running()
         self._writes.clear()
 
@@ -287,14 +243,7 @@ class AsyncTransaction:
 
     def _check_running(self) -> None:
         if not self._attempt:
-            raise RuntimeError(
-                "the transaction is not running: use it in the function of transact or the body of its loop"
-            )
-
-    def _check_writable(self) -> None:
-        self._check_running()
-        if self._left:
-            warn("the loop of this transaction was left, so this write will not be committed")
+            raise RuntimeError("the transaction is not running: use it only in the function of transact")
 
 
 @final
@@ -387,77 +336,6 @@ def _complete(result: T) -> T:
             "the function of transact has returned a generator, so nothing was written. Return a list instead"
         )
     return result
-
-
-class _Loop(Generic[T]):
-    """The iterator of a transaction's loop. Only the loop refers to it, so it is freed when the loop ends."""
-
-    def __init__(self, txn: AsyncTransaction, advance: Callable[[], T]) -> None:
-        self._txn: Final = txn
-        self._advance: Final = advance
-        self._finalizer: Finalizer | None = None
-        txn._attempt = 0
-
-    def _next(self) -> T:
-        self._finalizer = self._finalizer or Finalizer(partial(_note_loop_left, self._txn))
-        try:
-            return self._advance()
-        except StopIteration:
-            self._finalizer.cancel()
-            raise
-
-
-def _note_loop_left(txn: AsyncTransaction) -> None:
-    if not txn._attempt:
-        return
-    txn._left = True
-    level = _level_of_jump(sys._getframe(1).f_back) if txn._writes else 0
-    if level:
-        warnings.warn(
-            "`return` or `break` has left the loop of a transaction, so its writes were not committed."
-            " Use transact(function) to commit and return a result, or call rollback() to discard them",
-            RuntimeWarning,
-            stacklevel=level + 2,
-        )
-
-
-@final
-class BlockingLoop(_Loop[T]):
-    """The iterator for ``for``."""
-
-    def __iter__(self) -> Self:
-        return self
-
-    def __next__(self) -> T:
-        return self._next()
-
-
-@final
-class _AsyncLoop(_Loop[Awaitable[AsyncTransaction]]):
-    """The iterator for ``async for``."""
-
-    def __aiter__(self) -> Self:
-        return self
-
-    def __anext__(self) -> Awaitable[AsyncTransaction]:
-        return self._next()
-
-
-def _level_of_jump(frame: FrameType | None) -> int:
-    """Return the stack level of the ``return`` or ``break`` that frees an iterator, or 0 for an exception.
-
-    Python hides a propagating exception from ``__del__``. But the frame then still stands at the instruction
-    that has raised it, whereas ``return`` and ``break`` drop the iterator by one that cannot raise. The loop
-    may be in a generator, which such an instruction of its caller closes.
-    """
-    level = 1
-    while frame is not None:
-        if opname[frame.f_code.co_code[frame.f_lasti]] in ("POP_TOP", "POP_ITER"):
-            return level
-        if not frame.f_code.co_flags & inspect.CO_GENERATOR:
-            break
-        frame, level = frame.f_back, level + 1
-    return 0
 
 
 def _written(write: Put | Delete) -> KeyValue | None:

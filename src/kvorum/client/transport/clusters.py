@@ -127,13 +127,13 @@ class ClusterCheck:
         found = None
         with suppress(TimeoutError):
             async with timeouts.after(limits.CLUSTER_ID_SECONDS):
-                found = await _cluster_id(connection)
+                found = await cluster_id_of(connection)
         connection.cluster_id = found
         if found and found != self._accepted:
             self._accepted = None
 
 
-async def _cluster_id(connection: MemberConnection) -> int | None:
+async def cluster_id_of(connection: MemberConnection) -> int | None:
     """Return the ID at the other end: 0 if that does not reveal it, and None if it cannot answer now."""
     for path, request, response in _QUESTIONS:
         if connection.engine.draining:

@@ -6,7 +6,7 @@ import select
 import socket
 import ssl
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple, cast, final
 
 from kvorum.client.address import Address
@@ -18,7 +18,7 @@ from kvorum.client.limits import (
     KEEPALIVE_TIMEOUT_SECONDS,
     PING_ANSWER_SECONDS,
 )
-from kvorum.client.security import context_of, server_name_of
+from kvorum.client.security import Tls, context_of, latest_context, server_name_of
 from kvorum.client.threads import forks
 from kvorum.client.threads.portal import is_too_late_for_threads
 from kvorum.net import forward_proxy, host_names
@@ -57,6 +57,13 @@ class ConnectionOptions(NamedTuple):
     """Whether to send PINGs also while there are no calls. etcd refuses them by default."""
     latest_context: Callable[[], Awaitable[ssl.SSLContext | None]] | None = None
     """Returns the context of each new connection, in place of ``context``, if its files can change."""
+
+
+def options_for(tls: Tls | None, addresses: Sequence[Address]) -> ConnectionOptions:
+    """Return the options of a client with these certificates. Raises OSError if one cannot be read."""
+    if tls is None:
+        return ConnectionOptions(context_of(None, addresses))
+    return ConnectionOptions(server_name=tls.server_name, latest_context=latest_context(tls, addresses))
 
 
 @final

@@ -3,9 +3,13 @@
 Error trackers and ``pytest --showlocals`` record the ``repr`` of each local variable of a traceback, and of
 the items of containers. So the client converts a secret where it enters, and assigns the result to the same
 variable. The converted values are ordinary text and bytes in all other respects. What is computed from them,
-such as a slice or a sum, is not hidden, and must be converted again before a variable holds it.
+such as a sum, is not hidden, and must be converted again before a variable holds it. A slice stays hidden,
+because Rich shortens a long value before it takes the ``repr``.
 """
 
+from collections.abc import Callable
+from functools import wraps
+from types import FunctionType
 from typing import Any, Final, TypeVar, cast, final
 
 T = TypeVar("T")
@@ -23,6 +27,9 @@ class HiddenText(str):
     def __repr__(self) -> str:
         return _MASK
 
+    def __getitem__(self, index: Any) -> Any:
+        return hidden(super().__getitem__(index))
+
 
 @final
 class HiddenBytes(bytes):
@@ -32,6 +39,9 @@ class HiddenBytes(bytes):
 
     def __repr__(self) -> str:
         return _MASK
+
+    def __getitem__(self, index: Any) -> Any:
+        return hidden(super().__getitem__(index))
 
 
 def hidden(secret: T) -> T:
@@ -43,14 +53,14 @@ def hidden(secret: T) -> T:
 
 def hidden_user(user: T) -> T:
     """Hide the name of a user if it may be etcdctl's ``name:password``."""
-    return hidden(user) if isinstance(user, str) and ":" in user else user
+    return hidden(user) if isinstance(user, str | bytes) and ":" in repr(user) else user
 
 
 def hidden_urls(urls: T) -> T:
     """Hide a URL, or each URL of a collection, if it may have a password before its host or in its query."""
     if isinstance(urls, list | tuple | set | frozenset):
         return cast("T", [hidden_urls(url) for url in urls])
-    return hidden(urls) if isinstance(urls, str) and ("@" in urls or "?" in urls) else urls
+    return hidden(urls) if isinstance(urls, str | bytes) and not set("@?#").isdisjoint(repr(urls)) else urls
 
 
 def hide_secret_fields(*classes: Any) -> None:
@@ -64,3 +74,21 @@ def _message_repr(message: Any) -> str:
         f"{field.name}: {_MASK if field.name in _SECRET_FIELDS else repr(hidden_user(value))}\n"
         for field, value in message.ListFields()
     )
+
+
+def show_incomplete(*things: Any) -> None:
+    """Make the ``repr`` of these classes work if a constructor has failed, as in its own traceback."""
+    for kind in things:
+        if isinstance(kind, type) and not issubclass(kind, tuple) and isinstance(kind.__repr__, FunctionType):
+            cast("Any", kind).__repr__ = _tolerant(kind.__repr__)
+
+
+def _tolerant(method: Callable[[Any], str]) -> Callable[[Any], str]:
+    @wraps(method)
+    def tolerant(self: object) -> str:
+        try:
+            return method(self)
+        except AttributeError:
+            return f"<{type(self).__name__}, incomplete>"
+
+    return tolerant

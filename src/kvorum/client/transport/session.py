@@ -4,6 +4,7 @@ import asyncio
 import weakref
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar, final
@@ -13,11 +14,13 @@ from google.protobuf.message import DecodeError, Message
 from kvorum.client import limits
 from kvorum.client.address import Address
 from kvorum.client.errors import EtcdError, UnavailableError
+from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.namespace import ClientNamespace
 from kvorum.client.renewals import Renewals
 from kvorum.client.threads import forks
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.channel import MemberPool
+from kvorum.client.transport.clusters import cluster_id_of
 from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.client.transport.deadlines import retry_seconds
 from kvorum.client.transport.failover_stream import FailoverStream
@@ -27,6 +30,7 @@ from kvorum.client.transport.tracing import CallTracing
 from kvorum.client.watching.start import STARTING, wait_for_watches
 from kvorum.errors import (
     CANCELLED,
+    ERR_AUTH_FAILED,
     ERR_AUTH_NOT_ENABLED,
     ERR_AUTH_OLD_REVISION,
     ERR_INVALID_AUTH_TOKEN,
@@ -49,6 +53,7 @@ MORE_FIELDS: Final[ContextVar[bytes]] = ContextVar("more_fields", default=b"")
 
 _WRITES: Final = (pb.PutResponse, pb.TxnResponse, pb.DeleteRangeResponse, pb.LeaseRevokeResponse)
 """The responses of the calls that change keys."""
+_NAMING_CLUSTER: Final = (pb.RangeResponse, pb.LeaseGrantResponse, *_WRITES)
 _OLD_REVISION: Final = (ERR_AUTH_OLD_REVISION.message, "auth: revision in header is old")
 _EXPIRED: Final = (*_OLD_REVISION, ERR_INVALID_AUTH_TOKEN.message, "auth: invalid auth token")
 """Refusals that can occur many times in a row, although each login has succeeded."""
@@ -88,7 +93,7 @@ class ClientSession:
         settings = settings._replace(
             user=hidden_user(settings.user), password=hidden(settings.password), token=hidden(settings.token)
         )
-        self._settings: Final = settings
+        self._settings = settings
         self.namespace: Final = ClientNamespace(settings.namespace) if settings.namespace else None
         self._channel: MemberPool | None = None
         self._renewal_channel: MemberPool | None = None
@@ -98,6 +103,10 @@ class ClientSession:
         self._one_cluster = True
         self.revision = 0
         """The newest revision that a write of this client has returned."""
+        self.cluster_id = 0
+        """The cluster that has last served keys, a lease or a watch, or 0."""
+        self._finalizers: Final[list[Finalizer]] = []
+        """They close the connections of an ``AsyncClient`` that the program has dropped."""
         self._token: bytes | None = None
         """The header field with the user's token; empty if calls need none, None before the login."""
         if settings.token:
@@ -132,7 +141,7 @@ class ClientSession:
         """The connections, which begin with the first call."""
         if self._channel is None:
             self._loop = _running_loop()
-            self._channel = self._new_channel()
+            self._channel = self._own(self._new_channel(self._settings.addresses))
             while self.at_first_call:
                 self._loop.call_soon(self.at_first_call.pop())
         elif self._loop is not asyncio.get_running_loop():
@@ -146,16 +155,22 @@ class ClientSession:
     def renewal_channel(self) -> MemberPool:
         """The connections for renewals of leases, which must not wait behind megabytes of other calls."""
         if self._renewal_channel is None:
-            self._renewal_channel = self._new_channel()
+            self._renewal_channel = self._own(self._new_channel(self._settings.addresses))
         return self._renewal_channel
 
-    def _new_channel(self) -> MemberPool:
+    def _own(self, pool: MemberPool) -> MemberPool:
+        """Close a pool when this object is freed, unless a portal does that. The event loop would keep it."""
+        if self.portal is None and not self._settings.like_grpcio:
+            self._finalizers.append(Finalizer(partial(_abandon, pool, forks.generation())))
+        return pool
+
+    def _new_channel(self, addresses: Sequence[Address]) -> MemberPool:
         if self.closed:
             raise EtcdError(CANCELLED, "the client was closed")
         settings = self._settings
         session = weakref.ref(self)  # a cycle would keep a client that the program has dropped
         return MemberPool(
-            settings.addresses,
+            addresses,
             settings.connection,
             settings.max_message_bytes,
             one_member=settings.like_grpcio,
@@ -170,10 +185,43 @@ class ClientSession:
         if self._channel is not None:
             self._channel.one_cluster = False
 
+    def set_password(self, password: str) -> None:
+        """Use a password from the next login on. The token stays, as the cluster may still have the old."""
+        self._settings = self._settings._replace(password=password)
+        self.renewals.wake()
+
+    async def set_endpoints(self, addresses: Sequence[Address], timeout_seconds: float | None) -> None:
+        """Do the work of ``AsyncClient.set_endpoints``. Until they are checked, they get no credentials."""
+        options = self._settings.connection
+        was_plain = any(address.secured is False for address in self._settings.addresses)
+        uses_tls = (options.context or options.latest_context) and not was_plain
+        if uses_tls and any(address.secured is False for address in addresses):
+            raise ValueError("calls would no longer be encrypted. Use https:// or unixs:// endpoints")
+        channel, trial, found = self.channel, self._new_channel(addresses), None
+        try:
+            connection = await trial.reach(None, timeout_seconds)
+            with suppress(TimeoutError):
+                async with timeouts.after(timeout_seconds):
+                    found = connection.cluster_id or await cluster_id_of(connection)
+            if found is None:
+                raise trial.no_answer()
+        finally:
+            await trial.close()
+        if found and self.cluster_id not in (0, found):
+            raise ValueError(
+                f"the endpoints belong to the cluster {found:x}, but the client's revisions, leases and"
+                f" watches to {self.cluster_id:x}. Create another client for another cluster"
+            )
+        self._settings = self._settings._replace(addresses=addresses)
+        for pool in filter(None, (channel, self._renewal_channel)):
+            pool.replace(addresses)
+
     async def close(self) -> None:
         """Stop renewing leases, and close the connections."""
         forks.generation()
         self.closed = True
+        for finalizer in self._finalizers:
+            finalizer.cancel()
         if self._loop is not None and self._loop.is_closed():
             return  # the connections cannot be used any more, and the garbage collector closes them
         self.renewals.close()
@@ -225,8 +273,11 @@ class ClientSession:
             if repeatable and issubclass(response, (*_WRITES, pb.LeaseGrantResponse)):
                 error.unprocessed = False  # the error describes only the last attempt
             raise
-        if isinstance(answer, _WRITES):
-            self.revision = max(self.revision, answer.header.revision)
+        if isinstance(answer, _NAMING_CLUSTER):
+            header = answer.header
+            self.cluster_id = header.cluster_id or self.cluster_id
+            if isinstance(answer, _WRITES):
+                self.revision = max(self.revision, header.revision)
         if self.namespace is not None:
             self.namespace.leave_call(path, answer)
         return answer
@@ -378,7 +429,8 @@ class ClientSession:
                     attempt.exception()  # asyncio would log an error that was not read
 
     async def _authenticate(self, channel: MemberPool, timeout_seconds: float | None) -> bytes:
-        request = pb.AuthenticateRequest(name=self._settings.user, password=self._settings.password)
+        password = self._settings.password
+        request = pb.AuthenticateRequest(name=self._settings.user, password=password)
         try:
             answer = await channel.unary(
                 path_of("Auth/Authenticate"),
@@ -388,6 +440,8 @@ class ClientSession:
                 repeatable=True,
             )
         except EtcdError as error:
+            if error.message == ERR_AUTH_FAILED.message and password is not self._settings.password:
+                return await self._authenticate(channel, timeout_seconds)
             if error.message != ERR_AUTH_NOT_ENABLED.message:
                 raise
             self._token = b""
@@ -420,6 +474,13 @@ class ClientSession:
         if token is None or token == self._token:
             self._token = None
         return True
+
+
+def _abandon(pool: MemberPool, generation: int) -> None:
+    """Close a pool from any thread, unless it is that of a parent process."""
+    if generation == forks.generation():
+        with suppress(RuntimeError):  # the loop is closed already
+            pool.loop.call_soon_threadsafe(pool.begin_close)
 
 
 def _running_loop() -> asyncio.AbstractEventLoop:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, final
 from kvorum.client import limits
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
 from kvorum.client.keys import KeyRange, Keys
-from kvorum.client.mistakes import warn_of_single_key
+from kvorum.client.mistakes import check_watch
 from kvorum.client.results import KeyValue
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.watch import AsyncWatch, Event
@@ -89,11 +89,11 @@ def watch_for_callback(
     deletes: bool,
 ) -> AsyncWatch:
     """Return the watch for these arguments of ``on_change``."""
+    check_watch(keys, start_revision)
     if not current:
         return client.watch(
             keys, start_revision=start_revision, previous=previous, puts=puts, deletes=deletes
         )
     if start_revision:
         raise ValueError("current and start_revision exclude each other")
-    warn_of_single_key(keys)
     return CurrentWatch(client, keys, previous=previous, puts=puts, deletes=deletes)

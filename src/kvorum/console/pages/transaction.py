@@ -11,6 +11,7 @@ from typing import Any, Final, Literal, TypeAlias, final
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.client import Delete, DeleteResult, EtcdError, Get, KeyValues, Operation, Put, prefix
+from kvorum.client.keys import intended
 from kvorum.client.operations import Comparison, Subject
 from kvorum.console import limits
 from kvorum.console.calls import Answer, CallArguments, ConsoleError
@@ -64,7 +65,7 @@ class DraftStep:
         if self.action == "put":
             return Put(self.key, self.value, self.lease, keep_lease=self.keeps_lease)
         keys = prefix(self.key) if self.is_prefix else self.key
-        return Get(keys, self.limit) if self.action == "get" else Delete(keys)
+        return Get(keys, self.limit) if self.action == "get" else Delete(intended(keys))
 
 
 @final

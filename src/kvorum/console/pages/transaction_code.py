@@ -175,7 +175,7 @@ def _python_comparison(one: DraftComparison) -> str:
 
 
 def _python_keys(step: DraftStep) -> str:
-    """Return the keys of a step in a form for which the client issues no warning."""
+    """Return the keys of a step in a form that the client does not refuse as a mistake."""
     if step.is_prefix and not step.key:
         return "EVERYTHING"
     if not step.is_prefix and step.action != "put" and step.key.endswith((b"/", b"*")):

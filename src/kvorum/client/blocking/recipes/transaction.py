@@ -1,45 +1,25 @@
 """The blocking form of ``recipes/transaction.py``. Written by ``scripts/blocking_client.py``."""
 
-from collections.abc import Iterator
 from typing import Any, SupportsIndex, final
 
 from kvorum.client.expiry import Ttl
 from kvorum.client.keys import Keys, Text
-from kvorum.client.mistakes import UNSPECIFIED, warn_of_single_key
-from kvorum.client.recipes.transaction import AsyncTransaction, BlockingLoop
+from kvorum.client.mistakes import UNSPECIFIED
+from kvorum.client.recipes.transaction import AsyncTransaction
 from kvorum.client.results import KeyValue
 from kvorum.client.threads.portal import Blocking
 
 
 @final
 class Transaction(Blocking[AsyncTransaction]):
-    """The reads and writes of a transaction, whose body is retried until it runs without a conflict.
+    """The reads and writes of one call of the function of ``transact``.
 
-    The body is the function that ``transact`` calls, or that of a loop:
-
-        for t in client.transaction():
-            balance = t.get("balance/ada")
-            t.put("balance/ada", str(int(balance.text) - 5))
-
-    All reads show the store at one revision. At the end of the body, the writes are executed together, but
-    only if no key that was read has changed since. If one has, the body runs again with the new values. So
-    the result is the same as if the transactions had run one after the other.
-
-    Prefer ``transact`` if signal handlers raise exceptions, because Python drops one that comes just as the
-    loop is left early.
-
-    Leaving the loop by ``break``, ``return`` or an exception writes nothing. If ``break`` or ``return``
-    abandons writes, there is a RuntimeWarning: use ``transact`` to commit them, or ``rollback`` to discard
-    them. Because the body can run several times, it should have no other effects. A process that is paused in
-    the body does no harm: it begins again, or the loop raises CompactedError if its revision was compacted.
-    After a restore, a read in the loop may also raise FutureRevisionError or ConflictError.
+    All reads show the store at one revision. When the function returns, the writes are executed together, but
+    only if no key that was read has changed since. If one has, the function runs again with the new values.
+    So the result is the same as if the transactions had run one after the other.
 
     A transaction that writes may read 128 keys and write 128, unless ``--max-txn-ops`` is higher. A range
     counts as its keys and one more. Each condition in ``when`` lowers both limits by one.
-
-    Raises, at the end of the body:
-        ConflictError: Other clients have changed the keys in each of the attempts.
-        UnavailableError, DeadlineExceededError: The connection has failed. The writes may have been executed.
     """
 
     def __repr__(self) -> str:
@@ -50,19 +30,13 @@ class Transaction(Blocking[AsyncTransaction]):
         """The revision that the transaction reads, and after its end the one that it has written."""
         return self._inner.revision
 
-    def __iter__(self) -> Iterator["Transaction"]:
-        return BlockingLoop(self._inner, self.__next__)
-
-    def __next__(self) -> "Transaction":
-        return Transaction.wrap(self._portal, self._portal.next(self._inner.__anext__()))
-
     def get(self, key: Text) -> KeyValue | None:
         """Return a key with its value, or None if it does not exist.
 
         A key that this transaction has put has its new value, and the revisions 0.
 
         Raises:
-            CompactedError: The body took so long that the revision which it reads is compacted.
+            CompactedError: The function took so long that the revision which it reads is compacted.
             EtcdError: No member responds, or the user may not read the key.
         """
         return self._portal.run(self._inner.get(key))
@@ -73,7 +47,6 @@ class Transaction(Blocking[AsyncTransaction]):
         The result reflects the puts and deletions of this transaction. It is a conflict if another client
         creates, changes or deletes any key of the range before the commit.
         """
-        warn_of_single_key(keys)
         return self._portal.run(self._inner.range(keys))
 
     def put(
@@ -84,8 +57,8 @@ class Transaction(Blocking[AsyncTransaction]):
         Args:
             key: The key.
             value: The value.
-            lease: The lease to attach the key to, or its ID, or 0 for no lease. Leaving it out warns
-                if the transaction has read that the key has a lease.
+            lease: The lease to attach the key to, or its ID, or 0 for no lease. It is required if the
+                transaction has read that the key has a lease, unless there is a ``ttl``.
             ttl: Delete the key this many seconds after the commit, rounded up as in the client's ``put``.
                 The transaction's keys with the same ``ttl`` share a lease.
         """
@@ -106,5 +79,5 @@ class Transaction(Blocking[AsyncTransaction]):
         self._inner.delete(key)
 
     def rollback(self) -> None:
-        """Discard the puts and deletions that the body has made so far."""
+        """Discard the puts and deletions that the function has made so far."""
         self._inner.rollback()

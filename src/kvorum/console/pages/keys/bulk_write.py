@@ -21,6 +21,7 @@ from kvorum.client import (
     TxnResult,
     mod_revision,
 )
+from kvorum.client.keys import intended
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError, console_error
 from kvorum.console.clusters import PageCall
@@ -53,7 +54,7 @@ async def delete_batch(call: PageCall) -> Answer:
         for item in call.objects("items", limits.BATCH_OPERATIONS)
     ]
     unchanged = [mod_revision(keys) < seen + 1 for keys, seen in ranges]
-    written = await _write(call, unchanged, [Delete(keys) for keys, _ in ranges])
+    written = await _write(call, unchanged, [Delete(intended(keys)) for keys, _ in ranges])
     deleted = sum(result.deleted for result in written.results if isinstance(result, DeleteResult))
     return {"keys": deleted, "revision": written.revision}
 
