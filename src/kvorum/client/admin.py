@@ -261,7 +261,7 @@ class AsyncMaintenance(_Service):
         which needs no quorum and also works at a learner.
         """
         endpoint = hidden_urls(endpoint)
-        if endpoint is not None and not (isinstance(endpoint, str) and _ENDPOINT.search(endpoint)):
+        if endpoint is not None and not _ENDPOINT.search(str(endpoint)):
             raise ValueError("snapshot takes a member's host:port. Write `file.writelines(snapshot())`")
         text = "no backup was made: iterate over snapshot(), and write its pieces to a file"
         return self._snapshot(endpoint, allow_stale, Finalizer(lambda: _LOGGER.warning(text)))

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from numbers import Real
 from operator import index
@@ -134,9 +135,7 @@ class AsyncClient:
         self._is_copy = False
 
     def __repr__(self) -> str:
-        given = self._session._settings.user or ""
-        # etcdctl's `user:password` is a common mistake
-        user = (given if isinstance(given, str) else str(given, "utf-8", "replace")).partition(":")[0]
+        user = os.fsdecode(self._session._settings.user or "").partition(":")[0]  # may be `user:password`
         parts = [self._session.endpoints, user and f"user={user!r}", f"timeout={self._timeout}"]
         if namespace := self._session._settings.namespace:
             parts.append(f"namespace={namespace!r}")

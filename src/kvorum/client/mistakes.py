@@ -26,7 +26,7 @@ def check_range(keys: Keys) -> None:
             f"a str that ends with {keys[-1]!r} names one key, not the keys that begin with it. Use"
             f" prefix({keys.rstrip('*')!r}) for those, or {keys.encode()!r} for this one key"
         )
-    if isinstance(keys, KeyRange) and None in keys:  # type: ignore[comparison-overlap]  # a missing setting
+    if isinstance(keys, KeyRange) and None in keys:
         raise TypeError("the bounds of a KeyRange are bytes, not None. Use from_key(start) for no end")
 
 
