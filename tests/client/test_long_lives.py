@@ -38,7 +38,7 @@ def test_a_lock_and_a_watch_survive_new_endpoints_and_a_late_password(
             client.users.change_password("root", "new")
             link.reset()
             member.client(user="root", password="new").put("key", "1")
-            wait_until(lambda: "waits for set_password" in caplog.text or None, "the watch is refused")
+            wait_until(lambda: "was refused, and retries" in caplog.text or None, "the watch is refused")
             with pytest.raises(AuthenticationError):
                 client.get("key")
             client.with_timeout(1).set_password("new")

@@ -59,7 +59,7 @@ FIRST_CALL_RETRY_SECONDS: Final = 0.025
 LONGEST_CALL_RETRY_SECONDS: Final = 1.0
 """The longest such pause, about the time of an election."""
 LONGEST_LOGIN_PAUSE_SECONDS: Final = 60.0
-"""The longest pause of an instance of a service after refused logins. The user may have a new password."""
+"""The longest pause of a recipe or a watch after refusals. The user may have a new password."""
 LOGIN_PATIENCE_SECONDS: Final = 2.0
 """How long a login waits for one member before it also asks the next. For renewals, it is at most a quarter
 of the shortest lease's time."""

@@ -15,6 +15,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final, Self, final
 
 from kvorum.client import limits
@@ -23,12 +24,9 @@ from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.background import Background
 from kvorum.client.interruptions.blocks import guarded_async, guarded_by
 from kvorum.client.interruptions.signals import Latch
-from kvorum.client.recipes.waiting import checked_wait, may_pass, refusal_seconds
-from kvorum.client.transport.calls import ClientStream
-from kvorum.client.transport.ends import may_resume
+from kvorum.client.recipes.waiting import checked_wait, may_pass
 from kvorum.client.watch import AsyncWatch, Event
-from kvorum.client.watching.current import CurrentWatch
-from kvorum.errors import CANCELLED, PERMISSION_DENIED, RESOURCE_EXHAUSTED
+from kvorum.errors import CANCELLED
 
 if TYPE_CHECKING:
     from kvorum.client.blocking.watch import Watch
@@ -37,39 +35,6 @@ _LOGGER: Final = logging.getLogger(__name__)
 _CLOSED: Final = "the client was closed"
 _RUNNING: Final[set["_Subscription"]] = set()
 """A subscription continues although the program does not refer to it."""
-
-
-class _LastingWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
-    """A watch that, once it has begun, waits through a refusal as a recipe does."""
-
-    _refusals = 0
-    _failures: int
-
-    async def _recover(self, error: EtcdError, call: ClientStream | None) -> None:
-        session = self._session
-        if not self._failures:
-            self._refusals = 0
-        if (
-            not (self._created and may_pass(session, error))
-            or may_resume(error.code, error.message)
-            or error.code == RESOURCE_EXHAUSTED  # the response may fit in fragments
-            or (session.is_stale_token(error) and self._failures < limits.LOGINS)
-        ):
-            await super()._recover(error, call)
-            return
-        if not self._refusals:
-            _LOGGER.warning("the watch of a callback for %s was refused, and retries: %s", self._keys, error)
-            if error.code == PERMISSION_DENIED:
-                session.forget_login()  # etcd 3.5.1 says this also if the token is too old
-        self._attempts.cancel()
-        self._failures += 1
-        self._refusals += 1
-        await self._unless_closed(asyncio.sleep(refusal_seconds(self._refusals - 1)))
-
-
-@final
-class _LastingCurrentWatch(_LastingWatch, CurrentWatch):  # type: ignore[misc]
-    """The same for ``current=True``."""
 
 
 class _Subscription:
@@ -81,7 +46,7 @@ class _Subscription:
         callback: Callable[[Event], object],
         on_error: Callable[[Exception], object] | None,
     ) -> None:
-        watch.__class__ = _LastingCurrentWatch if isinstance(watch, CurrentWatch) else _LastingWatch
+        watch._outlasts = partial(may_pass, watch._session)
         self._source: Final = watch
         self._callback: Final = callback
         self._on_error: Final = on_error

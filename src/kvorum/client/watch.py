@@ -21,7 +21,7 @@ from kvorum.client.keys import Keys, key_range, prefix
 from kvorum.client.results import KeyValue, key_value
 from kvorum.client.threads import forks
 from kvorum.client.transport.calls import ClientStream, second_reader, wait_readable
-from kvorum.client.transport.deadlines import retry_seconds
+from kvorum.client.transport.deadlines import refusal_seconds, retry_seconds
 from kvorum.client.transport.ends import may_resume
 from kvorum.client.transport.session import decode
 from kvorum.client.transport.slow_read import patience_seconds
@@ -42,7 +42,6 @@ from kvorum.errors import (
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts
-from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
     from kvorum.client.transport.session import ClientSession
@@ -193,7 +192,9 @@ class AsyncWatch:
         """Opens the stream after a failed one."""
         self._created = False
         """Whether a member has confirmed the watch. From then on, it is continued for as long as it takes."""
-        self._failures = 0
+        self._failures = self._refusals = 0
+        self._outlasts: Callable[[EtcdError], bool] = lambda error: error.message == ERR_AUTH_FAILED.message
+        """Tells which refusals the watch waits through once it has begun."""
         self._member_failures = 0
         """The failures since the last "no leader". A watch waits for a leader without a limit."""
         self._failure: tuple[int, str] | None = None
@@ -586,9 +587,6 @@ class AsyncWatch:
 
     async def _recover(self, error: EtcdError, call: ClientStream | None) -> None:
         """Prepare the next attempt after an error that another one may not get. Raise every other error."""
-        if self._created and self._resumes and error.message == ERR_AUTH_FAILED.message:
-            await self._wait_for_password(error)
-            return
         self._failure = error.code, error.message
         self._member_failures = 0 if error.message == ERR_NO_LEADER.message else self._member_failures + 1
         if call is not None and self._asks_for_fragments(error, call):
@@ -607,6 +605,9 @@ class AsyncWatch:
             self._attempts.cancel()  # they have the same token
         else:
             is_transient = may_resume(error.code, error.message)
+            if not is_transient and self._created and self._resumes and self._outlasts(error):
+                await self._wait_after_refusal(error)
+                return
             is_last = self._timeout_seconds is None and self._member_failures > limits.RETRIES
             if not is_transient or (not self._created and (call is None or is_last)):
                 self.close()
@@ -621,13 +622,13 @@ class AsyncWatch:
         elif is_soon:  # each stream may end just after its confirmation
             await self._unless_closed(asyncio.sleep(limits.FIRST_RETRY_SECONDS))
 
-    async def _wait_for_password(self, error: EtcdError) -> None:
-        """Pause after a refused login, since the program may be about to call ``set_password``."""
-        if self._failure != (error.code, error.message):
-            _LOGGER.warning("the watch of %s waits for set_password: %s", self._keys, error.message)
-        self._failure, self._failures = (error.code, error.message), self._failures + 1
-        pause = backoff(self._failures, limits.FIRST_RETRY_SECONDS, limits.LONGEST_RETRY_SECONDS)
-        await self._unless_closed(asyncio.sleep(pause))
+    async def _wait_after_refusal(self, error: EtcdError) -> None:
+        """Pause, since the program may be about to call ``set_password``, or an operator to grant a role."""
+        if not self._refusals:
+            _LOGGER.warning("the watch of %s was refused, and retries: %s", self._keys, error.message)
+        self._attempts.cancel()
+        self._failures, self._refusals = self._failures + 1, self._refusals + 1
+        await self._unless_closed(asyncio.sleep(refusal_seconds(self._refusals - 1)))
 
     def _asks_for_fragments(self, error: EtcdError, call: ClientStream) -> bool:
         """Ask for fragments from now on if a stream ended in a large response. Return whether to retry now.
@@ -667,7 +668,7 @@ class AsyncWatch:
             self._created = True
             self._cluster_id = self._cluster_id or response.header.cluster_id
             self._session.cluster_id = response.header.cluster_id or self._session.cluster_id
-            self._failures = self._member_failures = 0
+            self._failures = self._member_failures = self._refusals = 0
             self._attempts.cancel()
             self._has_new_login = False
             if not self._next:

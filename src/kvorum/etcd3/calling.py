@@ -15,7 +15,7 @@ from kvorum.client.address import Address
 from kvorum.client.security import Tls
 from kvorum.client.threads import forks
 from kvorum.client.transport.clusters import MIXED_CLUSTERS
-from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
+from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user, safe_repr
 from kvorum.etcd3 import etcdrpc, exceptions
 from kvorum.etcd3.exceptions import ConnectionFailedError, is_rpc_error, rpc_error
 from kvorum.etcd3.options import (
@@ -27,7 +27,6 @@ from kvorum.etcd3.options import (
     hidden_pem,
     tls_advice,
 )
-from kvorum.etcd3.record import safe_repr
 from kvorum.etcd3.transport import Channel, Metadata
 from kvorum.etcd3.watch import Watcher
 

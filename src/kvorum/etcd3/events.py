@@ -3,7 +3,7 @@
 from operator import attrgetter
 from typing import Any
 
-from kvorum.etcd3.record import safe_repr
+from kvorum.client.transport.hidden import safe_repr
 from kvorum.proto import kv_pb2
 
 __all__ = ["DeleteEvent", "Event", "PutEvent", "new_event"]

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, cast
 
-from kvorum.etcd3.record import safe_repr
+from kvorum.client.transport.hidden import safe_repr
 from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvorum.client import limits
 from kvorum.client.threads import forks
+from kvorum.client.transport.hidden import safe_repr
 from kvorum.etcd3.exceptions import RevisionCompactedError, RpcError, WatchTimedOut
 from kvorum.etcd3.leases import Lease
-from kvorum.etcd3.record import safe_repr
 from kvorum.etcd3.transactions import Create, Delete, Get, Put, Value
 from kvorum.etcd3.utils import Text
 from kvorum.proto import rpc_pb2 as pb

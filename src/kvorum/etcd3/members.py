@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, cast
 
-from kvorum.etcd3.record import safe_repr
+from kvorum.client.transport.hidden import safe_repr
 
 if TYPE_CHECKING:
     from kvorum.etcd3.client import Alarm, MultiEndpointEtcd3Client

@@ -1,19 +1,6 @@
 """A ``repr`` for plain classes. As dataclasses, they would add 3% to the time of the import."""
 
-from collections.abc import Callable
-from typing import Any, ClassVar
-
-
-def safe_repr(describe: Callable[[Any], str]) -> Callable[[Any], str]:
-    """Make a ``__repr__`` work after a failed ``__init__``, since error trackers show such objects."""
-
-    def show(self: object) -> str:
-        try:
-            return describe(self)
-        except AttributeError:
-            return object.__repr__(self)
-
-    return show
+from typing import ClassVar
 
 
 class Record:

@@ -21,12 +21,11 @@ from kvorum.client.threads.portal import Portal
 from kvorum.client.transport.calls import ClientStream, only_reads
 from kvorum.client.transport.deadlines import retry_seconds
 from kvorum.client.transport.ends import may_resume
-from kvorum.client.transport.hidden import hidden
+from kvorum.client.transport.hidden import hidden, safe_repr
 from kvorum.client.transport.session import MORE_FIELDS, ClientSession, ClientSettings, decode
 from kvorum.errors import CANCELLED, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, UNAVAILABLE
 from kvorum.etcd3.exceptions import RpcError, rpc_error
 from kvorum.etcd3.options import ChannelOptions
-from kvorum.etcd3.record import safe_repr
 from kvorum.net.http2.frames import encode_fields
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts

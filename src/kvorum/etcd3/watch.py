@@ -18,11 +18,12 @@ from kvorum.client.errors import CompactedError, EtcdError
 from kvorum.client.keys import KeyRange
 from kvorum.client.threads import forks
 from kvorum.client.threads.portal import has_green_threads
+from kvorum.client.transport.hidden import safe_repr
 from kvorum.client.transport.session import MORE_FIELDS, ClientSession
 from kvorum.errors import CANCELLED
 from kvorum.etcd3.events import Event
 from kvorum.etcd3.exceptions import RevisionCompactedError, RpcError, StatusCode, WatchTimedOut, rpc_error
-from kvorum.etcd3.record import Record, safe_repr
+from kvorum.etcd3.record import Record
 from kvorum.etcd3.transport import Channel, Metadata
 from kvorum.etcd3.utils import Text, refuse_negative, to_bytes
 from kvorum.proto import rpc_pb2 as pb

@@ -23,9 +23,10 @@ from kvorum.client.interruptions.signals import Latch, discard_task, installed_h
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
 from kvorum.client.recipes.line import Place
-from kvorum.client.recipes.waiting import end_of, now, refusal_seconds
+from kvorum.client.recipes.waiting import end_of, now
 from kvorum.client.renewals import clock
 from kvorum.client.threads.portal import Blocking, Portal
+from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.errors import DATA_LOSS, DEADLINE_EXCEEDED
 from kvorum.runtime.backoff import backoff
 

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Final
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError
 from kvorum.client.expiry import Seconds, seconds_of
-from kvorum.client.recipes.waiting import is_outage, may_pass, now, refusal_seconds
+from kvorum.client.recipes.waiting import is_outage, may_pass, now
+from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts

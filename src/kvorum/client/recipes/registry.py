@@ -17,7 +17,8 @@ from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.recipes.cached import AsyncCached
 from kvorum.client.recipes.leases import lost_at_once, revoke, revoke_now
 from kvorum.client.recipes.misuse import check_recipe, warn_if_unused
-from kvorum.client.recipes.waiting import Wait, checked_wait, refusal_seconds, shown
+from kvorum.client.recipes.waiting import Wait, checked_wait, shown
+from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.client.watch import Event
 from kvorum.runtime import timeouts
 

@@ -27,10 +27,10 @@ from kvorum.client.errors import (
 from kvorum.client.expiry import Seconds, is_oversized, seconds_of
 from kvorum.client.keys import Keys, Text, encode
 from kvorum.client.transport.connection import NO_TLS
+from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.client.transport.ends import is_unavailable
 from kvorum.client.watch import Event
 from kvorum.runtime import timeouts
-from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -45,9 +45,6 @@ _RESULTS: Final = (
     LeaseNotFoundError,
 )  # fmt: skip
 """The errors that tell the state of the store. The same request would get them again."""
-_BRIEF_REFUSALS: Final = 30
-_BRIEF_REFUSAL_SECONDS: Final = 10.0
-"""The longest pause after the first so many refusals, while an operator is probably still at work."""
 _CREDENTIALS: Final = re.compile(r"(?<=://).*@")
 _REPORTED: Final["weakref.WeakKeyDictionary[ClientSession, set[str]]"] = weakref.WeakKeyDictionary()
 """The recipes of each client that have logged the present outage. A thousand waiting tasks log one line."""
@@ -88,12 +85,6 @@ def is_outage(client: "AsyncClient", error: EtcdError) -> bool:
 def may_pass(session: "ClientSession", error: EtcdError) -> bool:
     """Return whether a recipe that has worked tries again after an error: an outage, or a refusal."""
     return not (session.closed or isinstance(error, _RESULTS) or is_oversized(error))
-
-
-def refusal_seconds(refusals: int) -> float:
-    """Return the pause after a refusal, which follows so many others. A failed login is costly."""
-    longest = _BRIEF_REFUSAL_SECONDS if refusals < _BRIEF_REFUSALS else limits.LONGEST_LOGIN_PAUSE_SECONDS
-    return backoff(refusals, limits.LONGEST_CALL_RETRY_SECONDS, longest)
 
 
 def _has_wrong_tls(client: "AsyncClient") -> bool:

@@ -12,6 +12,9 @@ if TYPE_CHECKING:
     from kvorum.client.transport.connection import MemberConnection
 
 _SLOTS_PER_SECOND: Final = 100
+_BRIEF_REFUSALS: Final = 30
+_BRIEF_REFUSAL_SECONDS: Final = 10.0
+"""The longest pause after the first so many refusals, while an operator is probably still at work."""
 
 
 @final
@@ -67,3 +70,9 @@ class Deadlines:
 def retry_seconds(retries: int) -> float:
     """Return the pause before the next attempt of a call that was repeated this many times."""
     return backoff(retries, limits.FIRST_CALL_RETRY_SECONDS, limits.LONGEST_CALL_RETRY_SECONDS)
+
+
+def refusal_seconds(refusals: int) -> float:
+    """Return the pause after a refusal, which follows so many others. A failed login is costly."""
+    longest = _BRIEF_REFUSAL_SECONDS if refusals < _BRIEF_REFUSALS else limits.LONGEST_LOGIN_PAUSE_SECONDS
+    return backoff(refusals, limits.LONGEST_CALL_RETRY_SECONDS, longest)

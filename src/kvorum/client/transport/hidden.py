@@ -80,10 +80,12 @@ def show_incomplete(*things: Any) -> None:
     """Make the ``repr`` of these classes work if a constructor has failed, as in its own traceback."""
     for kind in things:
         if isinstance(kind, type) and not issubclass(kind, tuple) and isinstance(kind.__repr__, FunctionType):
-            cast("Any", kind).__repr__ = _tolerant(kind.__repr__)
+            cast("Any", kind).__repr__ = safe_repr(kind.__repr__)
 
 
-def _tolerant(method: Callable[[Any], str]) -> Callable[[Any], str]:
+def safe_repr(method: Callable[[Any], str]) -> Callable[[Any], str]:
+    """Return a ``__repr__`` that also works if the constructor has failed."""
+
     @wraps(method)
     def tolerant(self: object) -> str:
         try:
