@@ -131,6 +131,7 @@ class AsyncClient:
                 namespace=encode(namespace),
             )
         )
+        self._session.may_get_password = True
         self._timeout = seconds
         self._is_copy = False
 

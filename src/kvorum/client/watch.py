@@ -193,7 +193,7 @@ class AsyncWatch:
         self._created = False
         """Whether a member has confirmed the watch. From then on, it is continued for as long as it takes."""
         self._failures = self._refusals = 0
-        self._outlasts: Callable[[EtcdError], bool] = lambda error: error.message == ERR_AUTH_FAILED.message
+        self._outlasts: Callable[[EtcdError], bool] = session.awaits_password
         """Tells which refusals the watch waits through once it has begun."""
         self._member_failures = 0
         """The failures since the last "no leader". A watch waits for a leader without a limit."""

@@ -103,6 +103,8 @@ class ClientSession:
         self._one_cluster = True
         self.revision = 0
         """The newest revision that a write of this client has returned."""
+        self.may_get_password = False
+        """Whether the program can call ``set_password``. The tools, the console and ``etcd3`` cannot."""
         self.cluster_id = 0
         """The cluster that has last served keys, a lease or a watch, or 0."""
         self._finalizers: Final[list[Finalizer]] = []
@@ -184,6 +186,10 @@ class ClientSession:
         self._one_cluster = False
         if self._channel is not None:
             self._channel.one_cluster = False
+
+    def awaits_password(self, error: EtcdError) -> bool:
+        """Return whether an error is a refused login that ``set_password`` may end."""
+        return self.may_get_password and error.message == ERR_AUTH_FAILED.message
 
     def set_password(self, password: str) -> None:
         """Use a password from the next login on. The token stays, as the cluster may still have the old."""
