@@ -73,6 +73,8 @@ _TAKING: Final = {
         return self._portal.run(getting, lambda taken: self._inner._unget(taken[0]))[1]""",
 }
 """Methods whose result does not tell what to give back after an interruption."""
+_DIRECT: Final = frozenset({"AsyncQueue.stop"})
+"""Methods for signal handlers, which must not wait for the loop's thread."""
 _LEAVING: Final = {"AsyncJob": "self._portal.leave(self._inner, error, *_[:1])"}
 """A job records the exception itself, whereas other blocks need only its type."""
 _WORDS: Final = (
@@ -161,7 +163,7 @@ def method(
         body += f"return self._portal.next({inner}{undo})"
     elif name == "__repr__":
         body = 'return repr(self._inner).replace("Async", "", 1)'
-    elif name.startswith("__"):
+    elif name.startswith("__") or f"{class_name}.{name}" in _DIRECT:
         body = f"return {inner}"
     else:
         body = call(function, returns, inner, undo)
