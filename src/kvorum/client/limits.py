@@ -114,7 +114,37 @@ DOUBT_SECONDS: Final = 0.25
 LONGEST_RESTART_SECONDS: Final = 30.0
 """The longest pause before a leader whose function keeps failing campaigns again."""
 QUEUE_PAGE_ITEMS: Final = 64
-"""Items of a queue that a worker reads to find some that no other worker has."""
+"""Items of a queue that a worker reads at once, to end their delays or to find free ones among old items."""
+QUEUE_ATTEMPTS: Final = 20
+"""The default number of attempts at an item. Their delays outlast a failure of about seven hours."""
+QUEUE_FIRST_RETRY_SECONDS: Final = 1.0
+"""The default delay after an item's first failure. It doubles with each further one."""
+QUEUE_LONGEST_RETRY_SECONDS: Final = 3600.0
+"""The longest such delay."""
+QUEUE_STOPS_IN_PLACE: Final = 3
+"""How often an item that is given back keeps its place. The item itself may be what stops its workers."""
+QUEUE_FREE_CANCELLATIONS: Final = 20
+"""How often an item can be given back before a cancellation counts as its failure."""
+QUEUE_ID_SECONDS: Final = 600
+"""How long a queue remembers the ID of an item that is done. It outlasts the retries of a producer."""
+QUEUE_ID_LEASE_SECONDS: Final = 60
+"""How long a worker attaches such IDs to the same lease."""
+QUEUE_IDS_PER_LEASE: Final = 1000
+"""The most IDs on one lease. A member deletes them in one step, and checks the permission for each."""
+QUEUE_STAGING_TTL: Final = 60
+"""How many seconds the value of a very large item waits for the transaction that adds it to the queue."""
+QUEUE_HORIZON_REVISIONS: Final = 256
+"""How far a worker reads beyond the first items of a long queue, in revisions of their puts."""
+QUEUE_HINTS: Final = 1000
+"""Queues of which a client remembers how to read them cheaply."""
+QUEUE_DELAY_CHECK_SECONDS: Final = 0.25
+"""How often a busy worker looks whether a delay has ended."""
+QUEUE_CLOCK_TTL: Final = 30 * 24 * 3600
+"""The TTL of the lease that measures delays. If no client looks for half this time, delays may be longer."""
+QUEUE_CLOCK_RECORD_SECONDS: Final = 5
+"""How often clients record a queue's time at most. An election loses the time since the last record."""
+QUEUE_CLOCK_UNUSED_SECONDS: Final = 60
+"""How long the clock stays without a delayed item. A put that has read the time arrives sooner."""
 QUEUE_IDLE_TTL: Final = 5
 """How many seconds a worker that has died while waiting can delay an item. It outlasts an election."""
 QUEUE_SHORT_WAIT_SECONDS: Final = 1.0

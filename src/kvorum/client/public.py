@@ -65,6 +65,8 @@ from kvorum.client.recipes.election import AsyncElection, AsyncLeaders
 from kvorum.client.recipes.leading import Leadership
 from kvorum.client.recipes.lock import AsyncLock
 from kvorum.client.recipes.queue import AsyncJob, AsyncQueue
+from kvorum.client.recipes.queueing.census import QueueCounts
+from kvorum.client.recipes.queueing.idle import QueueStoppedError
 from kvorum.client.recipes.registry import AsyncInstances, AsyncRegistration, AsyncRegistry, Instance
 from kvorum.client.recipes.semaphore import AsyncSemaphore
 from kvorum.client.recipes.transaction import AsyncTransaction
@@ -84,7 +86,8 @@ __all__ = [
     "FutureRevisionError", "Get", "Instance", "Instances", "Job", "KeyNotFoundError", "KeyRange", "KeyValue",
     "KeyValues", "Keys", "Leaders", "Leadership", "Lease", "LeaseNotFoundError", "LeaseStatus", "Leases",
     "ListedMember", "Lock", "Maintenance", "Members", "NoSpaceError", "Operation", "Permission",
-    "PermissionDeniedError", "Put", "PutResult", "Queue", "Registration", "Registry", "RequestTooLargeError",
+    "PermissionDeniedError", "Put", "PutResult", "Queue", "QueueCounts", "QueueStoppedError",
+    "Registration", "Registry", "RequestTooLargeError",
     "Roles", "Semaphore", "Status", "Subscription", "Tls", "Transaction", "Txn", "TxnResult",
     "UnavailableError", "Users", "WaitTimeoutError", "Watch", "create_revision", "exists", "from_environment",
     "from_key", "lease_of", "missing", "mod_revision", "prefix", "span", "value", "version",

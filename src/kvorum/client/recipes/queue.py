@@ -1,13 +1,12 @@
-"""A queue of work for any number of processes."""
+"""A queue of work for any number of processes. ``queueing/`` has its parts."""
 
 import asyncio
 import json
 import logging
 import math
+import random
 import traceback
-from collections.abc import Awaitable, Mapping, Sequence
-from contextlib import suppress
-from datetime import timedelta
+from collections.abc import Awaitable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, final
 
@@ -19,25 +18,40 @@ from kvorum.client.errors import (
     UnavailableError,
     WaitTimeoutError,
 )
-from kvorum.client.expiry import Seconds, Ttl, seconds_of, write_expiring
+from kvorum.client.expiry import Seconds, Ttl, seconds_of, ttl_seconds
 from kvorum.client.interruptions.blocks import guarded_async
-from kvorum.client.keys import Text, prefix
-from kvorum.client.operations import Comparison, Get, Put, Txn, lease_of, version
-from kvorum.client.recipes.idle import IdleWorker
-from kvorum.client.recipes.items import Items
-from kvorum.client.recipes.leases import checked_hold, lost, lost_at_once, revoke, revoke_now, stop_renewing
-from kvorum.client.recipes.waiting import Wait, now, shown
+from kvorum.client.keys import Text, encode
+from kvorum.client.operations import Comparison, Delete, Get, Put, missing, mod_revision
+from kvorum.client.recipes.leases import checked_hold, lost, lost_at_once, stop_renewing
+from kvorum.client.recipes.queueing import census
+from kvorum.client.recipes.queueing.census import QueueCounts
+from kvorum.client.recipes.queueing.claim import Claim, Outcome, linger
+from kvorum.client.recipes.queueing.idle import IdleWorker, Stop
+from kvorum.client.recipes.queueing.search import Search
+from kvorum.client.recipes.queueing.tickets import Ticket, Tickets, item_name, order_of, reads_of
+from kvorum.client.recipes.transaction import AsyncTransaction
+from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.renewals import clock
-from kvorum.client.results import KeyValue, key_value
+from kvorum.client.results import KeyValue
 from kvorum.client.threads import forks
 from kvorum.errors import DEADLINE_EXCEEDED
-from kvorum.proto import rpc_pb2 as pb
+from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
-_NO_EXCEPTION: Final = "no exception was recorded: the worker may have died, lost the item or been cancelled"
+_LOST: Final = "The job was lost before its block ended, so the item is not done."
+
+
+@final
+class _NoId(str):
+    """The default of ``id``. None or an empty string would hide that a program has failed to find its ID."""
+
+    __slots__ = ()
+
+
+NO_ID: Final[str] = _NoId()
 
 
 @final
@@ -47,18 +61,16 @@ class AsyncQueue:
         queue = client.queue("mails")
         await queue.put("to: ada")
 
-        async with queue.job(attempts=5, retry_seconds=30) as job:
+        async with queue.job() as job:
             send(job.item.text)
 
     Items with a smaller ``priority`` come first. Among equals, an item comes after all those whose ``put``
-    had returned before its own began.
+    had returned before its own began. An item that has failed counts as put at the time of its failure.
 
     There are two ways to take an item:
 
     - ``job`` processes each item **at least once**. The item is deleted when the block has ended without an
-      exception. If the block ends with one, or the worker dies, another worker gets the item. With
-      ``attempts`` or ``retry_seconds``, an item whose block has raised an exception comes after all items
-      that have not failed, whatever their priority.
+      exception. If the block ends with one, or the worker dies, the item is retried, and finally set aside.
     - ``get`` returns each item **at most once**. It deletes the item with one write, which also works while
       the store is out of space. The item is lost if the worker dies then, or the response does not arrive. A
       call that is cancelled or interrupted puts its item back, but only ``job`` protects it from an
@@ -73,27 +85,79 @@ class AsyncQueue:
 
     def __init__(self, client: "AsyncClient", name: Text) -> None:
         self._client: Final = client
-        self._items: Final = Items(client, name)
+        self._tickets: Final = Tickets(client, name)
+        self._search: Final = Search(self._tickets)
+        self._stop: Final = Stop()
+        self._taken: Final[dict[bytes, Ticket]] = {}
+        """The tickets of the last results of ``get``, which an interruption may have to put back."""
 
     def __repr__(self) -> str:
-        return f"<AsyncQueue {self._items.name}>"
+        return f"<AsyncQueue {self._tickets.name}>"
 
-    async def put(self, value: Text, *, priority: int = 0) -> None:
+    async def put(
+        self,
+        value: Text,
+        *,
+        priority: int = 0,
+        delay: Seconds = 0,
+        id: Text = NO_ID,
+        txn: AsyncTransaction | None = None,
+    ) -> bool:
         """Add an item.
 
         Args:
             value: The item.
             priority: Items with a smaller number come first. It may be negative, and has 32 bits.
+            delay: How long no worker gets the item. It may take a second or two longer.
+            id: Makes the put safe to repeat. Another put with this ID adds nothing while the item exists, and
+                for 10 minutes after it is done.
+            txn: The transaction of ``transact``, to add the item only if that is committed.
+
+        Returns:
+            False if nothing was added, because the queue knows the ID.
 
         Raises:
             EtcdError: No member responds. After an ``UnavailableError`` or ``DeadlineExceededError``, the
                 item may have been added.
         """
-        await self._items.put(value, priority)
+        client, tickets, data, seconds = self._client, self._tickets, encode(value), _delay(delay, "delay")
+        if not isinstance(priority, int) or not -(2**31) <= priority < 2**31:
+            raise ValueError(f"the priority must be an integer of 32 bits, not {priority!r}")
+        if id is not NO_ID and not (isinstance(id, str | bytes) and id):
+            raise ValueError(f'id is a str or bytes that is not empty, as in id="order-17", not {id!r}')
+        if txn is not None and txn._client._session is not client._session:
+            raise ValueError("txn belongs to another client. Use etcd.queue(...) in etcd.transact(...)")
+        item = item_name(encode(id))
+        known = tickets.key("ids", item)
+        if txn is None:
+            found = await client.range(known)
+            is_known, revision = bool(found), found.revision
+        else:  # no other producer reads this key, unless it has the same ID
+            is_known, revision = await txn.get(known) is not None, txn.revision
+        if is_known:
+            return False
+        due = await self._search.clock.due(client, seconds)
+        writes = tickets.creation(Ticket(item, order_of(priority, revision)), due)
+        if txn is None:
+            return await tickets.add(client, item, data, [missing(known)] if id else [], writes)
+        txn.put(tickets.key("data", item), data)
+        for write in writes:
+            txn.put(write.key, write.value or "")
+        return True
 
-    async def put_json(self, value: Any, *, priority: int = 0) -> None:
-        """Add an item as JSON. Raises TypeError or ValueError if JSON cannot express it."""
-        await self.put(json.dumps(value, allow_nan=False), priority=priority)
+    async def put_json(
+        self,
+        value: Any,
+        *,
+        priority: int = 0,
+        delay: Seconds = 0,
+        id: Text = NO_ID,
+        txn: AsyncTransaction | None = None,
+    ) -> bool:
+        """Add an item as JSON, like ``put``. Raises TypeError or ValueError if JSON cannot express it."""
+        return await self.put(
+            json.dumps(value, allow_nan=False), priority=priority, delay=delay, id=id, txn=txn
+        )
 
     async def get(self, *, wait_seconds: Seconds | None = None) -> KeyValue | None:
         """Take an item, at most once.
@@ -108,14 +172,19 @@ class AsyncQueue:
             EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``.
             UnavailableError, DeadlineExceededError: The member has failed during the deletion, so an item
                 may be lost. Other outages only prolong the wait.
+            QueueStoppedError: ``stop`` was called.
         """
-        wait = Wait(self._client, self._items.subject, wait_seconds)
-        worker = IdleWorker(self._client, self._items, wait)
+        wait = self._tickets.wait(self._client, wait_seconds)
+        worker = IdleWorker(self._client, self._search, wait)
         item = None
         try:
-            while item is None and (items := await worker.free_items()):
+            while item is None:
+                async with self._stop.waiting():
+                    free = await worker.free_items()
+                if not free:
+                    break
                 try:
-                    item = await self._delete(items, worker)
+                    item = await self._delete(free, worker)
                 except (UnavailableError, DeadlineExceededError) as error:
                     if not (isinstance(error, UnavailableError) and error.unprocessed):
                         error.add_note("An item may have been deleted. Use `job` if no item may be lost.")
@@ -124,7 +193,7 @@ class AsyncQueue:
                         raise
         finally:
             await worker.leave(wait.cleanup_seconds if item is None else 0)
-        return None if item is None else item._replace(key=self._items.first_key(item.key))
+        return item
 
     async def get_json(self, default: Any = None, *, wait_seconds: Seconds | None = None) -> Any:
         """Take an item like ``get``, and return it parsed as JSON, or ``default`` if there was none in time.
@@ -143,8 +212,8 @@ class AsyncQueue:
         *,
         ttl: Ttl = 10,
         wait_seconds: Seconds | None = None,
-        attempts: int | None = None,
-        retry_seconds: Seconds = 0,
+        attempts: int = limits.QUEUE_ATTEMPTS,
+        retry_seconds: Seconds | None = None,
         hold_seconds: Seconds | None = None,
     ) -> "AsyncJob":
         """Return a job, which takes an item with ``async with``, at least once.
@@ -153,30 +222,35 @@ class AsyncQueue:
             ttl: After how many seconds another worker gets the item if this one dies.
             wait_seconds: How long to wait for an item. None means no limit.
             attempts: After how many attempts an item is set aside: see ``failed``. Those of workers that
-                died or were cancelled count, too. None means no limit.
-            retry_seconds: How long no worker gets an item after its block has raised an ``Exception``. Later
-                items pass it. The time is rounded up like a TTL, to at least 2 s by default. 0 is no delay.
+                died count, too, but not those that were stopped.
+            retry_seconds: How long no worker gets an item after its block has raised an ``Exception``. By
+                default, that is a second at first, and doubles with each attempt up to an hour.
             hold_seconds: After how long the item counts as ``lost`` although its block has not ended. Another
                 worker gets it within ``ttl`` after that. None means no limit.
         """
-        if attempts is not None and attempts < 1:
-            raise ValueError(f"attempts must be at least 1, not {attempts}")
-        delay = retry_seconds.total_seconds() if isinstance(retry_seconds, timedelta) else retry_seconds
-        if not 0 <= delay < math.inf:
-            raise ValueError(f"retry_seconds must be finite and not negative, not {retry_seconds}")
+        if not isinstance(attempts, int) or attempts < 1:
+            raise ValueError(f"attempts must be at least 1, as in attempts=20, not {attempts!r}")
+        retry = None if retry_seconds is None else _delay(retry_seconds, "retry_seconds")
         return AsyncJob(
-            self._client,
-            self._items,
-            ttl,
-            wait_seconds,
-            attempts=attempts,
-            retry_seconds=math.ceil(delay),
-            hold_seconds=hold_seconds,
+            self, ttl, wait_seconds, attempts=attempts, retry_seconds=retry, hold_seconds=hold_seconds
         )
 
+    def stop(self) -> None:
+        """Let this object take no more items. A signal handler or any thread may call this.
+
+        Jobs that have an item continue. Waiting and later calls of ``job`` and ``get`` raise
+        ``QueueStoppedError``. Other objects for the same queue are not affected.
+        """
+        self._stop.set()
+
+    @property
+    def stopped(self) -> bool:
+        """Whether ``stop`` was called. A long job can then save its progress, and ``release`` its item."""
+        return self._stop.is_set
+
     async def failed(self) -> list[KeyValue]:
-        """Return the items that have used up their ``attempts``. To discard one, delete its ``key``."""
-        return await self._items.failed()
+        """Return the items that are set aside. To discard one, delete its ``key``."""
+        return await census.failed(self._client, self._search)
 
     async def last_error(self, item: KeyValue) -> str | None:
         """Return why the last attempt at an item of ``failed`` has failed, such as ``KeyError: 'guest'``.
@@ -184,7 +258,10 @@ class AsyncQueue:
         Returns:
             Up to 1,000 bytes of text, or None if the item was put back, or set aside by an older release.
         """
-        return await self._items.last_error(item)
+        if self._search.old.kind(item.key) == b"aside":
+            return await self._search.old.last_error(self._client, item)
+        ticket = await self._failed_ticket(item)
+        return None if ticket is None else ticket.error
 
     async def retry(self, item: KeyValue) -> bool:
         """Put an item of ``failed`` back in its former place, with no attempts counted.
@@ -192,27 +269,58 @@ class AsyncQueue:
         Returns:
             False if it has been put back, changed or deleted since ``failed`` returned it.
         """
-        return await self._items.retry(item)
+        if self._search.old.kind(item.key) == b"aside":
+            return await self._search.old.retry(self._client, item)
+        if (ticket := await self._failed_ticket(item)) is None:
+            return False
+        when = [ticket.unchanged, mod_revision(item.key) == item.mod_revision]
+        then = [Delete(ticket.key), self._tickets.ready(Ticket(ticket.item, ticket.order))]
+        return bool(await self._client.txn(when, then))
+
+    async def counts(self) -> QueueCounts:
+        """Return how many items are ``waiting``, ``delayed``, ``running`` and ``failed``."""
+        return await census.counts(self._client, self._search)
 
     async def size(self) -> int:
         """Return the number of items, with those being processed or delayed, but without the ``failed``."""
-        return await self._client.count(prefix(self._items.prefix))
+        counts = await self.counts()
+        return counts.waiting + counts.delayed + counts.running
 
-    async def _delete(self, items: Sequence[bytes], worker: IdleWorker) -> KeyValue | None:
+    async def _failed_ticket(self, item: KeyValue) -> Ticket | None:
+        tickets = self._tickets
+        if not (name := tickets.item_of(item.key)):
+            raise ValueError(f"{shown(item.key)} is not a failed item of {tickets.subject}")
+        return next(iter(tickets.parse(await self._client.range(tickets.key("failed", name)))), None)
+
+    async def _delete(self, free: Sequence[Ticket], worker: IdleWorker) -> KeyValue | None:
         """Delete the first of some items that is still free. After a cancellation, put it back."""
-        deleting = asyncio.create_task(
-            self._items.take(self._client, items, lambda item: [*self._items.deletion(item), *worker.leaving])
-        )
+        deleting = asyncio.create_task(self._delete_first(free, worker))
         try:
             await asyncio.wait([deleting])
         except asyncio.CancelledError:
             putting = self._client._session.renewals.spawn(self._put_back(deleting))
-            until = now() + limits.WAIT_OVERRUN_SECONDS
-            while not putting.done() and now() < until:  # the program may close the client next
-                with suppress(asyncio.CancelledError):  # anyio repeats its cancellation
-                    await asyncio.wait([putting], timeout=until - now())
+            await linger(putting, limits.WAIT_OVERRUN_SECONDS)
             raise
         return deleting.result()
+
+    async def _delete_first(self, free: Sequence[Ticket], worker: IdleWorker) -> KeyValue | None:
+        client, tickets = self._client, self._tickets
+
+        async def delete(id_lease: int) -> tuple[int, KeyValue | None] | None:
+            choice = tickets.choice(free, lambda one: [*tickets.ending(one, id_lease), *worker.leaving])
+            return tickets.chosen(await client.txn(then=choice))
+
+        if free[0].item:
+            position, item = await tickets.end(client, free, delete) or (0, None)
+        else:
+            when, then = self._search.old.taking(free[0])
+            done = await client.txn(when, [Get(free[0].key), *then, *worker.leaving])
+            position, item = 0, reads_of(done)[0][0] if done else None
+        if item is not None:
+            self._taken[item.key] = free[position]
+            if len(self._taken) > limits.QUEUE_PAGE_ITEMS:
+                del self._taken[next(iter(self._taken))]
+        return item
 
     async def _unget(self, item: KeyValue | None) -> None:
         """Put back an item that an interrupted call could not return."""
@@ -220,11 +328,15 @@ class AsyncQueue:
 
     async def _put_back(self, deleting: Awaitable[KeyValue | None]) -> None:
         """Undo a deletion. The put is not retried, because a repetition could add the item twice."""
+        tickets = self._tickets
         try:
             if (item := await deleting) is not None:
-                await self._client.put(item.key, item.value)
+                name = tickets.item_of(item.key) or item_name()
+                ticket = self._taken.get(item.key) or Ticket(name, order_of(0, item.create_revision))
+                writes = tickets.creation(ticket._replace(item=name))
+                await tickets.add(self._client, name, item.value, [], writes)
         except (EtcdError, asyncio.CancelledError) as error:  # the second: the client was closed
-            _LOGGER.error("a cancelled get may have lost an item of %s: %r", self._items.subject, error)
+            _LOGGER.error("a cancelled get may have lost an item of %s: %r", tickets.subject, error)
 
 
 @final
@@ -238,6 +350,10 @@ class AsyncJob:
 
         await client.txn(when=[job.held], then=[Put("result", "..."), Delete(job.item.key)])
 
+    An ``Exception`` in the block uses up an attempt. ``SystemExit``, ``KeyboardInterrupt`` and a cancellation
+    give the item back like ``release``. Only after 20 such stops does a cancellation count as a failure,
+    because it is then more likely a time limit that the item always exceeds.
+
     During an outage, the end of the block waits until it can delete the item.
 
     The errors below are raised at the beginning of the block.
@@ -246,198 +362,238 @@ class AsyncJob:
         WaitTimeoutError: The cluster has confirmed that no item was free at the end of ``wait_seconds``.
         EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``. No
             item is lost.
+        QueueStoppedError: The queue's ``stop`` was called.
     """
 
     def __init__(
         self,
-        client: "AsyncClient",
-        items: Items,
+        queue: AsyncQueue,
         ttl: Ttl,
         wait_seconds: Seconds | None,
         *,
-        attempts: int | None = None,
-        retry_seconds: int = 0,
-        hold_seconds: Seconds | None = None,
+        attempts: int,
+        retry_seconds: float | None,
+        hold_seconds: Seconds | None,
     ) -> None:
-        self._client: Final = client
-        self._items: Final = items
-        self._ttl: Final = ttl
-        self._lease = client.lease(ttl)
+        self._queue: Final = queue
+        self._client: Final = queue._client
+        self._tickets: Final = queue._tickets
+        self._ttl: Final = ttl_seconds(ttl)
         self._wait_seconds: Final = seconds_of(wait_seconds)
         self._hold_seconds: Final = checked_hold(hold_seconds)
+        self._attempts: Final = attempts
+        self._retry_seconds: Final = retry_seconds
+        self._claim = Claim(self._client, self._tickets, self._ttl)
         self._limit: asyncio.TimerHandle | None = None
         self._held_until = math.inf
-        self._attempts: Final = math.inf if attempts is None else attempts
-        self._retry_seconds: Final = retry_seconds
-        self._counts: Final = attempts is not None or retry_seconds > 0
         self._item: KeyValue | None = None
         self._attempt = 0
         self._in_use = False
+        self._given_up: Outcome | None = None
+        """What ``release`` or ``reject`` has chosen."""
 
     def __repr__(self) -> str:
-        has_item = self._in_use and self._item is not None
-        state = f"item {shown(self.item.key)}{', lost' if self.lost else ''}" if has_item else "no item"
-        return f"<AsyncJob of {self._items.name}, {state}>"
+        item = self._item if self._in_use else None
+        state = "no item" if item is None else f"item {shown(item.key)}{', lost' if self.lost else ''}"
+        return f"<AsyncJob of {self._tickets.name}, {state}>"
 
     @property
     def item(self) -> KeyValue:
-        """The item."""
+        """The item. Its key is the same in each attempt, and can hold the progress of the work."""
         if self._item is None:
             raise RuntimeError("the job has no item: use `with`, whose end also marks it as done")
         return self._item
 
     @property
     def attempt(self) -> int:
-        """The number of this attempt, from 1. Only jobs with ``attempts`` or ``retry_seconds`` count."""
-        if not self._counts:
-            raise RuntimeError("the job does not count its attempts: give it `attempts` or `retry_seconds`")
+        """The number of this attempt, from 1."""
         _ = self.item  # raises an error if there is none
         return self._attempt
 
     @property
     def held(self) -> Comparison:
         """A condition for transactions: no other worker has got the item."""
-        if self._lease._inherited:
+        if self._claim.lease._inherited:
             raise forks.parents("the job")
-        return self._client._held(lease_of(self._items.claim(self.item.key)) == self._lease.id)
+        _ = self.item
+        return self._client._held(self._claim.held)
 
     @property
     def lost(self) -> bool:
-        """Whether another worker may have the item."""
-        return self._lease.lost or clock() >= self._held_until
+        """Whether another worker may have the item. The end of the block then leaves it in the queue."""
+        return self._claim.lease.lost or clock() >= self._held_until
+
+    async def release(self, *, delay: Seconds = 0) -> None:
+        """Give the item back, without using up an attempt. The end of the block then does nothing.
+
+        Args:
+            delay: How long no worker gets the item. From its fourth release or stop on, that is at least a
+                second, so that an item which is always given back lets the others pass.
+
+        Raises:
+            LeaseNotFoundError: The job was lost, and another worker has dealt with the item.
+        """
+        await self._give_up(partial(self._released, _delay(delay, "delay")))
+
+    async def reject(self, reason: str) -> None:
+        """Set the item aside without further attempts. The end of the block then does nothing.
+
+        Args:
+            reason: What the queue's ``last_error`` will return.
+
+        Raises:
+            LeaseNotFoundError: The job was lost, and another worker has dealt with the item.
+        """
+        if not isinstance(reason, str) or not reason:
+            raise ValueError(f'the reason is a text, as in reject("no such user"), not {reason!r}')
+        await self._give_up(partial(self._rejected, reason))
 
     async def __aenter__(self) -> "AsyncJob":
         if self._in_use:
             raise RuntimeError("a job has one item at a time; create another one for each thread or task")
         self._in_use = True
         try:
-            if not await self._take(Wait(self._client, self._items.subject, self._wait_seconds)):
+            if not await self._take(self._tickets.wait(self._client, self._wait_seconds)):
                 raise WaitTimeoutError(DEADLINE_EXCEEDED, "the queue is empty")
         except BaseException:
             self._in_use = False
             raise
+        self._claim.guard()
         if (seconds := self._hold_seconds) is not None:
             self._held_until = clock() + seconds  # the timer is late if the event loop is blocked
-            subject = f"its item of {self._items.subject}"
-            stop = partial(stop_renewing, self._client, self._lease, subject, seconds)
+            subject = f"its item of {self._tickets.subject}"
+            stop = partial(stop_renewing, self._client, self._claim.lease, subject, seconds)
             self._limit = asyncio.get_running_loop().call_later(seconds, stop)
         return self
 
     async def __aexit__(self, error: type[BaseException] | None = None, *_: object) -> None:
-        exception = _[0] if _ else None
-        wait = Wait(self._client, self._items.subject)
+        claim, wait = self._claim, self._tickets.wait(self._client)
+        outcome: Outcome = partial(self._released, 0)
         try:
-            if error is None and not self._lease._inherited and not await wait.outlast(self._finish):
-                raise lost("The job's lease has ended, so another worker may have the item.")
-            if error and issubclass(error, Exception) and self._counts and not self._lease._inherited:
-                await self._fail(_describe(error, exception))
+            if self._given_up is not None:
+                outcome = self._given_up
+            elif error is not None:
+                reason = _describe(error, _[0] if _ else None)
+                is_failure = issubclass(error, Exception)
+                outcome = (
+                    partial(self._failed, reason) if is_failure else partial(self._stopped, error, reason)
+                )
+            elif not claim.lease._inherited and (self.lost or not await wait.outlast(claim.finish)):
+                outcome = partial(self._failed, _LOST)
+                raise lost(_LOST)
         finally:
             self._in_use = False
-            if self._limit is not None and not self._lease._inherited:
+            if self._limit is not None and not claim.lease._inherited:
                 self._limit.cancel()
-            await revoke(self._client, self._lease, wait.cleanup_seconds)
+            await claim.close(outcome, wait.cleanup_seconds)
 
     async def _take(self, wait: Wait) -> bool:
         """Wait for an item, and claim it. Return False if there was none in time."""
-        self._lease, self._held_until = self._client.lease(self._ttl), math.inf
-        item = self._item = None
-        worker = IdleWorker(self._client, self._items, wait)
+        self._claim, self._held_until = Claim(self._client, self._tickets, self._ttl), math.inf
+        item = self._item = self._given_up = None
+        worker = IdleWorker(self._client, self._queue._search, wait)
         try:
-            while item is None and (items := await worker.free_items()):
-                item = await wait.outlast(lambda client: self._claim(client, items, worker, wait.in_outage))
+            async with self._queue._stop.waiting():
+                while item is None and (free := await worker.free_items()):
+                    item = await wait.outlast(partial(self._take_first, free, worker))
         finally:
             if item is None:
                 seconds = wait.cleanup_seconds
-                await asyncio.shield(
-                    asyncio.gather(worker.leave(seconds), revoke(self._client, self._lease, seconds))
-                )
+                closing = asyncio.gather(worker.leave(seconds), self._claim.close(self._untouched, seconds))
+                await linger(closing, 2 * limits.WAIT_OVERRUN_SECONDS)
             else:
                 await worker.leave(0)
         self._item = item
         return item is not None
 
-    async def _claim(
-        self, client: "AsyncClient", items: Sequence[bytes], worker: IdleWorker, again: bool
+    async def _take_first(
+        self, free: Sequence[Ticket], worker: IdleWorker, client: "AsyncClient"
     ) -> KeyValue | None:
-        """Try to get one of some items. The lease begins with the first attempt, not with the wait.
-
-        After an attempt with an unknown outcome, the lease is replaced. That frees an item which the attempt
-        has claimed, and makes the members refuse the request if it is still under way.
-        """
-        for _ in range(limits.RETRIES):
-            if again or not self._lease.remaining:
-                await revoke_now(client, self._lease)
-                self._lease = client.lease(self._ttl)
-                await self._lease.grant()
-            try:
-                item = await self._items.take(
-                    client,
-                    items,
-                    lambda item: [Put(self._items.claim(item), "", self._lease), *worker.leaving],
-                )
-                if item is None:
-                    return None
-                item = await self._items.bring_back(client, item, self._lease.id)
-            except LeaseNotFoundError:
-                again = True
-            else:
-                if item is not None and self._counts:
-                    item = await self._count(client, item)
-                if item is None:
-                    await revoke_now(client, self._lease)
-                return item
-        raise lost_at_once(self._items.subject)
-
-    async def _count(self, client: "AsyncClient", item: KeyValue) -> KeyValue | None:
-        """Count an attempt before it begins, since the worker may die. Return None if it must not begin."""
-        once = Txn([version(item.key) == item.version], [Put(item.key, None, keep_value=True)])
-        reads = [Get(item.key), Get(self._items.counter(item.key))]
-        request = Txn(self._items.held(item.key, self._lease.id), [once, *reads]).message()
-        done = await client.call("KV/Txn", request, pb.TxnResponse, repeatable=True)
-        if not done.succeeded:
+        """Try to get one of some items. The lease begins with the first attempt, not with the wait."""
+        if not free[0].item:
+            for ticket in free[: self._tickets.hints.width]:
+                await self._queue._search.old.convert(client, ticket)
             return None
-        item, *counter = (key_value(kv) for read in done.responses[1:] for kv in read.response_range.kvs)
-        self._attempt = self._items.attempts(item, *counter)
-        if self._attempt <= self._attempts:
-            return item
-        await self._set_aside(client, item, self._attempt - 1, _NO_EXCEPTION)
-        return None
+        for _ in range(limits.RETRIES):
+            if self._claim.lease.lost:
+                await self._replace_claim(client)
+            claim = self._claim
+            if not claim.lease.id:
+                await claim.lease.grant()
+            try:
+                taken = await claim.take(client, free, self._attempts, worker.leaving)
+            except LeaseNotFoundError:
+                await self._replace_claim(client)
+                continue
+            if taken is None:
+                return None
+            ticket, item = taken
+            if item is not None and not claim.lease.lost:
+                self._attempt = ticket.attempts
+                return item
+            if item is None:
+                await claim.finish(client)
+            await self._replace_claim(client)
+            return None
+        raise lost_at_once(self._tickets.subject)
 
-    async def _set_aside(self, client: "AsyncClient", item: KeyValue, attempts: int, reason: str) -> None:
-        if await self._items.set_aside(client, item, self._lease.id, reason):
-            _LOGGER.warning("%s is set aside after %d attempts", shown(item.key), attempts)
+    async def _replace_claim(self, client: "AsyncClient") -> None:
+        if self._claim.may_have_item:
+            await self._claim.give_up(client, self._untouched)
+        await self._claim.close(self._untouched, 0)
+        self._claim = Claim(self._client, self._tickets, self._ttl)
 
-    async def _fail(self, reason: str) -> None:
-        """Postpone the item, or set it aside. If that fails, the next worker finds it as after a crash."""
-        client = Wait(self._client, self._items.subject, 0).client
-        seconds = self._retry_seconds
+    async def _give_up(self, outcome: Outcome) -> None:
+        claim = self._claim
+        if claim.lease._inherited:
+            raise forks.parents("the job")
+        if not self._in_use or self._item is None or self._given_up is not None:
+            raise RuntimeError("the job has no item: call `release` or `reject` once, in its `with` block")
+        self._given_up, self._held_until = outcome, 0.0
+        if not await self._tickets.wait(self._client).outlast(lambda one: claim.give_up(one, outcome)):
+            raise lost("The job's lease has ended, so another worker may have the item.")
 
-        async def postpone(leases: Mapping[int, int]) -> bool:
-            key = await self._items.postpone(
-                client,
-                item,
-                self._lease.id,
-                attempts=self._attempt,
-                seconds=seconds,
-                delay=leases.get(seconds, 0),
-            )
-            if key is not None:  # the program's error handler may delete or correct the item
-                self._item = self.item._replace(key=key)
-            return key is not None
+    # -- where the ticket goes if the item is not done -----------------------------------------------------
 
-        try:
-            item = await client.get(self.item.key) or self.item  # the block may have changed it
-            if self._attempt >= self._attempts:
-                await self._set_aside(client, item, self._attempt, reason)
-            else:
-                await write_expiring(client._session, [seconds] if seconds else [], postpone, client._timeout)
-        except EtcdError as error:  # it must not replace the exception of the block
-            _LOGGER.warning("cannot delay or set aside %s: %s", shown(self.item.key), error)
+    async def _untouched(self, _client: "AsyncClient", ticket: Ticket, _revision: int) -> Put:
+        return self._tickets.ready(ticket._replace(attempts=ticket.attempts - 1))
 
-    async def _finish(self, client: "AsyncClient") -> bool:
-        """Delete the item if it is this worker's. The claim stays, so a repetition has the same result."""
-        request = Txn([self.held], self._items.deletion(self.item.key)).message()
-        return (await client.call("KV/Txn", request, pb.TxnResponse, repeatable=True)).succeeded
+    async def _released(self, seconds: float, client: "AsyncClient", ticket: Ticket, revision: int) -> Put:
+        ticket = ticket._replace(attempts=ticket.attempts - 1, stops=ticket.stops + 1)
+        if ticket.stops > limits.QUEUE_STOPS_IN_PLACE:
+            seconds = max(seconds, limits.QUEUE_FIRST_RETRY_SECONDS)
+        due = await self._queue._search.clock.due(client, seconds)
+        return self._tickets.ready(ticket.behind(revision) if due else ticket, due)
+
+    async def _stopped(
+        self, error: type[BaseException], reason: str, client: "AsyncClient", ticket: Ticket, revision: int
+    ) -> Put:
+        if issubclass(error, asyncio.CancelledError) and ticket.stops >= limits.QUEUE_FREE_CANCELLATIONS:
+            return await self._failed(reason, client, ticket, revision)
+        return await self._released(0, client, ticket, revision)
+
+    async def _failed(self, reason: str, client: "AsyncClient", ticket: Ticket, revision: int) -> Put:
+        if ticket.attempts >= ticket.limit:
+            return await self._rejected(reason, client, ticket, revision)
+        if (seconds := self._retry_seconds) is None:
+            first, longest = limits.QUEUE_FIRST_RETRY_SECONDS, limits.QUEUE_LONGEST_RETRY_SECONDS
+            seconds = backoff(ticket.attempts - 1, first, longest) * random.uniform(0.75, 1)
+        return self._tickets.ready(
+            ticket.behind(revision), await self._queue._search.clock.due(client, seconds)
+        )
+
+    async def _rejected(self, reason: str, _client: "AsyncClient", ticket: Ticket, _revision: int) -> Put:
+        key = shown(self._tickets.key("data", ticket.item))
+        _LOGGER.warning("%s is set aside after %d attempts", key, ticket.attempts)
+        return self._tickets.failed(ticket, reason)
+
+
+def _delay(duration: Seconds, name: str) -> float:
+    """Return a delay in seconds. Raises TypeError or ValueError."""
+    seconds = seconds_of(duration, name)
+    if seconds is None or not 0 <= seconds < 2**40:
+        raise ValueError(f"{name} must be finite and not negative, as in {name}=30, not {duration!r}")
+    return seconds
 
 
 def _describe(error: type[BaseException], exception: object) -> str:

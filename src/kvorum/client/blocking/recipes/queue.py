@@ -2,11 +2,14 @@
 
 from typing import Any, final
 
+from kvorum.client import limits
+from kvorum.client.blocking.recipes.transaction import Transaction
 from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
-from kvorum.client.recipes.queue import AsyncJob, AsyncQueue
+from kvorum.client.recipes.queue import NO_ID, AsyncJob, AsyncQueue
+from kvorum.client.recipes.queueing.census import QueueCounts
 from kvorum.client.results import KeyValue
 from kvorum.client.threads.portal import Blocking
 
@@ -18,18 +21,16 @@ class Queue(Blocking[AsyncQueue]):
         queue = client.queue("mails")
         queue.put("to: ada")
 
-        with queue.job(attempts=5, retry_seconds=30) as job:
+        with queue.job() as job:
             send(job.item.text)
 
     Items with a smaller ``priority`` come first. Among equals, an item comes after all those whose ``put``
-    had returned before its own began.
+    had returned before its own began. An item that has failed counts as put at the time of its failure.
 
     There are two ways to take an item:
 
     - ``job`` processes each item **at least once**. The item is deleted when the block has ended without an
-      exception. If the block ends with one, or the worker dies, another worker gets the item. With
-      ``attempts`` or ``retry_seconds``, an item whose block has raised an exception comes after all items
-      that have not failed, whatever their priority.
+      exception. If the block ends with one, or the worker dies, the item is retried, and finally set aside.
     - ``get`` returns each item **at most once**. It deletes the item with one write, which also works while
       the store is out of space. The item is lost if the worker dies then, or the response does not arrive. A
       call that is cancelled or interrupted puts its item back, but only ``job`` protects it from an
@@ -45,22 +46,53 @@ class Queue(Blocking[AsyncQueue]):
     def __repr__(self) -> str:
         return repr(self._inner).replace("Async", "", 1)
 
-    def put(self, value: Text, *, priority: int = 0) -> None:
+    def put(
+        self,
+        value: Text,
+        *,
+        priority: int = 0,
+        delay: Seconds = 0,
+        id: Text = NO_ID,
+        txn: Transaction | None = None,
+    ) -> bool:
         """Add an item.
 
         Args:
             value: The item.
             priority: Items with a smaller number come first. It may be negative, and has 32 bits.
+            delay: How long no worker gets the item. It may take a second or two longer.
+            id: Makes the put safe to repeat. Another put with this ID adds nothing while the item exists, and
+                for 10 minutes after it is done.
+            txn: The transaction of ``transact``, to add the item only if that is committed.
+
+        Returns:
+            False if nothing was added, because the queue knows the ID.
 
         Raises:
             EtcdError: No member responds. After an ``UnavailableError`` or ``DeadlineExceededError``, the
                 item may have been added.
         """
-        self._portal.run(self._inner.put(value, priority=priority))
+        return self._portal.run(
+            self._inner.put(
+                value, priority=priority, delay=delay, id=id, txn=None if txn is None else txn._inner
+            )
+        )
 
-    def put_json(self, value: Any, *, priority: int = 0) -> None:
-        """Add an item as JSON. Raises TypeError or ValueError if JSON cannot express it."""
-        self._portal.run(self._inner.put_json(value, priority=priority))
+    def put_json(
+        self,
+        value: Any,
+        *,
+        priority: int = 0,
+        delay: Seconds = 0,
+        id: Text = NO_ID,
+        txn: Transaction | None = None,
+    ) -> bool:
+        """Add an item as JSON, like ``put``. Raises TypeError or ValueError if JSON cannot express it."""
+        return self._portal.run(
+            self._inner.put_json(
+                value, priority=priority, delay=delay, id=id, txn=None if txn is None else txn._inner
+            )
+        )
 
     def get(self, *, wait_seconds: Seconds | None = None) -> KeyValue | None:
         """Take an item, at most once.
@@ -75,6 +107,7 @@ class Queue(Blocking[AsyncQueue]):
             EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``.
             UnavailableError, DeadlineExceededError: The member has failed during the deletion, so an item
                 may be lost. Other outages only prolong the wait.
+            QueueStoppedError: ``stop`` was called.
         """
         return self._portal.run(self._inner.get(wait_seconds=wait_seconds), self._inner._unget)
 
@@ -92,8 +125,8 @@ class Queue(Blocking[AsyncQueue]):
         *,
         ttl: Ttl = 10,
         wait_seconds: Seconds | None = None,
-        attempts: int | None = None,
-        retry_seconds: Seconds = 0,
+        attempts: int = limits.QUEUE_ATTEMPTS,
+        retry_seconds: Seconds | None = None,
         hold_seconds: Seconds | None = None,
     ) -> "Job":
         """Return a job, which takes an item with ``with``, at least once.
@@ -102,9 +135,9 @@ class Queue(Blocking[AsyncQueue]):
             ttl: After how many seconds another worker gets the item if this one dies.
             wait_seconds: How long to wait for an item. None means no limit.
             attempts: After how many attempts an item is set aside: see ``failed``. Those of workers that
-                died or were cancelled count, too. None means no limit.
-            retry_seconds: How long no worker gets an item after its block has raised an ``Exception``. Later
-                items pass it. The time is rounded up like a TTL, to at least 2 s by default. 0 is no delay.
+                died count, too, but not those that were stopped.
+            retry_seconds: How long no worker gets an item after its block has raised an ``Exception``. By
+                default, that is a second at first, and doubles with each attempt up to an hour.
             hold_seconds: After how long the item counts as ``lost`` although its block has not ended. Another
                 worker gets it within ``ttl`` after that. None means no limit.
         """
@@ -119,8 +152,21 @@ class Queue(Blocking[AsyncQueue]):
             ),
         )
 
+    def stop(self) -> None:
+        """Let this object take no more items. A signal handler or any thread may call this.
+
+        Jobs that have an item continue. Waiting and later calls of ``job`` and ``get`` raise
+        ``QueueStoppedError``. Other objects for the same queue are not affected.
+        """
+        return self._inner.stop()
+
+    @property
+    def stopped(self) -> bool:
+        """Whether ``stop`` was called. A long job can then save its progress, and ``release`` its item."""
+        return self._inner.stopped
+
     def failed(self) -> list[KeyValue]:
-        """Return the items that have used up their ``attempts``. To discard one, delete its ``key``."""
+        """Return the items that are set aside. To discard one, delete its ``key``."""
         return self._portal.run(self._inner.failed())
 
     def last_error(self, item: KeyValue) -> str | None:
@@ -139,6 +185,10 @@ class Queue(Blocking[AsyncQueue]):
         """
         return self._portal.run(self._inner.retry(item))
 
+    def counts(self) -> QueueCounts:
+        """Return how many items are ``waiting``, ``delayed``, ``running`` and ``failed``."""
+        return self._portal.run(self._inner.counts())
+
     def size(self) -> int:
         """Return the number of items, with those being processed or delayed, but without the ``failed``."""
         return self._portal.run(self._inner.size())
@@ -155,6 +205,10 @@ class Job(Blocking[AsyncJob]):
 
         client.txn(when=[job.held], then=[Put("result", "..."), Delete(job.item.key)])
 
+    An ``Exception`` in the block uses up an attempt. ``SystemExit``, ``KeyboardInterrupt`` and a cancellation
+    give the item back like ``release``. Only after 20 such stops does a cancellation count as a failure,
+    because it is then more likely a time limit that the item always exceeds.
+
     During an outage, the end of the block waits until it can delete the item.
 
     The errors below are raised at the beginning of the block.
@@ -163,6 +217,7 @@ class Job(Blocking[AsyncJob]):
         WaitTimeoutError: The cluster has confirmed that no item was free at the end of ``wait_seconds``.
         EtcdError: The user may not use the keys, or no member responds at the end of ``wait_seconds``. No
             item is lost.
+        QueueStoppedError: The queue's ``stop`` was called.
     """
 
     def __repr__(self) -> str:
@@ -170,12 +225,12 @@ class Job(Blocking[AsyncJob]):
 
     @property
     def item(self) -> KeyValue:
-        """The item."""
+        """The item. Its key is the same in each attempt, and can hold the progress of the work."""
         return self._inner.item
 
     @property
     def attempt(self) -> int:
-        """The number of this attempt, from 1. Only jobs with ``attempts`` or ``retry_seconds`` count."""
+        """The number of this attempt, from 1."""
         return self._inner.attempt
 
     @property
@@ -185,8 +240,31 @@ class Job(Blocking[AsyncJob]):
 
     @property
     def lost(self) -> bool:
-        """Whether another worker may have the item."""
+        """Whether another worker may have the item. The end of the block then leaves it in the queue."""
         return self._inner.lost
+
+    def release(self, *, delay: Seconds = 0) -> None:
+        """Give the item back, without using up an attempt. The end of the block then does nothing.
+
+        Args:
+            delay: How long no worker gets the item. From its fourth release or stop on, that is at least a
+                second, so that an item which is always given back lets the others pass.
+
+        Raises:
+            LeaseNotFoundError: The job was lost, and another worker has dealt with the item.
+        """
+        self._portal.finish(self._inner.release(delay=delay))
+
+    def reject(self, reason: str) -> None:
+        """Set the item aside without further attempts. The end of the block then does nothing.
+
+        Args:
+            reason: What the queue's ``last_error`` will return.
+
+        Raises:
+            LeaseNotFoundError: The job was lost, and another worker has dealt with the item.
+        """
+        self._portal.run(self._inner.reject(reason))
 
     def __enter__(self) -> "Job":
         self._portal.enter(self._inner)

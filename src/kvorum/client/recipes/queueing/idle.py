@@ -1,20 +1,22 @@
-"""How the idle workers of a queue wait, so that a new item wakes only one of them.
+"""How the idle workers of a queue wait, so that a new item wakes only one of them, and how they are stopped.
 
 Each idle worker has a key with a short lease. The worker with the oldest key watches the queue, and each of
-the others watches the key before its own. These keys only save requests: the claims of ``items.py`` decide
+the others watches the key before its own. These keys only save requests: the claims of ``claim.py`` decide
 who has an item. So a worker without such a key may always take an item.
 """
 
-from collections.abc import Sequence
-from contextlib import suppress
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import LeaseNotFoundError, NoSpaceError, PermissionDeniedError
-from kvorum.client.keys import prefix
 from kvorum.client.operations import Delete, Get, Operation, Put
-from kvorum.client.recipes.items import Items, ranges
 from kvorum.client.recipes.leases import revoke
+from kvorum.client.recipes.queueing.search import Search
+from kvorum.client.recipes.queueing.tickets import Ticket, ranges
 from kvorum.client.recipes.waiting import Wait, is_deletion, now
 from kvorum.client.results import KeyValues
 
@@ -23,12 +25,56 @@ if TYPE_CHECKING:
 
 
 @final
+class QueueStoppedError(Exception):
+    """``stop`` was called, so this object takes no more items from its queue."""
+
+
+@final
+class Stop:
+    """Ends the waits of a queue's workers. It uses no lock, so that a signal handler can call it."""
+
+    def __init__(self) -> None:
+        self.is_set = False
+        self._waits: Final[set[Callable[[], object]]] = set()
+
+    def set(self) -> None:
+        """End the present and all later waits. Any thread may call this."""
+        self.is_set = True
+        for end in self._waits.copy():
+            with suppress(RuntimeError):  # the loop is closed
+                end()
+
+    @asynccontextmanager
+    async def waiting(self) -> AsyncIterator[None]:
+        """Cancel the block after ``set``, and raise QueueStoppedError."""
+        loop, scope = asyncio.get_running_loop(), asyncio.timeout(None)
+
+        def expire() -> None:
+            if end in self._waits and not scope.expired():
+                scope.reschedule(0)
+
+        end = partial(loop.call_soon_threadsafe, expire)
+        try:
+            async with scope:
+                self._waits.add(end)
+                if not self.is_set:
+                    yield
+                    return
+        except TimeoutError:
+            if not scope.expired():
+                raise
+        finally:
+            self._waits.discard(end)
+        raise QueueStoppedError("`stop` was called for this queue object, so it takes no more items")
+
+
+@final
 class IdleWorker:
     """One worker's wait for an item. It must end with ``leave``."""
 
-    def __init__(self, client: "AsyncClient", items: Items, wait: Wait) -> None:
+    def __init__(self, client: "AsyncClient", search: Search, wait: Wait) -> None:
         self._client: Final = client
-        self._items: Final = items
+        self._search: Final = search
         self._wait: Final = wait
         self._lease = client.lease(limits.QUEUE_IDLE_TTL)
         self._key = b""
@@ -39,15 +85,15 @@ class IdleWorker:
         """What to execute together with taking an item, so that the next worker does not compete for it."""
         return [Delete(self._key)] if self._key else []
 
-    async def free_items(self) -> Sequence[bytes]:
-        """Wait for free items, and return their keys. A last read confirms an empty result."""
+    async def free_items(self) -> Sequence[Ticket]:
+        """Wait for free items, and return their tickets. A last read confirms an empty result."""
         wait, is_first = self._wait, False
         while True:
-            items, revision = await wait.outlast(self._items.free)
-            if items or wait.is_over:
-                return items
+            found = await wait.outlast(self._search.free)
+            if found.tickets or wait.is_over:
+                return found.tickets
             if is_first or not await self._wait_for_turn():
-                await self._items.wait_freed(wait, revision)
+                await self._search.wait_freed(wait, found)
             is_first = True
 
     async def leave(self, seconds: float) -> None:
@@ -78,11 +124,11 @@ class IdleWorker:
         await self.leave(0)
         self._lease = client.lease(limits.QUEUE_IDLE_TTL)
         await self._lease.grant()
-        key = self._items.idle + b"%x" % self._lease.id
+        key = self._search.tickets.key("idle", f"{self._lease.id:x}")
         (keys,) = await ranges(client, Put(key, "", self._lease), self._last_two(0))
         self._key, self._create_revision = key, keys[0].create_revision
         return keys
 
     def _last_two(self, revision: int) -> Get:
-        keys = prefix(self._items.idle)
+        keys = self._search.tickets.keys("idle")
         return Get(keys, limit=2, sort_by="create_revision", descending=True, max_create_revision=revision)

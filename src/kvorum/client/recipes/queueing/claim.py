@@ -1,0 +1,167 @@
+"""One worker's hold on one item of a queue.
+
+The keys of a claim are named after its lease, which serves for one item only. So after a lost response, the
+worker sees whether its transaction was executed. No other worker can have the item while the ticket is there.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, final
+
+from kvorum.client import limits
+from kvorum.client.errors import EtcdError
+from kvorum.client.expiry import Ttl
+from kvorum.client.operations import Comparison, Delete, Get, Operation, Put, Txn, lease_of, missing
+from kvorum.client.recipes.leases import revoke
+from kvorum.client.recipes.queueing.tickets import CLAIM, Ticket, Tickets, reads_of
+from kvorum.client.recipes.waiting import is_deletion
+from kvorum.client.results import KeyValue, txn_result
+from kvorum.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from kvorum.client.asynchronous import AsyncClient
+
+_LOGGER: Final = logging.getLogger(__name__)
+Outcome: TypeAlias = Callable[["AsyncClient", Ticket, int], Awaitable[Put]]
+"""Returns the next place of a running ticket. The number is the present revision."""
+
+
+@final
+class Claim:
+    """A lease, and the item that is taken with it. It must end with ``close``."""
+
+    def __init__(self, client: "AsyncClient", tickets: Tickets, ttl: Ttl) -> None:
+        self._client: Final = client
+        self._tickets: Final = tickets
+        self.lease: Final = client.lease(ttl)
+        self.ticket: Ticket | None = None
+        self.may_have_item = False
+        self._is_in_doubt = False
+        self._watching: asyncio.TimerHandle | asyncio.Task[None] | None = None
+
+    @property
+    def held(self) -> Comparison:
+        """The condition that the worker has the item."""
+        return lease_of(self._key + CLAIM) == self.lease.id
+
+    @property
+    def _key(self) -> bytes:
+        return self._tickets.key("running", f"{self.lease.id % 2**64:016x}")
+
+    async def take(
+        self, client: "AsyncClient", free: Sequence[Ticket], limit: int, also: Sequence[Operation]
+    ) -> tuple[Ticket, KeyValue | None] | None:
+        """Take the first of some items that is still free, and count the attempt. It may be repeated.
+
+        Returns:
+            The ticket and the data, unless a program has deleted that. None if other workers were faster.
+        """
+        tickets, key = self._tickets, self._key
+
+        def running(ticket: Ticket) -> Ticket:
+            return ticket._replace(attempts=ticket.attempts + 1, limit=limit, key=key)
+
+        claim = Put(key + CLAIM, "", self.lease)
+        choice = tickets.choice(
+            free, lambda one: [Delete(one.key), Put(key, running(one).value), claim, *also]
+        )
+        self.may_have_item = True
+        request = Txn([missing(key), missing(claim.key)], choice, [Get(key)]).message()
+        done = txn_result(await client.call("KV/Txn", request, pb.TxnResponse, repeatable=True))
+        if not done:
+            for self.ticket in tickets.parse(reads_of(done)[0]):
+                return self.ticket, await client.get(tickets.key("data", self.ticket.item))
+        elif (chosen := tickets.chosen(done)) is not None:
+            self.ticket = running(free[chosen[0]])
+            return self.ticket, chosen[1]
+        self.may_have_item = False
+        return None
+
+    def guard(self) -> None:
+        """Lose the lease if someone deletes the claim. Most jobs end sooner, and save the watch."""
+
+        def begin() -> None:
+            self._watching = self._client._session.renewals.spawn(self._watch())
+
+        self._watching = asyncio.get_running_loop().call_later(limits.UNWATCHED_SECONDS, begin)
+
+    async def finish(self, client: "AsyncClient") -> bool:
+        """Delete the item if it is this worker's. The claim stays, so a repetition has the same result."""
+        ticket = self.ticket
+        assert ticket is not None
+
+        async def write(id_lease: int) -> bool:
+            request = Txn([self.held], self._tickets.ending(ticket, id_lease)).message()
+            return (await client.call("KV/Txn", request, pb.TxnResponse, repeatable=True)).succeeded
+
+        is_done = await self._tickets.end(client, [ticket], write)
+        self.may_have_item = not is_done
+        return is_done
+
+    async def give_up(self, client: "AsyncClient", outcome: Outcome) -> bool:
+        """Move the ticket on. Return False if another worker has certainly done so."""
+        found = await client.range(self._key)
+        is_done = self._is_in_doubt
+        for ticket in self._tickets.parse(found):
+            writes = [
+                Delete(ticket.key),
+                Delete(ticket.key + CLAIM),
+                await outcome(client, ticket, found.revision),
+            ]
+            self._is_in_doubt = True
+            is_done = bool(await client.txn([ticket.unchanged], writes)) or is_done
+        self.may_have_item = False
+        return is_done
+
+    async def close(self, outcome: Outcome, seconds: float) -> None:
+        """Give up the item if the worker still has it, and revoke the lease.
+
+        After ``seconds``, that continues in the background. If it fails, the item is found as after a crash.
+        """
+        if self.lease._inherited:
+            return
+        if self._watching is not None:
+            self._watching.cancel()
+        if not self.may_have_item or self._client.closed:
+            await revoke(self._client, self.lease, seconds)
+            return
+        closing = self._client._session.renewals.spawn(self._close(outcome))
+        try:
+            await linger(closing, seconds)
+        finally:
+            self._lose()
+
+    async def _close(self, outcome: Outcome) -> None:
+        try:
+            await self._tickets.wait(self._client).outlast(lambda one: self.give_up(one, outcome))
+        except EtcdError as error:  # it must not replace the exception of the block
+            _LOGGER.warning("cannot give back an item of %s: %s", self._tickets.subject, error)
+        await revoke(self._client, self.lease)
+
+    async def _watch(self) -> None:
+        wait, key = self._tickets.wait(self._client), self._key + CLAIM
+        while not self.lease.lost:
+            try:
+                found = await wait.client.range(key)
+                if not found or await wait.change(key, found.revision, wanted=is_deletion):
+                    self._lose()
+            except EtcdError:
+                await asyncio.sleep(limits.LONGEST_CALL_RETRY_SECONDS)
+
+    def _lose(self) -> None:
+        if self.lease._grant is not None:
+            self._client._session.renewals.remove(self.lease._grant)
+
+
+async def linger(task: "asyncio.Future[Any]", seconds: float) -> None:
+    """Wait for a cleanup, and only then pass on a cancellation. The program may close the client next."""
+    now = asyncio.get_running_loop().time
+    until, cancelled = now() + seconds, None
+    while not task.done() and now() < until:
+        try:
+            await asyncio.wait([task], timeout=until - now())
+        except asyncio.CancelledError as error:  # anyio repeats its cancellation
+            cancelled = error
+    if cancelled is not None:
+        raise cancelled

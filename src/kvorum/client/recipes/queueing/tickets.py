@@ -1,0 +1,297 @@
+"""The keys of a queue, below ``<name>/.q/``.
+
+    data/<item>              the item's value. It never moves, and the item is done once this key is gone.
+    ready/<order>-<item>     the ticket of an item that waits; <order> is <priority>-<revision>-<sequence>
+    later/<due>-<item>       the ticket of a delayed item; <due> is a time of ``clock.py``
+    running/<lease>          the ticket of an item that a worker has taken
+    running/<lease>/claim    exists while that worker has it, because it belongs to the worker's lease
+    failed/<item>            the ticket of an item that is set aside
+    ids/<item>               for an item with an ID. When the item is done, this key gets a lease.
+    clock, idle/<lease>      see ``clock.py`` and ``idle.py``
+
+Each item has one ticket, and each change of its state is one transaction that moves the ticket. Programs may
+delete the data key, so whoever finds a ticket without one removes it. <item> is random, or a hash of the ID.
+
+The revision in <order> is one that the store had before the put. So an item comes after all items whose put
+had returned by then, whatever the clocks of the machines say, and workers find the first without sorting.
+"""
+
+import hashlib
+import itertools
+import json
+import os
+import re
+import weakref
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar, final
+
+from kvorum.client import limits
+from kvorum.client.errors import LeaseNotFoundError, NoSpaceError, RequestTooLargeError
+from kvorum.client.expiry import Seconds, grant, write_expiring
+from kvorum.client.keys import KeyRange, Text, encode
+from kvorum.client.operations import Comparison, Delete, Get, Operation, Put, Txn, mod_revision
+from kvorum.client.recipes.waiting import Wait, shown
+from kvorum.client.renewals import clock
+from kvorum.client.results import KeyValue, KeyValues, TxnResult
+
+if TYPE_CHECKING:
+    from kvorum.client.asynchronous import AsyncClient
+    from kvorum.client.transport.session import ClientSession
+
+T = TypeVar("T")
+ORDER: Final = "[0-9a-f]{8}-[0-9a-f]{16}-[0-9a-f]{8}"
+CLAIM: Final = b"/claim"
+_HASH_DIGITS: Final = 32
+_ITEM: Final = "(?:[0-9a-f]{32}|[0-9a-f]{20})"
+_TICKET: Final = re.compile(
+    f"ready/{ORDER}-{_ITEM}|later/[0-9a-f]{{16}}-{_ITEM}|running/[0-9a-f]{{16}}|failed/{_ITEM}".encode()
+)
+_DATA: Final = re.compile(_ITEM.encode())
+_MIDDLE: Final = 2**31
+"""Added to priorities, so that negative ones sort before positive ones."""
+_SEQUENCE: Final = itertools.count()
+"""Keeps the puts of one transaction in order, since they have the same revision."""
+
+
+@final
+class Ticket(NamedTuple):
+    """The state of an item. The fields before ``key`` are stored, as a JSON array."""
+
+    item: str
+    order: str
+    attempts: int = 0
+    """The attempts that have begun."""
+    limit: int = 0
+    """How many attempts the last worker allows, so that another one knows what to do if it dies."""
+    stops: int = 0
+    """How often the item was given back without using up an attempt."""
+    error: str = ""
+    key: bytes = b""
+    revision: int = 0
+
+    @property
+    def value(self) -> str:
+        """What the ticket's key holds."""
+        return json.dumps(self[:6])
+
+    @property
+    def has_id(self) -> bool:
+        """Whether the item was put with an ID."""
+        return len(self.item) == _HASH_DIGITS
+
+    @property
+    def unchanged(self) -> Comparison:
+        """The condition that no other worker has moved the ticket."""
+        return mod_revision(self.key) == self.revision
+
+    def behind(self, revision: int) -> "Ticket":
+        """Return the ticket with a place behind the items of its priority that were put before a revision."""
+        return self._replace(order=order_of(int(self.order[:8], 16) - _MIDDLE, revision))
+
+
+def order_of(priority: int, revision: int) -> str:
+    """Return the place of an item."""
+    return f"{priority + _MIDDLE:08x}-{revision:016x}-{next(_SEQUENCE) % 2**32:08x}"
+
+
+def item_name(item_id: bytes = b"") -> str:
+    """Return the last part of a new item's keys."""
+    return hashlib.sha256(item_id).hexdigest()[:_HASH_DIGITS] if item_id else os.urandom(10).hex()
+
+
+@final
+@dataclass(slots=True)
+class Hints:
+    """What a client remembers of a queue to save work. Programs often create the queue anew for each job."""
+
+    has_worked: bool = False
+    """Whether a worker has taken an item or waited for one, so that its settings are right."""
+    width: int = 1
+    """How many candidates a worker tries at once, which depends on how many others compete for them."""
+    horizon: bytes = b""
+    """Where the read of a long queue ends. etcd counts all keys of a range, whatever its limit."""
+    delays_checked_until: float = 0.0
+    foreign_keys: tuple[int, float] = (0, 0.0)
+    """How many keys among the old items were not the queue's, if all were, and until when that is trusted."""
+    id_lease: int = 0
+    id_lease_uses: int = 0
+    id_lease_until: float = 0.0
+
+
+_HINTS: Final["weakref.WeakKeyDictionary[ClientSession, dict[bytes, Hints]]"] = weakref.WeakKeyDictionary()
+
+
+@final
+class Tickets:
+    """The keys of one queue."""
+
+    def __init__(self, client: "AsyncClient", name: Text) -> None:
+        self.all: Final = encode(name) + b"/"
+        if not name or b"/.q/" in encode(name):
+            raise ValueError(f'a queue needs a name without "/.q/", as in queue("mails"), not {name!r}')
+        self.root: Final = self.all + b".q/"
+        self.name: Final = shown(name)
+        self.subject: Final = f"the queue {self.name}"
+        known = _HINTS.setdefault(client._session, {})
+        if len(known) > limits.QUEUE_HINTS:
+            known.clear()
+        self.hints: Final = known.setdefault(self.all, Hints())
+
+    def wait(self, client: "AsyncClient", seconds: Seconds | None = None) -> Wait:
+        """Return a wait of a worker."""
+        return Wait(client, self.subject, seconds)
+
+    def keys(self, kind: str) -> KeyRange:
+        """Return the range of the keys of a kind, such as ``ready``."""
+        start = self.root + kind.encode()
+        return KeyRange(start + b"/0", start + b"/g")
+
+    def key(self, kind: str, rest: str) -> bytes:
+        """Return a key of a kind."""
+        return self.root + f"{kind}/{rest}".encode()
+
+    def due(self, time: int) -> KeyRange:
+        """Return the range of the tickets whose delay has ended at a time of the queue's clock."""
+        return KeyRange(self.keys("later").start, self.key("later", f"{time + 1:016x}"))
+
+    def item_of(self, key: bytes) -> str:
+        """Return the item that has a data key, or an empty string for any other key."""
+        start = self.key("data", "")
+        return (
+            key[len(start) :].decode() if key.startswith(start) and _DATA.fullmatch(key, len(start)) else ""
+        )
+
+    def parse(self, found: Sequence[KeyValue]) -> list[Ticket]:
+        """Return the tickets among some keys."""
+        tickets = []
+        for kv in found:
+            if _TICKET.fullmatch(kv.key, len(self.root)):
+                item, order, attempts, limit, stops, error, *_ = json.loads(kv.value)
+                tickets.append(Ticket(item, order, attempts, limit, stops, error, kv.key, kv.mod_revision))
+        return tickets
+
+    async def first(self, client: "AsyncClient", keys: KeyRange, page: KeyValues) -> list[Ticket]:
+        """Return the tickets in the first page of a range. If it has only other keys, read on."""
+        while not (tickets := self.parse(page)) and page.more:
+            page = await client.range(KeyRange(page[-1].key + b"\0", keys.end), limit=limits.QUEUE_PAGE_ITEMS)
+        return tickets
+
+    def ready(self, ticket: Ticket, due: int = 0) -> Put:
+        """Return the write that lets an item wait for a worker, or first for a time of the queue's clock."""
+        kind, place = ("later", f"{due:016x}") if due else ("ready", ticket.order)
+        return Put(self.key(kind, f"{place}-{ticket.item}"), ticket.value)
+
+    def failed(self, ticket: Ticket, error: str) -> Put:
+        """Return the write that sets an item aside."""
+        text = error.encode(errors="backslashreplace")[: limits.QUEUE_ERROR_BYTES].decode(errors="ignore")
+        return Put(self.key("failed", ticket.item), ticket._replace(error=text).value)
+
+    def creation(self, ticket: Ticket, due: int = 0) -> list[Put]:
+        """Return the writes for a new item, without its value."""
+        return [self.ready(ticket, due), *([Put(self.key("ids", ticket.item), "")] if ticket.has_id else [])]
+
+    async def add(
+        self,
+        client: "AsyncClient",
+        item: str,
+        value: bytes,
+        when: list[Comparison],
+        then: Sequence[Operation],
+    ) -> bool:
+        """Write an item's value together with other operations. Return whether the conditions were true.
+
+        A value that only just fits into a request is written first, with a lease that removes it unless the
+        transaction follows. That could replace the value of an item with the same ID, so it is refused there.
+        """
+        key = self.key("data", item)
+        try:
+            return bool(await client.txn(when, [Put(key, value), *then]))
+        except RequestTooLargeError:
+            if len(item) == _HASH_DIGITS:
+                raise
+
+        async def write(leases: Mapping[int, int]) -> bool:
+            (lease,) = leases.values()
+            await client.put(key, value, lease=lease)
+            keep = Put(key, None, keep_value=True)
+            return bool(await client.txn(when, [keep, *then]))
+
+        return await write_expiring(client._session, [limits.QUEUE_STAGING_TTL], write, client._timeout)
+
+    def ending(self, ticket: Ticket, id_lease: int) -> list[Operation]:
+        """Return the writes that remove an item. Its ID stays for as long as a lease from ``end``."""
+        writes: list[Operation] = [Delete(self.key("data", ticket.item)), Delete(ticket.key)]
+        if ticket.has_id:
+            key = self.key("ids", ticket.item)
+            writes.append(Put(key, "", id_lease) if id_lease else Delete(key))
+        return writes
+
+    async def end(
+        self, client: "AsyncClient", tickets: Sequence[Ticket], write: Callable[[int], Awaitable[T]]
+    ) -> T:
+        """Call ``write`` with the lease for ``ending``. It is 0 in a full store, which accepts no put."""
+        hints = self.hints
+        while any(ticket.has_id for ticket in tickets):
+            is_new = clock() >= hints.id_lease_until or hints.id_lease_uses >= limits.QUEUE_IDS_PER_LEASE
+            try:
+                if is_new:
+                    until = clock() + limits.QUEUE_ID_LEASE_SECONDS
+                    ttl = limits.QUEUE_ID_SECONDS + limits.QUEUE_ID_LEASE_SECONDS
+                    hints.id_lease = (await grant(client._session, ttl, 0, client._timeout)).ID
+                    hints.id_lease_until, hints.id_lease_uses = until, 0
+                hints.id_lease_uses += 1
+                return await write(hints.id_lease)
+            except LeaseNotFoundError:
+                if is_new:
+                    raise
+                hints.id_lease_until = 0.0
+            except NoSpaceError:
+                break
+        return await write(0)
+
+    def chosen(self, result: TxnResult) -> tuple[int, KeyValue | None] | None:
+        """Return which candidate of a ``choice`` was taken, if any, and its data."""
+        position, self.hints.has_worked = 0, True
+        while result.results and isinstance(inner := result.results[0], TxnResult):
+            if inner:
+                (taken,) = inner.results
+                assert isinstance(taken, TxnResult)
+                data = taken.results[0]
+                assert isinstance(data, KeyValues)
+                self.hints.width = min(limits.QUEUE_CANDIDATES, max(self.hints.width - 1, 2 * position + 1))
+                return position, data[0] if data else None
+            result, position = inner, position + 1
+        self.hints.width = limits.QUEUE_CANDIDATES
+        return None
+
+    def choice(
+        self, tickets: Sequence[Ticket], write: Callable[[Ticket], Sequence[Operation]]
+    ) -> Sequence[Operation]:
+        """Return a transaction that reads the first item that is still free, and executes ``write`` for it.
+
+        So several workers that have read the same tickets get one each. ``--max-txn-ops`` limits the sum of
+        the widest lists on the way to an operation, so the writes have a level of their own.
+        """
+        rest: Sequence[Operation] = ()
+        for ticket in reversed(tickets):
+            taking = Txn((), [Get(self.key("data", ticket.item)), *write(ticket)])
+            rest = [Txn([ticket.unchanged], [taking], rest)]
+        return rest
+
+
+def reads_of(done: TxnResult) -> list[KeyValues]:
+    """Return what a transaction has read."""
+    found = [result for result in done.results if isinstance(result, KeyValues)]
+    return [KeyValues(result, result.total, result.more, done.revision) for result in found]
+
+
+async def ranges(client: "AsyncClient", *operations: Operation) -> list[KeyValues]:
+    """Execute operations in one transaction, and return what they have read."""
+    return reads_of(await client.txn(then=operations))
+
+
+def batches(items: Sequence[T]) -> list[Sequence[T]]:
+    """Return items in parts that fit into a transaction."""
+    size = limits.QUEUE_CANDIDATES
+    return [items[start : start + size] for start in range(0, len(items), size)]
