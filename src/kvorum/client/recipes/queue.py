@@ -21,7 +21,7 @@ from kvorum.client.errors import (
 from kvorum.client.expiry import Seconds, Ttl, seconds_of, ttl_seconds
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text, encode
-from kvorum.client.operations import Comparison, Delete, Get, Put, missing, mod_revision
+from kvorum.client.operations import Comparison, Delete, Get, Put, Txn, missing, mod_revision
 from kvorum.client.recipes.leases import checked_hold, lost, lost_at_once, stop_renewing
 from kvorum.client.recipes.queueing import census
 from kvorum.client.recipes.queueing.census import QueueCounts
@@ -35,6 +35,7 @@ from kvorum.client.renewals import clock
 from kvorum.client.results import KeyValue
 from kvorum.client.threads import forks
 from kvorum.errors import DEADLINE_EXCEEDED
+from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
@@ -121,9 +122,9 @@ class AsyncQueue:
                 item may have been added.
         """
         client, tickets, data, seconds = self._client, self._tickets, encode(value), _delay(delay, "delay")
-        if not isinstance(priority, int) or not -(2**31) <= priority < 2**31:
+        if not _is(priority, int) or not -(2**31) <= priority < 2**31:
             raise ValueError(f"the priority must be an integer of 32 bits, not {priority!r}")
-        if id is not NO_ID and not (isinstance(id, str | bytes) and id):
+        if id is not NO_ID and not (_is(id, str, bytes) and id):
             raise ValueError(f'id is a str or bytes that is not empty, as in id="order-17", not {id!r}')
         if txn is not None and txn._client._session is not client._session:
             raise ValueError("txn belongs to another client. Use etcd.queue(...) in etcd.transact(...)")
@@ -228,7 +229,7 @@ class AsyncQueue:
             hold_seconds: After how long the item counts as ``lost`` although its block has not ended. Another
                 worker gets it within ``ttl`` after that. None means no limit.
         """
-        if not isinstance(attempts, int) or attempts < 1:
+        if not _is(attempts, int) or attempts < 1:
             raise ValueError(f"attempts must be at least 1, as in attempts=20, not {attempts!r}")
         retry = None if retry_seconds is None else _delay(retry_seconds, "retry_seconds")
         return AsyncJob(
@@ -306,12 +307,15 @@ class AsyncQueue:
     async def _delete_first(self, free: Sequence[Ticket], worker: IdleWorker) -> KeyValue | None:
         client, tickets = self._client, self._tickets
 
-        async def delete(id_lease: int) -> tuple[int, KeyValue | None] | None:
-            choice = tickets.choice(free, lambda one: [*tickets.ending(one, id_lease), *worker.leaving])
-            return tickets.chosen(await client.txn(then=choice))
+        async def delete(id_lease: int) -> tuple[int, KeyValue | None]:
+            request = Txn((), worker.leaving).message()
+            tickets.offer(
+                request, free, lambda one, to: to.MergeFrom(Txn((), tickets.ending(one, id_lease)).message())
+            )
+            return tickets.chosen(await client.call("KV/Txn", request, pb.TxnResponse))
 
         if free[0].item:
-            position, item = await tickets.end(client, free, delete) or (0, None)
+            position, item = await tickets.end(client, free, delete)
         else:
             when, then = self._search.old.taking(free[0])
             done = await client.txn(when, [Get(free[0].key), *then, *worker.leaving])
@@ -444,7 +448,7 @@ class AsyncJob:
         Raises:
             LeaseNotFoundError: The job was lost, and another worker has dealt with the item.
         """
-        if not isinstance(reason, str) or not reason:
+        if not _is(reason, str) or not reason:
             raise ValueError(f'the reason is a text, as in reject("no such user"), not {reason!r}')
         await self._give_up(partial(self._rejected, reason))
 
@@ -586,6 +590,11 @@ class AsyncJob:
         key = shown(self._tickets.key("data", ticket.item))
         _LOGGER.warning("%s is set aside after %d attempts", key, ticket.attempts)
         return self._tickets.failed(ticket, reason)
+
+
+def _is(argument: object, *types: type) -> bool:
+    """Check the type of an argument, since a program may have no type checker."""
+    return isinstance(argument, types)
 
 
 def _delay(duration: Seconds, name: str) -> float:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, final
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError
 from kvorum.client.expiry import Ttl
-from kvorum.client.operations import Comparison, Delete, Get, Operation, Put, Txn, lease_of, missing
+from kvorum.client.operations import Comparison, Delete, Get, Operation, Put, Txn, lease_of, missing, version
 from kvorum.client.recipes.leases import revoke
 from kvorum.client.recipes.queueing.tickets import CLAIM, Ticket, Tickets, reads_of
 from kvorum.client.recipes.waiting import is_deletion
@@ -38,6 +38,7 @@ class Claim:
         self.ticket: Ticket | None = None
         self.may_have_item = False
         self._is_in_doubt = False
+        self._requests = 0
         self._watching: asyncio.TimerHandle | asyncio.Task[None] | None = None
 
     @property
@@ -59,22 +60,30 @@ class Claim:
         """
         tickets, key = self._tickets, self._key
 
-        def running(ticket: Ticket) -> Ticket:
-            return ticket._replace(attempts=ticket.attempts + 1, limit=limit, key=key)
+        def write(ticket: Ticket, taking: pb.TxnRequest) -> None:
+            taking.success.add().request_delete_range.key = ticket.key
+            put = taking.success.add().request_put
+            put.key, put.value = key, ticket.started(limit, key).value.encode()
 
-        claim = Put(key + CLAIM, "", self.lease)
-        choice = tickets.choice(
-            free, lambda one: [Delete(one.key), Put(key, running(one).value), claim, *also]
-        )
+        # The claim's version counts the requests that were executed, so none is executed twice.
+        once = [missing(key), version(key + CLAIM) == self._requests]
+        request = Txn(once, [Put(key + CLAIM, "", self.lease), *also], [Get(key), Get(key + CLAIM)]).message()
+        tickets.offer(request, free, write)
         self.may_have_item = True
-        request = Txn([missing(key), missing(claim.key)], choice, [Get(key)]).message()
-        done = txn_result(await client.call("KV/Txn", request, pb.TxnResponse, repeatable=True))
-        if not done:
-            for self.ticket in tickets.parse(reads_of(done)[0]):
+        done = await client.call("KV/Txn", request, pb.TxnResponse, repeatable=True)
+        if done.succeeded:
+            self._requests += 1
+            position, data = tickets.chosen(done)
+            if position >= 0:
+                self.ticket = free[position].started(limit, key)
+                return self.ticket, data
+        else:
+            running, claims = reads_of(txn_result(done))
+            self._requests = claims[0].version if claims else 0
+            if running and not claims:
+                self._lose()
+            for self.ticket in tickets.parse(running):
                 return self.ticket, await client.get(tickets.key("data", self.ticket.item))
-        elif (chosen := tickets.chosen(done)) is not None:
-            self.ticket = running(free[chosen[0]])
-            return self.ticket, chosen[1]
         self.may_have_item = False
         return None
 

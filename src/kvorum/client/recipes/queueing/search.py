@@ -55,8 +55,7 @@ class Search:
             ready, running, old, delays = await self._read(client)
             free = await tickets.first(client, tickets.keys("ready"), ready)
             self._move_horizon(ready, free)
-            claims = {kv.key for kv in running}
-            lost = tickets.parse([kv for kv in running if kv.key + CLAIM not in claims])
+            lost = await self._lost(client, running)
             due: list[Ticket] = []
             seconds = math.inf
             if delays and not (free and clock() < hints.delays_checked_until):
@@ -85,7 +84,7 @@ class Search:
         start, end = tickets.keys("ready")
         reads = [
             Get(KeyRange(start, hints.horizon or end), limit=hints.width),
-            Get(tickets.keys("running")),
+            Get(tickets.keys("running"), keys_only=True),
             Get(self.old.items, count_only=True),
         ]
         horizon = hints.horizon
@@ -95,6 +94,15 @@ class Search:
             hints.horizon = b""
             return await self._read(client)
         return found
+
+    async def _lost(self, client: "AsyncClient", running: KeyValues) -> list[Ticket]:
+        """Return the running tickets that have no claim. Their values are read only if there are any."""
+        keys = {kv.key for kv in running}
+        if not (lost := {key for key in keys if not key.endswith(CLAIM) and key + CLAIM not in keys}):
+            return []
+        return self.tickets.parse(
+            [kv for kv in await client.range(self.tickets.keys("running")) if kv.key in lost]
+        )
 
     def _move_horizon(self, ready: KeyValues, free: Sequence[Ticket]) -> None:
         self.tickets.hints.horizon = b""

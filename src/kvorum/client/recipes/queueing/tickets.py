@@ -18,7 +18,6 @@ had returned by then, whatever the clocks of the machines say, and workers find 
 
 import hashlib
 import itertools
-import json
 import os
 import re
 import weakref
@@ -33,7 +32,8 @@ from kvorum.client.keys import KeyRange, Text, encode
 from kvorum.client.operations import Comparison, Delete, Get, Operation, Put, Txn, mod_revision
 from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.renewals import clock
-from kvorum.client.results import KeyValue, KeyValues, TxnResult
+from kvorum.client.results import KeyValue, KeyValues, TxnResult, key_value
+from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -48,6 +48,7 @@ _TICKET: Final = re.compile(
     f"ready/{ORDER}-{_ITEM}|later/[0-9a-f]{{16}}-{_ITEM}|running/[0-9a-f]{{16}}|failed/{_ITEM}".encode()
 )
 _DATA: Final = re.compile(_ITEM.encode())
+_MOD: Final = pb.Compare.MOD
 _MIDDLE: Final = 2**31
 """Added to priorities, so that negative ones sort before positive ones."""
 _SEQUENCE: Final = itertools.count()
@@ -56,7 +57,7 @@ _SEQUENCE: Final = itertools.count()
 
 @final
 class Ticket(NamedTuple):
-    """The state of an item. The fields before ``key`` are stored, as a JSON array."""
+    """The state of an item. The fields before ``key`` are stored, with spaces between them."""
 
     item: str
     order: str
@@ -73,7 +74,7 @@ class Ticket(NamedTuple):
     @property
     def value(self) -> str:
         """What the ticket's key holds."""
-        return json.dumps(self[:6])
+        return f"{self.item} {self.order} {self.attempts} {self.limit} {self.stops} {self.error}"
 
     @property
     def has_id(self) -> bool:
@@ -84,6 +85,10 @@ class Ticket(NamedTuple):
     def unchanged(self) -> Comparison:
         """The condition that no other worker has moved the ticket."""
         return mod_revision(self.key) == self.revision
+
+    def started(self, limit: int, key: bytes) -> "Ticket":
+        """Return the ticket of the next attempt."""
+        return Ticket(self.item, self.order, self.attempts + 1, limit, self.stops, "", key)
 
     def behind(self, revision: int) -> "Ticket":
         """Return the ticket with a place behind the items of its priority that were put before a revision."""
@@ -167,8 +172,9 @@ class Tickets:
         tickets = []
         for kv in found:
             if _TICKET.fullmatch(kv.key, len(self.root)):
-                item, order, attempts, limit, stops, error, *_ = json.loads(kv.value)
-                tickets.append(Ticket(item, order, attempts, limit, stops, error, kv.key, kv.mod_revision))
+                item, order, attempts, limit, stops, error = kv.value.decode().split(" ", 5)
+                counts = int(attempts), int(limit), int(stops)
+                tickets.append(Ticket(item, order, *counts, error, kv.key, kv.mod_revision))
         return tickets
 
     async def first(self, client: "AsyncClient", keys: KeyRange, page: KeyValues) -> list[Ticket]:
@@ -250,34 +256,42 @@ class Tickets:
                 break
         return await write(0)
 
-    def chosen(self, result: TxnResult) -> tuple[int, KeyValue | None] | None:
-        """Return which candidate of a ``choice`` was taken, if any, and its data."""
-        position, self.hints.has_worked = 0, True
-        while result.results and isinstance(inner := result.results[0], TxnResult):
-            if inner:
-                (taken,) = inner.results
-                assert isinstance(taken, TxnResult)
-                data = taken.results[0]
-                assert isinstance(data, KeyValues)
-                self.hints.width = min(limits.QUEUE_CANDIDATES, max(self.hints.width - 1, 2 * position + 1))
-                return position, data[0] if data else None
-            result, position = inner, position + 1
-        self.hints.width = limits.QUEUE_CANDIDATES
-        return None
-
-    def choice(
-        self, tickets: Sequence[Ticket], write: Callable[[Ticket], Sequence[Operation]]
-    ) -> Sequence[Operation]:
-        """Return a transaction that reads the first item that is still free, and executes ``write`` for it.
+    def offer(
+        self,
+        request: pb.TxnRequest,
+        tickets: Sequence[Ticket],
+        write: Callable[[Ticket, pb.TxnRequest], None],
+    ) -> None:
+        """Let a request read the first item that is still free, and execute what ``write`` adds for it.
 
         So several workers that have read the same tickets get one each. ``--max-txn-ops`` limits the sum of
-        the widest lists on the way to an operation, so the writes have a level of their own.
+        the widest lists on the way to an operation, so the writes have a level of their own. The message is
+        built in place, because this is most of what competing workers cost.
         """
-        rest: Sequence[Operation] = ()
-        for ticket in reversed(tickets):
-            taking = Txn((), [Get(self.key("data", ticket.item)), *write(ticket)])
-            rest = [Txn([ticket.unchanged], [taking], rest)]
-        return rest
+        branch, data = request.success, self.key("data", "")
+        for ticket in tickets:
+            choice = branch.add().request_txn
+            choice.compare.add(key=ticket.key, target=_MOD, mod_revision=ticket.revision)
+            taking = choice.success.add().request_txn
+            taking.success.add().request_range.key = data + ticket.item.encode()
+            write(ticket, taking)
+            branch = choice.failure
+
+    def chosen(self, response: pb.TxnResponse) -> tuple[int, KeyValue | None]:
+        """Return which ticket of an ``offer`` was taken, or -1, and its data."""
+        hints, position = self.hints, 0
+        hints.has_worked = True
+        while response.responses:
+            response = response.responses[-1].response_txn
+            if response.succeeded:
+                hints.width = min(
+                    limits.QUEUE_CANDIDATES, max(hints.width - 1, position + 1 + 3 * bool(position))
+                )
+                data = response.responses[0].response_txn.responses[0].response_range.kvs
+                return position, key_value(data[0]) if data else None
+            position += 1
+        hints.width = limits.QUEUE_CANDIDATES
+        return -1, None
 
 
 def reads_of(done: TxnResult) -> list[KeyValues]:
