@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 import pytest
 
-from kvorum.client import EVERYTHING, AsyncClient, Client, WaitTimeoutError, prefix
+from kvorum.client import EVERYTHING, AsyncClient, Client, WaitTimeoutError, limits, prefix
 from tests.client.recipes.interrupting import TimeLimitError, cancel_at, handler_installed, interrupt_at
 from tests.support import process
 from tests.support.waiting import wait_until
@@ -30,7 +30,7 @@ BLOCKS = {
     "lease": lambda etcd: etcd.lease(TTL),
     "election": lambda etcd: etcd.election("held", ttl=TTL),
     "registration": lambda etcd: etcd.registry("held").register("one", ttl=TTL),
-    "job": lambda etcd: etcd.queue("work").job(ttl=TTL, attempts=10_000),
+    "job": lambda etcd: etcd.queue("work").job(ttl=TTL, attempts=10_000, retry_seconds=0),
     "cached": lambda etcd: etcd.cached("held/"),
     "instances": lambda etcd: etcd.registry("held").follow(),
     "watch": lambda etcd: etcd.watch("held", start_revision=1),
@@ -45,7 +45,9 @@ def member(tmp_path_factory):
 
 
 @pytest.fixture(autouse=True)
-def prepared(client):
+def prepared(client, monkeypatch):
+    for limit in ("QUEUE_STOPS_IN_PLACE", "QUEUE_FREE_CANCELLATIONS"):
+        monkeypatch.setattr(limits, limit, 10_000)
     client.delete(EVERYTHING)
     client.queue("work").put("1")
     gc.collect()

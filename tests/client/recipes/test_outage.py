@@ -68,7 +68,10 @@ async def cutting(
     numbers, cut = itertools.count(), asyncio.Event()
 
     def is_chosen(data: bytes) -> bool:
-        is_transaction = data.count(b"unknown") > 1 and (b"/taken/8" in data or b"unknown lock" in data)
+        is_taking = b"/.q/running/" in data or data.count(b"/.q/ready/") > 1
+        is_transaction = data.count(b"unknown") > 1 and (
+            (b"/.q/data/" in data and is_taking) or b"unknown lock" in data
+        )
         return is_transaction and next(numbers) == position
 
     report = partial(asyncio.get_running_loop().call_soon_threadsafe, cut.set)
@@ -126,7 +129,7 @@ def test_a_cancelled_get_leaves_its_item_in_the_queue(member: Member) -> None:
         async with asyncio.timeout(SECONDS), AsyncClient(member.endpoint) as other:
             await other.queue("unknown cancelled").put("a")
             async with (
-                other.watch(prefix("unknown cancelled/")) as events,
+                other.watch(prefix("unknown cancelled/.q/data/")) as events,
                 cutting(member.endpoint, 0, delays=True) as (link, cut),
                 AsyncClient(link.endpoint, timeout=SECONDS) as client,
             ):
@@ -211,7 +214,7 @@ def test_all_recipes_outlast_an_outage(
         await until(lambda: not config.stale, "the watch of the mapping")
         await wait_keys(other, "released/", 0)
         for name in ("early get", "early job", "late get", "late job"):
-            await wait_keys(other, f"{name}/taken/", 0)
+            await wait_keys(other, f"{name}/.q/running/", 0)
         async with other.registry("early web").follow() as followed:
             async for instances in followed:
                 if instances == (Instance("a"),):

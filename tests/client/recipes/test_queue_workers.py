@@ -10,7 +10,7 @@ import pytest
 from kvorum.client import AsyncClient, DeadlineExceededError, WaitTimeoutError, limits, prefix
 from tests.client.asynchronous import SECONDS, wait_keys, with_clients, without_space
 from tests.support import process
-from tests.system.release.upgrades.old_releases import source_of
+from tests.system.release.upgrades.old_releases import LAST_RELEASE, source_of
 
 pytestmark = pytest.mark.long
 
@@ -27,6 +27,10 @@ with Client(sys.argv[1], timeout=60) as client:
             with suppress(InterruptedError), queue.job(attempts=attempts, retry_seconds=2):
                 raise InterruptedError
         queue.put("stored")
+        sys.exit()
+    if sys.argv[2] == "put":
+        for number in range(30):
+            queue.put_json(int(sys.argv[3]) + number)
         sys.exit()
     client.put(f"versions ready/{sys.argv[2]}", "")
     while True:
@@ -68,10 +72,10 @@ async def idle_workers(client, name, count):
                 pass
             done.put_nowait(job.item.text)
 
-    before = await client.count(prefix(f"{name}/.idle/"))
+    before = await client.count(prefix(f"{name}/.q/idle/"))
     async with asyncio.TaskGroup() as group:
         workers = [group.create_task(work()) for _ in range(count)]
-        await wait_keys(client, f"{name}/.idle/", before + count)
+        await wait_keys(client, f"{name}/.q/idle/", before + count)
         yield done
         for worker in workers:
             worker.cancel()
@@ -104,9 +108,10 @@ def test_delayed_items_do_not_double_the_bytes_of_a_job(own_member):
                     async with queue.job(retry_seconds=3600, ttl=600):
                         raise InterruptedError
 
+        await fail(1)
         usual = await cost()
         await asyncio.gather(*(fail(delayed // 10) for _ in range(10)))
-        assert await queue.size() == delayed
+        assert await queue.size() == delayed + 1
         assert 0 < await cost() <= 2 * usual
 
     run(own_member, scenario)
@@ -132,7 +137,7 @@ def test_dead_idle_workers_and_a_compaction_do_not_block_an_item(own_member, mon
     async def scenario(client):
         async with AsyncClient(own_member.endpoint) as dying:
             waits = [asyncio.create_task(dying.queue("q").job(ttl=600).__aenter__()) for _ in range(20)]
-            await wait_keys(client, "q/.idle/", 20)
+            await wait_keys(client, "q/.q/idle/", 20)
             async with idle_workers(client, "q", 2) as done:
                 await dying.close()  # it revokes no lease
                 await asyncio.gather(*waits, return_exceptions=True)
@@ -145,10 +150,10 @@ def test_dead_idle_workers_and_a_compaction_do_not_block_an_item(own_member, mon
 
 @with_clients(1)
 async def test_a_burst_of_items_reaches_all_idle_workers(client):
-    await client.put("burst/.idle/copied without its lease", "")
+    await client.put("burst/.q/idle/copied without its lease", "")
     queue = client.queue("burst")
     waits = asyncio.gather(*(queue.get_json() for _ in range(20)))
-    await wait_keys(client, "burst/.idle/", 21)
+    await wait_keys(client, "burst/.q/idle/", 21)
     await asyncio.gather(*map(queue.put_json, range(20)))
     assert sorted(await waits) == list(range(20))
     assert await client.count(prefix("burst/")) == 1
@@ -190,14 +195,15 @@ def test_a_worker_needs_only_the_prefix_of_the_queue_and_32_operations(own_membe
             assert await queue.get()
             while await queue.size():
                 with suppress(KeyError):
-                    async with queue.job(attempts=2):
+                    async with queue.job(attempts=2, retry_seconds=0):
                         raise KeyError("guest")
             failed = await queue.failed()
             assert await queue.last_error(failed[0]) == "KeyError: 'guest'"
             async with idle_workers(client, "q", 2) as done:
                 assert await queue.retry(failed[0])
                 await done.get()
-            await client.delete(prefix("q/aside/"))
+            for item in failed:
+                await client.delete(item.key)
             assert not await queue.failed()
             await wait_keys(client, "q/", 0)
 
@@ -205,7 +211,7 @@ def test_a_worker_needs_only_the_prefix_of_the_queue_and_32_operations(own_membe
 
 
 def test_old_and_new_workers_neither_lose_an_item_nor_hold_it_twice(member):
-    old = source_of("c3410197")
+    old = source_of(LAST_RELEASE)
 
     def start(name, delay=0):
         source = [] if name.startswith("new") else [f"PYTHONPATH={old}"]
@@ -216,7 +222,8 @@ def test_old_and_new_workers_neither_lose_an_item_nor_hold_it_twice(member):
         queue = client.queue("versions")
         assert await (await start("store")).wait() == 0
         (failed,) = await queue.failed()
-        assert await queue.last_error(failed) is None
+        assert await queue.last_error(failed) == "InterruptedError"
+        assert await queue.size() == 2
         assert await queue.retry(failed)
         assert {(await queue.get()).text for _ in range(3)} == {"aside", "delayed", "stored"}
         workers = [await start(f"{age} {delay}", delay) for age in ("old", "new") for delay in (0, 2)]
@@ -224,9 +231,11 @@ def test_old_and_new_workers_neither_lose_an_item_nor_hold_it_twice(member):
             await wait_keys(client, "versions ready/", 4)
             count = 0
             while await client.count(prefix("versions worked/")) < 4:
-                await asyncio.gather(*map(queue.put_json, range(count, count + 40)))
+                assert await (await start("put", count)).wait() == 0
+                await asyncio.gather(*map(queue.put_json, range(count + 30, count + 40)))
                 count += 40
                 await wait_keys(client, "versions/items/", 0)
+                await wait_keys(client, "versions/.q/data/", 0)
         finally:
             for worker in workers:
                 worker.kill()

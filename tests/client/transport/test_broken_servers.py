@@ -699,29 +699,6 @@ def test_a_lost_lease_stays_lost_after_a_late_renewal() -> None:
     asyncio.run(run())
 
 
-def test_a_job_whose_lease_was_revoked_gets_another_one() -> None:
-    calls: list[str] = []
-
-    def answer(served: Served, stream: int, path: str) -> None:
-        calls.append(path.rpartition("/")[2])
-        if path.endswith("Range"):
-            served.reply(stream, pb.RangeResponse(kvs=[kv_pb2.KeyValue(key=b"q/items/1")]))
-        elif path.endswith("LeaseGrant"):
-            served.reply(stream, pb.LeaseGrantResponse(ID=len(calls), TTL=600))
-        elif calls.count("Txn") > 1:
-            served.reply(stream, status="2", text="the second claim")
-        elif not path.endswith("LeaseKeepAlive"):
-            served.reply(stream, status="5", text="etcdserver: requested lease not found")
-
-    async def run() -> None:
-        async with serving(answer) as (endpoint, _), AsyncClient(endpoint) as client:
-            with pytest.raises(EtcdError, match="the second claim"):
-                await client.queue("q").job().__aenter__()
-            assert calls.count("LeaseGrant") == 2
-
-    asyncio.run(run())
-
-
 def test_a_backup_waits_until_the_member_knows_the_new_token() -> None:
     def answer(served: Served, stream: int, path: str) -> None:
         if path.endswith("Authenticate"):

@@ -73,7 +73,9 @@ def test_an_observer_pauses_while_its_only_endpoint_leads_to_a_learner() -> None
 def test_a_recipe_gives_up_if_each_new_lease_is_unknown(recipe: str) -> None:
     """Endpoints of two different clusters have this effect."""
     calls: Counter[str] = Counter()
-    item = KeyValue(key=b"q/items/1", create_revision=5, mod_revision=5)
+    item, order = "0" * 20, f"{0:08}-{0:016}-{0:08}"
+    ticket = KeyValue(key=f"q/.q/ready/{order}-{item}".encode(), value=f"{item} {order} 0 0 0 ".encode())
+    reads = [pb.ResponseOp(response_range=pb.RangeResponse(kvs=kvs)) for kvs in ([ticket], [], [], [])]
 
     def answer(served: Served, stream_id: int, path: str) -> None:
         method = path.rpartition("/")[2]
@@ -81,8 +83,9 @@ def test_a_recipe_gives_up_if_each_new_lease_is_unknown(recipe: str) -> None:
         if method == "LeaseGrant":
             served.reply(stream_id, pb.LeaseGrantResponse(ID=calls[method], TTL=60))
         elif method == "Range":
-            is_items = item.key.startswith(pb.RangeRequest.FromString(served.requests[-1]).key)
-            served.reply(stream_id, pb.RangeResponse(header=HEADER, kvs=[item] if is_items else []))
+            served.reply(stream_id, pb.RangeResponse(header=HEADER))
+        elif method == "Txn" and b"/.q/clock" in served.requests[-1]:
+            served.reply(stream_id, pb.TxnResponse(header=HEADER, responses=reads))
         else:
             served.reply(stream_id, status="5", text=ERR_LEASE_NOT_FOUND.message)
 

@@ -8,6 +8,7 @@ import random
 import traceback
 from collections.abc import Awaitable, Sequence
 from functools import partial
+from operator import index
 from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import limits
@@ -122,7 +123,7 @@ class AsyncQueue:
                 item may have been added.
         """
         client, tickets, data, seconds = self._client, self._tickets, encode(value), _delay(delay, "delay")
-        if not _is(priority, int) or not -(2**31) <= priority < 2**31:
+        if not -(2**31) <= index(priority) < 2**31:
             raise ValueError(f"the priority must be an integer of 32 bits, not {priority!r}")
         if id is not NO_ID and not (_is(id, str, bytes) and id):
             raise ValueError(f'id is a str or bytes that is not empty, as in id="order-17", not {id!r}')
@@ -184,14 +185,10 @@ class AsyncQueue:
                     free = await worker.free_items()
                 if not free:
                     break
-                try:
-                    item = await self._delete(free, worker)
-                except (UnavailableError, DeadlineExceededError) as error:
-                    if not (isinstance(error, UnavailableError) and error.unprocessed):
-                        error.add_note("An item may have been deleted. Use `job` if no item may be lost.")
-                        raise
-                    if wait.is_over:
-                        raise
+                taken = await wait.outlast(partial(self._delete, free, worker))
+                if isinstance(taken, EtcdError):
+                    raise taken
+                item = taken
         finally:
             await worker.leave(wait.cleanup_seconds if item is None else 0)
         return item
@@ -293,8 +290,13 @@ class AsyncQueue:
             raise ValueError(f"{shown(item.key)} is not a failed item of {tickets.subject}")
         return next(iter(tickets.parse(await self._client.range(tickets.key("failed", name)))), None)
 
-    async def _delete(self, free: Sequence[Ticket], worker: IdleWorker) -> KeyValue | None:
-        """Delete the first of some items that is still free. After a cancellation, put it back."""
+    async def _delete(
+        self, free: Sequence[Ticket], worker: IdleWorker, _: "AsyncClient"
+    ) -> KeyValue | EtcdError | None:
+        """Delete the first of some items that is still free. After a cancellation, put it back.
+
+        If the outcome is unknown, the error is returned instead of raised, so that the step is not repeated.
+        """
         deleting = asyncio.create_task(self._delete_first(free, worker))
         try:
             await asyncio.wait([deleting])
@@ -302,7 +304,13 @@ class AsyncQueue:
             putting = self._client._session.renewals.spawn(self._put_back(deleting))
             await linger(putting, limits.WAIT_OVERRUN_SECONDS)
             raise
-        return deleting.result()
+        try:
+            return deleting.result()
+        except (UnavailableError, DeadlineExceededError) as error:
+            if isinstance(error, UnavailableError) and error.unprocessed:
+                raise
+            error.add_note("An item may have been deleted. Use `job` if no item may be lost.")
+            return error
 
     async def _delete_first(self, free: Sequence[Ticket], worker: IdleWorker) -> KeyValue | None:
         client, tickets = self._client, self._tickets

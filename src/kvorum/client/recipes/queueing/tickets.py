@@ -29,7 +29,7 @@ from kvorum.client import limits
 from kvorum.client.errors import LeaseNotFoundError, NoSpaceError, RequestTooLargeError
 from kvorum.client.expiry import Seconds, grant, write_expiring
 from kvorum.client.keys import KeyRange, Text, encode
-from kvorum.client.operations import Comparison, Delete, Get, Operation, Put, Txn, mod_revision
+from kvorum.client.operations import Comparison, Delete, Operation, Put, mod_revision
 from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.renewals import clock
 from kvorum.client.results import KeyValue, KeyValues, TxnResult, key_value
@@ -132,9 +132,9 @@ class Tickets:
     """The keys of one queue."""
 
     def __init__(self, client: "AsyncClient", name: Text) -> None:
-        self.all: Final = encode(name) + b"/"
         if not name or b"/.q/" in encode(name):
             raise ValueError(f'a queue needs a name without "/.q/", as in queue("mails"), not {name!r}')
+        self.all: Final = encode(name) + b"/"
         self.root: Final = self.all + b".q/"
         self.name: Final = shown(name)
         self.subject: Final = f"the queue {self.name}"
