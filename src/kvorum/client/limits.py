@@ -133,8 +133,8 @@ QUEUE_IDS_PER_LEASE: Final = 1000
 """The most IDs on one lease. A member deletes them in one step, and checks the permission for each."""
 QUEUE_STAGING_TTL: Final = 60
 """How many seconds the value of a very large item waits for the transaction that adds it to the queue."""
-QUEUE_HORIZON_REVISIONS: Final = 256
-"""How far a worker reads beyond the first items of a long queue, in revisions of their puts."""
+QUEUE_HORIZON_ITEMS: Final = 128
+"""About how many items of a long queue are in the range that a worker reads. etcd counts each of them."""
 QUEUE_HINTS: Final = 1000
 """Queues of which a client remembers how to read them cheaply."""
 QUEUE_DELAY_CHECK_SECONDS: Final = 0.25

@@ -481,3 +481,18 @@ def test_a_missing_setting_raises_before_anything_is_sent(client: Client) -> Non
         for wrong in values:
             with pytest.raises((TypeError, ValueError)):
                 call(**{name: wrong})
+
+
+@pytest.mark.long
+def test_a_long_queue_keeps_its_order_although_workers_read_only_a_part(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "QUEUE_HORIZON_ITEMS", 3)
+    queue, draw, model = client.queue("long"), random.Random(1), []
+    for number in range(120):
+        if number < 30 or (number < 90 and number % 2):
+            priority = draw.choice((0, 0, 0, -5, draw.randrange(99), 2**31 - 1))
+            queue.put_json(number, priority=priority)
+            heapq.heappush(model, (priority, number))
+        else:
+            assert queue.get_json(wait_seconds=0) == heapq.heappop(model)[1]

@@ -3,7 +3,7 @@
     lock.py, semaphore.py, election.py
                       clients that wait for their turn; the line they wait in is in line.py
     leading.py        a function that runs only while its process leads
-    queue.py          work for any number of workers
+    queue.py          work for any number of workers, with its parts in queueing/
     barrier.py        clients that wait until another one releases them
     registry.py       the running instances of a service
     cached.py         a mapping that follows the keys under a prefix

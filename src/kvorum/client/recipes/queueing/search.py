@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
+_LAST_PLACE: Final = 2**96 - 1
 _ABANDONED: Final = "no exception was recorded: the worker may have died, or lost the item"
 
 
@@ -54,7 +55,6 @@ class Search:
         while True:
             ready, running, old, delays = await self._read(client)
             free = await tickets.first(client, tickets.keys("ready"), ready)
-            self._move_horizon(ready, free)
             lost = await self._lost(client, running)
             due: list[Ticket] = []
             seconds = math.inf
@@ -87,12 +87,18 @@ class Search:
             Get(tickets.keys("running"), keys_only=True),
             Get(self.old.items, count_only=True),
         ]
-        horizon = hints.horizon
+        horizon, reach, wanted = hints.horizon, hints.reach, limits.QUEUE_HORIZON_ITEMS
         with_clock, without = [*reads, Get(self.clock.key)], [*reads, Get(tickets.keys("later"), limit=1)]
         found = reads_of(await client.txn([exists(self.clock.key)], with_clock, without))
-        if horizon and not tickets.parse(found[0][:1]):
-            hints.horizon = b""
+        last = tickets.parse(found[0][-1:])
+        if horizon and not last:
+            hints.horizon, hints.reach = b"", min(reach * wanted, _LAST_PLACE)
             return await self._read(client)
+        if horizon:
+            hints.reach = min(reach * wanted // found[0].total + limits.QUEUE_CANDIDATES, _LAST_PLACE)
+        hints.horizon = self._horizon(last[0]) if last and (horizon or found[0].total > wanted) else b""
+        if found[0].total <= wanted:  # an urgent item must not hide the others from the next read
+            hints.horizon = max(hints.horizon, horizon)
         return found
 
     async def _lost(self, client: "AsyncClient", running: KeyValues) -> list[Ticket]:
@@ -104,12 +110,11 @@ class Search:
             [kv for kv in await client.range(self.tickets.keys("running")) if kv.key in lost]
         )
 
-    def _move_horizon(self, ready: KeyValues, free: Sequence[Ticket]) -> None:
-        self.tickets.hints.horizon = b""
-        if ready.more and free:
-            priority, revision, _ = free[-1].order.split("-")
-            end = f"{priority}-{int(revision, 16) + limits.QUEUE_HORIZON_REVISIONS:016x}"
-            self.tickets.hints.horizon = self.tickets.key("ready", end)
+    def _horizon(self, last: Ticket) -> bytes:
+        """Return where the next read of a long queue ends."""
+        place = int(last.order[:25].replace("-", ""), 16)  # the priority and the revision
+        end = f"{min(place + self.tickets.hints.reach, _LAST_PLACE):024x}"
+        return self.tickets.key("ready", f"{end[:8]}-{end[8:]}")
 
     async def _due(
         self, client: "AsyncClient", found: KeyValue, *, is_idle: bool

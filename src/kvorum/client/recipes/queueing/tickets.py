@@ -116,6 +116,8 @@ class Hints:
     """How many candidates a worker tries at once, which depends on how many others compete for them."""
     horizon: bytes = b""
     """Where the read of a long queue ends. etcd counts all keys of a range, whatever its limit."""
+    reach: int = limits.QUEUE_HORIZON_ITEMS
+    """How far that is behind the first items, in revisions."""
     delays_checked_until: float = 0.0
     foreign_keys: tuple[int, float] = (0, 0.0)
     """How many keys among the old items were not the queue's, if all were, and until when that is trusted."""
