@@ -19,6 +19,7 @@ from kvorum.client.recipes.queueing.search import Search
 from kvorum.client.recipes.queueing.tickets import Ticket, ranges
 from kvorum.client.recipes.waiting import Wait, is_deletion, now
 from kvorum.client.results import KeyValues
+from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -35,7 +36,7 @@ class Stop:
 
     def __init__(self) -> None:
         self.is_set = False
-        self._waits: Final[set[Callable[[], object]]] = set()
+        self._waits: Final[dict[Callable[[], object], None]] = {}
 
     def set(self) -> None:
         """End the present and all later waits. Any thread may call this."""
@@ -47,16 +48,15 @@ class Stop:
     @asynccontextmanager
     async def waiting(self) -> AsyncIterator[None]:
         """Cancel the block after ``set``, and raise QueueStoppedError."""
-        loop, scope = asyncio.get_running_loop(), asyncio.timeout(None)
 
         def expire() -> None:
             if end in self._waits and not scope.expired():
                 scope.reschedule(0)
 
-        end = partial(loop.call_soon_threadsafe, expire)
+        end = partial(asyncio.get_running_loop().call_soon_threadsafe, expire)
         try:
-            async with scope:
-                self._waits.add(end)
+            async with timeouts.after(None) as scope:
+                self._waits[end] = None
                 if not self.is_set:
                     yield
                     return
@@ -64,7 +64,7 @@ class Stop:
             if not scope.expired():
                 raise
         finally:
-            self._waits.discard(end)
+            self._waits.pop(end, None)
         raise QueueStoppedError("`stop` was called for this queue object, so it takes no more items")
 
 
