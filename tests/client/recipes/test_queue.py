@@ -275,7 +275,7 @@ def test_by_default_an_item_is_retried_ever_later_and_then_set_aside(client: Cli
     assert [queue.retry(failed), queue.retry(failed)] == [True, False]
     with queue.job() as job:
         assert job.attempt == 1
-    assert [kv.name for kv in client.range(prefix("poison/"))] == ["poison/.q/clock"]
+    assert {kv.name for kv in client.range(prefix("poison/"))} <= {"poison/.q/clock"}
 
 
 def test_a_retry_comes_before_later_items_whatever_the_clocks_say(

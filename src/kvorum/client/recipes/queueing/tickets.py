@@ -10,7 +10,7 @@
     clock, idle/<lease>      see ``clock.py`` and ``idle.py``
 
 Each item has one ticket, and each change of its state is one transaction that moves the ticket. Programs may
-delete the data key, so a client removes a ticket that it finds without one. <item> is random, or an ID's hash.
+delete the data key, so clients remove tickets that they find without one. <item> is random, or an ID's hash.
 
 The revision in <order> is one that the store had before the put. So an item comes after all items whose put
 had returned by then, whatever the clocks of the machines say, and workers find the first without sorting.
