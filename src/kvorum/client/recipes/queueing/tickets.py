@@ -147,7 +147,7 @@ class Tickets:
 
     def wait(self, client: "AsyncClient", seconds: Seconds | None = None) -> Wait:
         """Return a wait of a worker."""
-        return Wait(client, self.subject, seconds)
+        return Wait(client, self.subject, seconds, has_worked=self.hints.has_worked)
 
     def keys(self, kind: str) -> KeyRange:
         """Return the range of the keys of a kind, such as ``ready``."""
