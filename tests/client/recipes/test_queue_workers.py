@@ -7,9 +7,17 @@ from urllib.request import urlopen
 
 import pytest
 
-from kvorum.client import AsyncClient, DeadlineExceededError, WaitTimeoutError, limits, prefix
+from kvorum.client import (
+    AsyncClient,
+    DeadlineExceededError,
+    PermissionDeniedError,
+    WaitTimeoutError,
+    limits,
+    prefix,
+)
 from tests.client.asynchronous import SECONDS, wait_keys, with_clients, without_space
 from tests.support import process
+from tests.support.waiting import wait_until
 from tests.system.release.upgrades.old_releases import LAST_RELEASE, source_of
 
 pytestmark = pytest.mark.long
@@ -244,3 +252,29 @@ def test_old_and_new_workers_neither_lose_an_item_nor_hold_it_twice(member):
         assert [kv.version for kv in await client.range(prefix("versions attempts/"))] == [3] * count
 
     run(member, scenario)
+
+
+def test_a_worker_that_has_worked_outlasts_a_loss_of_permission(own_member, caplog):
+    async def scenario(admin):
+        for name in ("root", "worker"):
+            await admin.users.add(name, "secret")
+            await admin.roles.add(name)
+            await admin.users.grant(name, name)
+        await admin.users.enable_auth()
+        async with (
+            AsyncClient(own_member.endpoint, user="root", password="secret") as root,
+            AsyncClient(own_member.endpoint, user="worker", password="secret") as client,
+        ):
+            with pytest.raises(PermissionDeniedError):
+                await client.queue("q").job().__aenter__()
+            await root.roles.grant("worker", prefix("q/"))
+            await root.queue("q").put("a")
+            assert await client.queue("q").get()
+            await root.roles.revoke("worker", prefix("q/"))
+            waiting = asyncio.create_task(client.queue("q").job().__aenter__())
+            await asyncio.to_thread(wait_until, lambda: "was refused" in caplog.text)
+            await root.queue("q").put("b")
+            await root.roles.grant("worker", prefix("q/"))
+            assert (await waiting).item.text == "b"
+
+    run(own_member, scenario)

@@ -31,7 +31,7 @@ from kvorum.client.recipes.queueing.idle import IdleWorker, Stop
 from kvorum.client.recipes.queueing.search import Search
 from kvorum.client.recipes.queueing.tickets import Ticket, Tickets, item_name, order_of, reads_of
 from kvorum.client.recipes.transaction import AsyncTransaction
-from kvorum.client.recipes.waiting import Wait, shown
+from kvorum.client.recipes.waiting import Wait, checked_wait, shown
 from kvorum.client.renewals import clock
 from kvorum.client.results import KeyValue
 from kvorum.client.threads import forks
@@ -391,7 +391,7 @@ class AsyncJob:
         self._client: Final = queue._client
         self._tickets: Final = queue._tickets
         self._ttl: Final = ttl_seconds(ttl)
-        self._wait_seconds: Final = seconds_of(wait_seconds)
+        self._wait_seconds: Final = checked_wait(wait_seconds)
         self._hold_seconds: Final = checked_hold(hold_seconds)
         self._attempts: Final = attempts
         self._retry_seconds: Final = retry_seconds

@@ -92,6 +92,7 @@ class IdleWorker:
             found = await wait.outlast(self._search.free)
             if found.tickets or wait.is_over:
                 return found.tickets
+            wait.has_worked = self._search.tickets.hints.has_worked = True
             if is_first or not await self._wait_for_turn():
                 await self._search.wait_freed(wait, found)
             is_first = True

@@ -76,7 +76,6 @@ class Search:
     async def wait_freed(self, wait: Wait, found: Found) -> None:
         """Wait until an item may have become free."""
         await wait.change(prefix(self.tickets.all), found.revision, found.seconds, wanted=self._is_freed())
-        self.tickets.hints.has_worked = True
 
     async def _read(self, client: "AsyncClient") -> list[KeyValues]:
         """Return the first waiting tickets, the running ones, the number of old items, and any delay."""
