@@ -496,3 +496,23 @@ def test_a_long_queue_keeps_its_order_although_workers_read_only_a_part(
             heapq.heappush(model, (priority, number))
         else:
             assert queue.get_json(wait_seconds=0) == heapq.heappop(model)[1]
+
+
+@pytest.mark.long
+@with_clients(1)
+async def test_items_of_an_older_release_keep_their_places_and_claims(client: AsyncClient) -> None:
+    queue, order = client.queue("old"), "80000000-0000000000000000-0000000{}".format
+    await queue.put("new")
+    await client.put(f"old/items/{order(1)}", "claimed")
+    await client.put(f"old/taken/{order(1)}", "")
+    await client.put(f"old/items/{order(2)}", "first")
+    await client.put(f"old/items/~0000000000000001-2-{order(3)}", bytes(1536 * 1024 - 110))
+    assert await queue.counts() == QueueCounts(3, 0, 1, 0)
+    async with without_space(client):
+        assert (await queue.get()).text == "first"
+    async with queue.job() as job:
+        assert (job.attempt, len(job.item.value)) == (3, 1536 * 1024 - 110)
+    assert ((await queue.get()).text, await queue.get(wait_seconds=0)) == ("new", None)
+    waiting = asyncio.create_task(queue.get())
+    await client.delete(f"old/taken/{order(1)}")
+    assert (await waiting).text == "claimed"
