@@ -66,7 +66,7 @@ class StandardStreams:
         stdin = self._input()
         if stdin.seekable():
             return stdin.read()
-        if sys.platform == "win32" or stdin.isatty():
+        if os.name == "nt" or stdin.isatty():
             return b""
         os.set_blocking(stdin.fileno(), False)
         try:
