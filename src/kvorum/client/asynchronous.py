@@ -18,7 +18,14 @@ from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import EVERYTHING, KeyRange, Keys, Text, encode, key_range
 from kvorum.client.lease import AsyncLease
 from kvorum.client.lower_bounds import execute
-from kvorum.client.mistakes import check_bounded, check_granted, check_not_negative, check_range, check_watch
+from kvorum.client.mistakes import (
+    OMITTED,
+    check_bounded,
+    check_granted,
+    check_not_negative,
+    check_range,
+    check_watch,
+)
 from kvorum.client.operations import Comparison, Get, LowerBoundError, Operation, SortBy, Txn
 from kvorum.client.recipes.barrier import AsyncBarrier
 from kvorum.client.recipes.cached import AsyncCached
@@ -86,7 +93,7 @@ class AsyncClient:
         timeout: Seconds | None = limits.CALL_SECONDS,
         max_message_bytes: int = limits.MESSAGE_BYTES,
         tracer: "Tracer | None" = None,
-        namespace: Text = "",
+        namespace: Text = OMITTED,
     ) -> None:
         """Create a client. This does not connect yet.
 
@@ -116,6 +123,10 @@ class AsyncClient:
             check_tls(tls, addresses)
         if not isinstance(namespace, str | bytes):
             raise TypeError(f'namespace is str or bytes, such as "/app/", not {type(namespace).__name__}')
+        if not namespace and namespace is not OMITTED:
+            raise ValueError(
+                'namespace is empty, so calls would reach all keys. Pass "/app/", or leave it out'
+            )
         seconds = seconds_of(timeout, "timeout")
         if seconds is not None and seconds <= 0:
             raise ValueError(f"timeout={timeout} leaves no time for a call. Use timeout=None for no limit")

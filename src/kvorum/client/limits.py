@@ -123,8 +123,8 @@ QUEUE_LONGEST_RETRY_SECONDS: Final = 3600.0
 """The longest such delay."""
 QUEUE_STOPS_IN_PLACE: Final = 3
 """How often an item that is given back keeps its place. The item itself may be what stops its workers."""
-QUEUE_FREE_CANCELLATIONS: Final = 20
-"""How often an item can be given back before a cancellation counts as its failure."""
+QUEUE_FREE_STOPS: Final = 20
+"""How often an item can be given back before a stop counts as its failure."""
 QUEUE_ID_SECONDS: Final = 600
 """How long a queue remembers the ID of an item that is done. It outlasts the retries of a producer."""
 QUEUE_ID_LEASE_SECONDS: Final = 60
@@ -140,9 +140,9 @@ QUEUE_HINTS: Final = 1000
 QUEUE_DELAY_CHECK_SECONDS: Final = 0.25
 """How often a busy worker looks whether a delay has ended."""
 QUEUE_CLOCK_TTL: Final = 30 * 24 * 3600
-"""The TTL of the lease that measures delays. If no client looks for half this time, delays may be longer."""
+"""The TTL of the lease that measures delays. Clients replace it after half this time."""
 QUEUE_CLOCK_RECORD_SECONDS: Final = 5
-"""How often clients record a queue's time at most. An election loses the time since the last record."""
+"""How often clients record a queue's time at most. After an election, the clients' clocks give the rest."""
 QUEUE_CLOCK_UNUSED_SECONDS: Final = 60
 """How long the clock stays without a delayed item. A put that has read the time arrives sooner."""
 QUEUE_IDLE_TTL: Final = 5

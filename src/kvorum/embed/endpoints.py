@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
 from kvorum.client import AsyncClient, Client, Tls
+from kvorum.client.mistakes import OMITTED
 from kvorum.client.threads.portal import Portal
 from kvorum.client.transport.hidden import hidden, hidden_user
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, require_64_bits
@@ -49,7 +50,7 @@ class Served:
         return self._known_endpoints()[0]
 
     def client(
-        self, *, user: str = "", password: str = "", tls: Tls | None = None, namespace: str | bytes = ""
+        self, *, user: str = "", password: str = "", tls: Tls | None = None, namespace: str | bytes = OMITTED
     ) -> Client:
         """Return a new client. Each has a thread of its own, until it is closed or dropped."""
         user, password = hidden_user(user), hidden(password)
@@ -58,7 +59,7 @@ class Served:
         return client
 
     def async_client(
-        self, *, user: str = "", password: str = "", tls: Tls | None = None, namespace: str | bytes = ""
+        self, *, user: str = "", password: str = "", tls: Tls | None = None, namespace: str | bytes = OMITTED
     ) -> AsyncClient:
         """Return a new client for asyncio. The caller must close it, preferably with ``async with``."""
         user, password = hidden_user(user), hidden(password)

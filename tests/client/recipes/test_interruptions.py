@@ -46,7 +46,7 @@ def member(tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def prepared(client, monkeypatch):
-    for limit in ("QUEUE_STOPS_IN_PLACE", "QUEUE_FREE_CANCELLATIONS"):
+    for limit in ("QUEUE_STOPS_IN_PLACE", "QUEUE_FREE_STOPS"):
         monkeypatch.setattr(limits, limit, 10_000)
     client.delete(EVERYTHING)
     client.queue("work").put("1")

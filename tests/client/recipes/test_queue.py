@@ -14,6 +14,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from kvorum import embed
 from kvorum.client import (
     AsyncClient,
     Client,
@@ -43,8 +44,8 @@ async def expire(client: AsyncClient, name: str) -> None:
 
 def skip_time(client: Client, name: str, seconds: int) -> None:
     """Move the clock of a queue forward."""
-    lease, start, recent = map(int, client.get(f"{name}/.q/clock").text.split())
-    client.put(f"{name}/.q/clock", f"{lease} {start + seconds} {recent}")
+    lease, start, rest = client.get(f"{name}/.q/clock").text.split(maxsplit=2)
+    client.put(f"{name}/.q/clock", f"{lease} {int(start) + seconds} {rest}")
 
 
 @pytest.mark.long
@@ -306,6 +307,56 @@ def test_a_delay_ends_although_the_lease_of_the_clock_is_gone(client: Client) ->
     assert time.monotonic() - began >= 0.5
 
 
+@pytest.mark.long
+def test_a_delay_passes_while_the_member_is_down(tmp_path, monkeypatch):
+    with embed.Member(data_dir=tmp_path) as member, member.client() as client:
+        client.queue("nightly").put("soon", delay=600)
+        client.queue("nightly").put("later", delay=6000)
+    later = time.time() + 700
+    monkeypatch.setattr(time, "time", lambda: later)
+    with embed.Member(data_dir=tmp_path) as member, member.client() as client:
+        assert client.queue("nightly").counts() == QueueCounts(1, 1, 0, 0)
+        assert client.queue("nightly").get(wait_seconds=0).text == "soon"
+
+
+def test_the_id_of_a_discarded_item_is_free(client):
+    queue = client.queue("discarded")
+    puts = (
+        partial(queue.put, "a", id="1"),
+        lambda: client.transact(lambda txn: queue.put("a", id="1", txn=txn)),
+    )
+    for put in (*puts, puts[0]):
+        assert put()
+        with queue.job(wait_seconds=0) as job:
+            job.reject("bad")
+        assert not put()
+        client.delete(job.item.key)
+
+
+def test_a_cancellation_during_the_claim_costs_no_attempt(member):
+    async def cancel_at_each_step():
+        async with AsyncClient(member.endpoint) as other:
+            queue = other.queue("cancelled claims")
+            await queue.put("a")
+
+            async def work():
+                async with queue.job(attempts=1) as job:
+                    attempts.append(job.attempt)
+
+            for step in range(60):
+                task = asyncio.create_task(work())
+                await asyncio.sleep(step / 20_000)
+                task.cancel()
+                await asyncio.wait([task])
+                if not await queue.size():
+                    await queue.put("a")
+            assert not await queue.failed()
+
+    attempts = []
+    asyncio.run(cancel_at_each_step())
+    assert set(attempts) <= {1}
+
+
 def test_an_id_is_known_until_some_time_after_its_item_is_done(client: Client) -> None:
     queue = client.queue("ids")
     for commits in (False, True):
@@ -353,7 +404,7 @@ async def test_puts_in_transactions_are_atomic_ordered_and_do_not_conflict(
         await other.queue("atomic").put("never", txn=txn)
 
     await client.transact(body, attempts=1)
-    with pytest.raises(ValueError, match="another client"):
+    with pytest.raises(ValueError, match="no transaction of this client"):
         await client.transact(failing)
     assert await queue.counts() == QueueCounts(3, 2, 0, 0)
     assert [(await queue.get()).text for _ in range(3)] == list("abc")
@@ -395,7 +446,7 @@ def test_a_stop_costs_no_attempt_and_cannot_block_the_queue(
 def test_an_item_that_always_exceeds_a_time_limit_is_set_aside(
     client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "QUEUE_FREE_CANCELLATIONS", 2)
+    monkeypatch.setattr(limits, "QUEUE_FREE_STOPS", 2)
     queue = client.queue("endless")
     queue.put("a")
     for _ in range(3):

@@ -80,6 +80,8 @@ def test_calls_that_would_leave_the_namespace_are_refused(app: Client) -> None:
         app.call("v3lockpb.Lock/Lock", LockRequest(name=b"x"), LockResponse)
     with pytest.raises(TypeError, match="namespace"):
         Client(namespace=prefix("/app/"))
+    with pytest.raises(ValueError, match="would reach all keys"):
+        Client(namespace="")
 
 
 @pytest.mark.long

@@ -20,6 +20,9 @@ from kvorum.client.blocking.recipes.transaction import Transaction
 from kvorum.client.blocking.watch import Watch
 from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.keys import Keys, Text
+from kvorum.client.mistakes import (
+    OMITTED,
+)
 from kvorum.client.operations import Comparison, Operation, SortBy
 from kvorum.client.results import (
     DeleteResult,
@@ -70,7 +73,7 @@ class Client(Blocking[AsyncClient]):
         timeout: Seconds | None = limits.CALL_SECONDS,
         max_message_bytes: int = limits.MESSAGE_BYTES,
         tracer: "Tracer | None" = None,
-        namespace: Text = "",
+        namespace: Text = OMITTED,
     ) -> None:
         """Create a client. This does not connect yet.
 

@@ -9,7 +9,7 @@ import traceback
 from collections.abc import Awaitable, Sequence
 from functools import partial
 from operator import index
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import TYPE_CHECKING, Any, Final, SupportsIndex, final
 
 from kvorum.client import limits
 from kvorum.client.errors import (
@@ -22,7 +22,8 @@ from kvorum.client.errors import (
 from kvorum.client.expiry import Seconds, Ttl, seconds_of, ttl_seconds
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text, encode
-from kvorum.client.operations import Comparison, Delete, Get, Put, Txn, missing, mod_revision
+from kvorum.client.mistakes import OMITTED
+from kvorum.client.operations import Comparison, Delete, Get, Put, Txn, exists, missing, mod_revision
 from kvorum.client.recipes.leases import checked_hold, lost, lost_at_once, stop_renewing
 from kvorum.client.recipes.queueing import census
 from kvorum.client.recipes.queueing.census import QueueCounts
@@ -43,17 +44,7 @@ if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
-_LOST: Final = "The job was lost before its block ended, so the item is not done."
-
-
-@final
-class _NoId(str):
-    """The default of ``id``. None or an empty string would hide that a program has failed to find its ID."""
-
-    __slots__ = ()
-
-
-NO_ID: Final[str] = _NoId()
+_LOST: Final = "The job was lost before its block ended, so the item stays unless the block has deleted it."
 
 
 @final
@@ -102,7 +93,7 @@ class AsyncQueue:
         *,
         priority: int = 0,
         delay: Seconds = 0,
-        id: Text = NO_ID,
+        id: Text = OMITTED,
         txn: AsyncTransaction | None = None,
     ) -> bool:
         """Add an item.
@@ -112,7 +103,7 @@ class AsyncQueue:
             priority: Items with a smaller number come first. It may be negative, and has 32 bits.
             delay: How long no worker gets the item. It may take a second or two longer.
             id: Makes the put safe to repeat. Another put with this ID adds nothing while the item exists, and
-                for 10 minutes after it is done.
+                for 10 minutes after it is done, or at most that long after it is discarded.
             txn: The transaction of ``transact``, to add the item only if that is committed.
 
         Returns:
@@ -123,26 +114,36 @@ class AsyncQueue:
                 item may have been added.
         """
         client, tickets, data, seconds = self._client, self._tickets, encode(value), _delay(delay, "delay")
-        if not -(2**31) <= index(priority) < 2**31:
+        if not _is(priority, SupportsIndex) or not -(2**31) <= index(priority) < 2**31:
             raise ValueError(f"the priority must be an integer of 32 bits, not {priority!r}")
-        if id is not NO_ID and not (_is(id, str, bytes) and id):
+        if id is not OMITTED and not (_is(id, str, bytes) and id):
             raise ValueError(f'id is a str or bytes that is not empty, as in id="order-17", not {id!r}')
-        if txn is not None and txn._client._session is not client._session:
-            raise ValueError("txn belongs to another client. Use etcd.queue(...) in etcd.transact(...)")
+        if txn is not None and not (_is(txn, AsyncTransaction) and txn._client._session is client._session):
+            raise ValueError(
+                "txn is no transaction of this client. Use etcd.queue(...) in etcd.transact(...)"
+            )
         item = item_name(encode(id))
-        known = tickets.key("ids", item)
+        known, key, failed = (tickets.key(kind, item) for kind in ("ids", "data", "failed"))
         if txn is None:
             found = await client.range(known)
-            is_known, revision = bool(found), found.revision
+            marker, revision = next(iter(found), None), found.revision
         else:  # no other producer reads this key, unless it has the same ID
-            is_known, revision = await txn.get(known) is not None, txn.revision
-        if is_known:
+            marker, revision = await txn.get(known), txn.revision
+        # A failed item that a program has discarded leaves its ticket, and its ID is free again.
+        read = client.get if txn is None else txn.get
+        if marker is not None and (marker.lease or not await read(failed) or await read(key)):
             return False
         due = await self._search.clock.due(client, seconds)
         writes = tickets.creation(Ticket(item, order_of(priority, revision)), due)
-        if txn is None:
+        if txn is None and marker is None:
             return await tickets.add(client, item, data, [missing(known)] if id else [], writes)
-        txn.put(tickets.key("data", item), data)
+        if txn is None:
+            return await tickets.add(
+                client, item, data, [missing(key), exists(failed)], [Delete(failed), *writes]
+            )
+        if marker is not None:
+            txn.delete(failed)
+        txn.put(key, data)
         for write in writes:
             txn.put(write.key, write.value or "")
         return True
@@ -153,7 +154,7 @@ class AsyncQueue:
         *,
         priority: int = 0,
         delay: Seconds = 0,
-        id: Text = NO_ID,
+        id: Text = OMITTED,
         txn: AsyncTransaction | None = None,
     ) -> bool:
         """Add an item as JSON, like ``put``. Raises TypeError or ValueError if JSON cannot express it."""
@@ -360,11 +361,13 @@ class AsyncJob:
     worker begins with it. The first worker may continue for a moment. At the end of its block, it gets a
     ``LeaseNotFoundError``. ``held`` makes sure that only one worker writes a result:
 
-        await client.txn(when=[job.held], then=[Put("result", "..."), Delete(job.item.key)])
+        await client.txn([job.held, exists(job.item.key)], [Put("result", "..."), Delete(job.item.key)])
+
+    The second condition makes that safe to repeat after a timeout.
 
     An ``Exception`` in the block uses up an attempt. ``SystemExit``, ``KeyboardInterrupt`` and a cancellation
-    give the item back like ``release``. Only after 20 such stops does a cancellation count as a failure,
-    because it is then more likely a time limit that the item always exceeds.
+    give the item back like ``release``. Only after 20 such stops do they count as failures, because the item
+    itself then probably causes them, as with a time limit that it always exceeds.
 
     During an outage, the end of the block waits until it can delete the item.
 
@@ -487,9 +490,7 @@ class AsyncJob:
             elif error is not None:
                 reason = _describe(error, _[0] if _ else None)
                 is_failure = issubclass(error, Exception)
-                outcome = (
-                    partial(self._failed, reason) if is_failure else partial(self._stopped, error, reason)
-                )
+                outcome = partial(self._failed, reason) if is_failure else partial(self._stopped, reason)
             elif not claim.lease._inherited and (self.lost or not await wait.outlast(claim.finish)):
                 outcome = partial(self._failed, _LOST)
                 raise lost(_LOST)
@@ -562,7 +563,9 @@ class AsyncJob:
         if not self._in_use or self._item is None or self._given_up is not None:
             raise RuntimeError("the job has no item: call `release` or `reject` once, in its `with` block")
         self._given_up, self._held_until = outcome, 0.0
-        if not await self._tickets.wait(self._client).outlast(lambda one: claim.give_up(one, outcome)):
+        wait = self._tickets.wait(self._client)
+        wait.has_worked = False  # a refusal must not hold up a stop; the end of the block tries again
+        if not await wait.outlast(lambda one: claim.give_up(one, outcome)):
             raise lost("The job's lease has ended, so another worker may have the item.")
 
     # -- where the ticket goes if the item is not done -----------------------------------------------------
@@ -577,10 +580,8 @@ class AsyncJob:
         due = await self._queue._search.clock.due(client, seconds)
         return self._tickets.ready(ticket.behind(revision) if due else ticket, due)
 
-    async def _stopped(
-        self, error: type[BaseException], reason: str, client: "AsyncClient", ticket: Ticket, revision: int
-    ) -> Put:
-        if issubclass(error, asyncio.CancelledError) and ticket.stops >= limits.QUEUE_FREE_CANCELLATIONS:
+    async def _stopped(self, reason: str, client: "AsyncClient", ticket: Ticket, revision: int) -> Put:
+        if ticket.stops >= limits.QUEUE_FREE_STOPS:
             return await self._failed(reason, client, ticket, revision)
         return await self._released(0, client, ticket, revision)
 

@@ -66,13 +66,14 @@ class StandardStreams:
         stdin = self._input()
         if stdin.seekable():
             return stdin.read()
-        if os.name == "nt" or stdin.isatty():
-            return b""
-        os.set_blocking(stdin.fileno(), False)
-        try:
-            return stdin.read() or b""
-        finally:
-            os.set_blocking(stdin.fileno(), True)
+        waiting = b""
+        if sys.platform != "win32" and not stdin.isatty():
+            os.set_blocking(stdin.fileno(), False)
+            try:
+                waiting = stdin.read() or b""
+            finally:
+                os.set_blocking(stdin.fileno(), True)
+        return waiting
 
     def _input(self) -> BinaryIO:
         if self._holds_password:

@@ -7,8 +7,9 @@ from kvorum.client.blocking.recipes.transaction import Transaction
 from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.keys import Text
+from kvorum.client.mistakes import OMITTED
 from kvorum.client.operations import Comparison
-from kvorum.client.recipes.queue import NO_ID, AsyncJob, AsyncQueue
+from kvorum.client.recipes.queue import AsyncJob, AsyncQueue
 from kvorum.client.recipes.queueing.census import QueueCounts
 from kvorum.client.results import KeyValue
 from kvorum.client.threads.portal import Blocking
@@ -52,7 +53,7 @@ class Queue(Blocking[AsyncQueue]):
         *,
         priority: int = 0,
         delay: Seconds = 0,
-        id: Text = NO_ID,
+        id: Text = OMITTED,
         txn: Transaction | None = None,
     ) -> bool:
         """Add an item.
@@ -62,7 +63,7 @@ class Queue(Blocking[AsyncQueue]):
             priority: Items with a smaller number come first. It may be negative, and has 32 bits.
             delay: How long no worker gets the item. It may take a second or two longer.
             id: Makes the put safe to repeat. Another put with this ID adds nothing while the item exists, and
-                for 10 minutes after it is done.
+                for 10 minutes after it is done, or at most that long after it is discarded.
             txn: The transaction of ``transact``, to add the item only if that is committed.
 
         Returns:
@@ -84,7 +85,7 @@ class Queue(Blocking[AsyncQueue]):
         *,
         priority: int = 0,
         delay: Seconds = 0,
-        id: Text = NO_ID,
+        id: Text = OMITTED,
         txn: Transaction | None = None,
     ) -> bool:
         """Add an item as JSON, like ``put``. Raises TypeError or ValueError if JSON cannot express it."""
@@ -203,11 +204,13 @@ class Job(Blocking[AsyncJob]):
     worker begins with it. The first worker may continue for a moment. At the end of its block, it gets a
     ``LeaseNotFoundError``. ``held`` makes sure that only one worker writes a result:
 
-        client.txn(when=[job.held], then=[Put("result", "..."), Delete(job.item.key)])
+        client.txn([job.held, exists(job.item.key)], [Put("result", "..."), Delete(job.item.key)])
+
+    The second condition makes that safe to repeat after a timeout.
 
     An ``Exception`` in the block uses up an attempt. ``SystemExit``, ``KeyboardInterrupt`` and a cancellation
-    give the item back like ``release``. Only after 20 such stops does a cancellation count as a failure,
-    because it is then more likely a time limit that the item always exceeds.
+    give the item back like ``release``. Only after 20 such stops do they count as failures, because the item
+    itself then probably causes them, as with a time limit that it always exceeds.
 
     During an outage, the end of the block waits until it can delete the item.
 

@@ -7,10 +7,11 @@ worker sees whether its transaction was executed. No other worker can have the i
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, final
 
 from kvorum.client import limits
-from kvorum.client.errors import EtcdError
+from kvorum.client.errors import EtcdError, LeaseNotFoundError, NoSpaceError
 from kvorum.client.expiry import Ttl
 from kvorum.client.operations import Comparison, Delete, Get, Operation, Put, Txn, lease_of, missing, version
 from kvorum.client.recipes.leases import revoke
@@ -110,6 +111,9 @@ class Claim:
 
     async def give_up(self, client: "AsyncClient", outcome: Outcome) -> bool:
         """Move the ticket on. Return False if another worker has certainly done so."""
+        if self.ticket is None:  # ``take`` may be under way, and this write lets it fail unless it is applied
+            with suppress(LeaseNotFoundError, NoSpaceError):  # then it fails as well
+                await client.put(self._key + CLAIM, "", lease=self.lease.id)
         found = await client.range(self._key)
         is_done = self._is_in_doubt
         for ticket in self._tickets.parse(found):

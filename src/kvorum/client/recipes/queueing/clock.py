@@ -1,15 +1,17 @@
-"""The time by which the delays of a queue end, in seconds. It does not depend on the clocks of the clients.
+"""The time by which the delays of a queue end, in seconds.
 
 The time is the age of one lease that is never renewed, which the leader measures. So delayed items need no
-lease of their own, and are sorted by when they are due. The key ``clock`` holds the lease's ID, the time at
-its grant, and a recent time. An election gives the lease its TTL again, so the clock seems to go back. A new
-lease then continues from the recent time. Delays thus become longer, and never shorter.
+lease of their own, are sorted by when they are due, and do not depend on the clocks of the clients.
+
+An election or a restart gives the lease its TTL again, so its age is lost. A new lease then continues from
+the last recorded time, plus what has passed since that record by the clients' clocks. Without that, a program
+that starts its member for each run would never see a delay end.
 """
 
 import math
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Final, NamedTuple, final
 
 from kvorum.client import limits
 from kvorum.client.errors import LeaseNotFoundError
@@ -21,6 +23,38 @@ from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
+
+
+@final
+class _Record(NamedTuple):
+    """The value of the key ``clock``, with spaces between the fields."""
+
+    lease: int
+    start: int
+    """The time at the lease's grant."""
+    recent: int
+    """The time at which this was written."""
+    term: int
+    """The Raft term at the lease's grant."""
+    unix_seconds: int
+    """What the writer's own clock showed."""
+
+    @staticmethod
+    def of(stored: KeyValue | None) -> "_Record":
+        """Return a stored record. The first also suits a put that was so slow that its clock is gone."""
+        now = int(time.time())
+        return _Record(*map(int, stored.value.split())) if stored else _Record(0, now, now, 0, now)
+
+    def at(self, now: int) -> str:
+        """Return the value that records a time."""
+        return f"{self.lease} {self.start} {now} {self.term} {math.ceil(time.time())}"
+
+    async def read(self, client: "AsyncClient") -> tuple[int, bool]:
+        """Return the time, and whether the lease goes on measuring it."""
+        age, term = await _age(client, self.lease)
+        if age >= 0 and term == self.term and self.start + age >= self.recent:
+            return self.start + age, age < limits.QUEUE_CLOCK_TTL // 2
+        return self.recent + max(0, int(time.time()) - self.unix_seconds), False
 
 
 @final
@@ -39,17 +73,13 @@ class Clock:
 
     async def peek(self, client: "AsyncClient", stored: KeyValue) -> int:
         """Return the time without writing."""
-        lease, start, recent = map(int, stored.value.split())
-        return max(recent, start + await _age(client, lease))
+        return (await _Record.of(stored).read(client))[0]
 
     async def now(self, client: "AsyncClient", stored: KeyValue | None, *, is_needed: bool = False) -> int:
         """Return the time, and keep the clock going. Unless it ``is_needed``, remove one that is unused."""
         while True:
-            # Any start would do. This one also suits a ticket whose put was so slow that its clock is gone.
-            lease, start, recent = map(int, stored.value.split()) if stored else (0, 0, int(time.time()))
-            age = await _age(client, lease)
-            now = max(recent, start + age)
-            runs = start + age >= recent and 0 <= age < limits.QUEUE_CLOCK_TTL // 2
+            record = _Record.of(stored)
+            lease, recent, (now, runs) = record.lease, record.recent, await record.read(client)
             if runs and now - recent < limits.QUEUE_CLOCK_RECORD_SECONDS:
                 return now
             unchanged = mod_revision(self.key) == (stored.mod_revision if stored else 0)
@@ -59,24 +89,25 @@ class Clock:
                     await _revoke(client, lease)
                 return now
             if runs:
-                if await client.txn([unchanged], [Put(self.key, f"{lease} {start} {now}")]):
+                if await client.txn([unchanged], [Put(self.key, record.at(now))]):
                     return now
             else:
-                new = (await grant(client._session, limits.QUEUE_CLOCK_TTL, 0, client._timeout)).ID
-                done = await client.txn([unchanged], [Put(self.key, f"{new} {now} {now}")])
-                await _revoke(client, lease if done else new)
+                new = await grant(client._session, limits.QUEUE_CLOCK_TTL, 0, client._timeout)
+                record = record._replace(lease=new.ID, start=now, term=new.header.raft_term)
+                done = await client.txn([unchanged], [Put(self.key, record.at(now))])
+                await _revoke(client, lease if done else new.ID)
                 if done:
                     return now
             stored = await client.get(self.key)
 
 
-async def _age(client: "AsyncClient", lease: int) -> int:
-    """Return the whole seconds since a lease was granted or a leader took it over, or -1 if it is gone."""
+async def _age(client: "AsyncClient", lease: int) -> tuple[int, int]:
+    """Return the whole seconds since a leader has granted or taken over a lease, or -1, and the Raft term."""
     if not lease:
-        return -1
+        return -1, 0
     request = pb.LeaseTimeToLiveRequest(ID=lease)
     found = await client.call("Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse, repeatable=True)
-    return -1 if found.TTL < 0 else max(0, found.grantedTTL - found.TTL - 1)
+    return -1 if found.TTL < 0 else max(0, found.grantedTTL - found.TTL - 1), found.header.raft_term
 
 
 async def _revoke(client: "AsyncClient", lease: int) -> None:
