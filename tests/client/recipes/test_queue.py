@@ -331,6 +331,7 @@ def test_the_id_of_a_discarded_item_is_free(client):
             job.reject("bad")
         assert not put()
         client.delete(job.item.key)
+    assert (queue.failed(), puts[0]()) == ([], True)
 
 
 def test_a_cancellation_during_the_claim_costs_no_attempt(member):

@@ -103,7 +103,7 @@ class AsyncQueue:
             priority: Items with a smaller number come first. It may be negative, and has 32 bits.
             delay: How long no worker gets the item. It may take a second or two longer.
             id: Makes the put safe to repeat. Another put with this ID adds nothing while the item exists, and
-                for 10 minutes after it is done, or at most that long after it is discarded.
+                for 10 minutes after it is done. Discarding a failed item frees its ID.
             txn: The transaction of ``transact``, to add the item only if that is committed.
 
         Returns:
@@ -446,6 +446,7 @@ class AsyncJob:
                 second, so that an item which is always given back lets the others pass.
 
         Raises:
+            NoSpaceError: The store is full. The client keeps trying; if it ends first, the attempt counts.
             LeaseNotFoundError: The job was lost, and another worker has dealt with the item.
         """
         await self._give_up(partial(self._released, _delay(delay, "delay")))

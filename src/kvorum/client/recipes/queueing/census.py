@@ -95,10 +95,11 @@ async def _with_data(
 
 async def _remove(client: "AsyncClient", tickets: Tickets, unused: Sequence[Ticket]) -> None:
     async def remove(batch: Sequence[Ticket], id_lease: int) -> None:
-        each = [
-            Txn([one.unchanged, missing(tickets.key("data", one.item))], tickets.ending(one, id_lease))
-            for one in batch
-        ]
+        each = []
+        for one in batch:
+            was_discarded = one.key == tickets.key("failed", one.item)  # then its ID is free at once
+            writes = tickets.ending(one, 0 if was_discarded else id_lease)
+            each.append(Txn([one.unchanged, missing(tickets.key("data", one.item))], writes))
         await client.txn(then=each)
 
     with suppress(PermissionDeniedError):  # the user may only read
