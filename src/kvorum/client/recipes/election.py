@@ -351,7 +351,7 @@ class AsyncLeaders:
                 answer = await wait.outlast(
                     lambda client: read_line(client, self._name, 1, revision=self._revision)
                 )
-                wait.has_worked = True
+                wait.has_worked = self._skips  # kvorumctl, which skips nothing, reports a refusal
                 found = key_values(answer)
                 if not self._skips:
                     self._revision = self._revision or found.revision

@@ -19,6 +19,7 @@ _EXIT_SIGNAL: Final = 255
 """The exit status of etcdctl if a signal has ended the command."""
 _POLL_SECONDS: Final = 0.05
 _PR_SET_PDEATHSIG: Final = 1
+_SIGKILL: Final = 9
 
 
 def run_child(
@@ -41,7 +42,7 @@ def run_child(
     if ends_with_parent and sys.platform == "linux":
         import ctypes  # imported late, because only ``lock`` needs it
 
-        prepare = partial(ctypes.CDLL(None).prctl, _PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
+        prepare = partial(ctypes.CDLL(None).prctl, _PR_SET_PDEATHSIG, ctypes.c_ulong(_SIGKILL))
     try:
         child = subprocess.Popen(
             words,

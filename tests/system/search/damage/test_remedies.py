@@ -13,7 +13,6 @@ import pytest
 from tests.support import process
 from tests.support.client import Client
 from tests.support.process import Member
-from tests.support.waiting import wait_until
 from tests.system.search.damage.sample import RefusedError, Session, save_backup
 from tests.system.search.damage.trial import utl
 from tests.tools.utl.repair.conftest import database_of
@@ -88,13 +87,11 @@ def test_a_backup_names_a_deleted_file_and_what_saves_the_keys(member, tmp_path)
 
 
 def test_a_member_starts_without_a_snap_file_that_verify_says_to_move_away(member):
-    def has_all_markers():
-        messages = [record["msg"] for record in member.log_records()]
-        return messages.count("triggering snapshot") == messages.count("saved snapshot to disk")
-
-    wait_until(has_all_markers, "the log names the newest .snap file")
     member.stop()
-    newest = max(member.data_dir.glob("member/snap/*.snap"))
+    saved = [one["snapshot-index"] for one in member.log_records() if one["msg"] == "saved snapshot to disk"]
+    (newest,) = member.data_dir.glob(f"member/snap/*-{max(saved):016x}.snap")
+    for unnamed in [path for path in newest.parent.glob("*.snap") if path > newest]:
+        unnamed.unlink()  # the stop came before the log got its marker
     newest.write_bytes(b"junk")
     assert "move the file away" in "".join(utl("verify", member.data_dir)[1:])
     newest.unlink()

@@ -36,12 +36,12 @@ class Stop:
 
     def __init__(self) -> None:
         self.is_set = False
-        self._waits: Final[dict[Callable[[], object], None]] = {}
+        self._waits: Final[dict[object, Callable[[], object]]] = {}
 
     def set(self) -> None:
         """End the present and all later waits. Any thread may call this."""
         self.is_set = True
-        for end in self._waits.copy():
+        for end in self._waits.copy().values():
             with suppress(RuntimeError):  # the loop is closed
                 end()
 
@@ -50,13 +50,14 @@ class Stop:
         """Cancel the block after ``set``, and raise QueueStoppedError."""
 
         def expire() -> None:
-            if end in self._waits and not scope.expired():
+            if key in self._waits and not scope.expired():
                 scope.reschedule(0)
 
+        key = object()  # ``expire`` must not refer to itself, or only the garbage collector frees the task
         end = partial(asyncio.get_running_loop().call_soon_threadsafe, expire)
         try:
             async with timeouts.after(None) as scope:
-                self._waits[end] = None
+                self._waits[key] = end
                 if not self.is_set:
                     yield
                     return
@@ -64,7 +65,7 @@ class Stop:
             if not scope.expired():
                 raise
         finally:
-            self._waits.pop(end, None)
+            self._waits.pop(key, None)
         raise QueueStoppedError("`stop` was called for this queue object, so it takes no more items")
 
 

@@ -8,7 +8,6 @@ behaviour: etcdctl ``command/lock_command.go``, ``elect_command.go``.
 import os
 import signal
 import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -51,8 +50,9 @@ def _on_signals(handle: Callable[[], None]) -> Iterator[None]:
         yield  # only the main thread gets signals; tests also use other threads
         return
     numbers = [signal.SIGINT, signal.SIGTERM]
-    if sys.platform != "win32" and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # as under nohup
-        numbers.append(signal.SIGHUP)
+    hangup = getattr(signal, "SIGHUP", None)  # Windows has none
+    if hangup is not None and signal.getsignal(hangup) != signal.SIG_IGN:  # nohup has it ignored
+        numbers.append(hangup)
     before = {number: signal.signal(number, lambda *_: handle()) for number in numbers}
     try:
         yield
