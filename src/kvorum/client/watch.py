@@ -153,6 +153,8 @@ class AsyncWatch:
     _cluster_id = 0
     _last: tuple[bytes, list[tuple[int, int]]] | None = None
     """The key of the last event, and the ``_marks`` that a read of it must find before ``_next``."""
+    _is_awaited = False
+    """Whether a task waits for the watch to begin."""
     _resumes = True
     """False: treat each failure as a restore, because no check reveals all. Recipes then read again."""
 
@@ -210,8 +212,6 @@ class AsyncWatch:
         self._closed = False
         self._refusal: Exception | None = None
         """Why the watch could not begin, until its block or its first read has raised that."""
-        self._is_awaited = False
-        """Whether a task waits for the watch to begin."""
         self._start: WatchStart | None = None
         """Set until a watch from now on is entered or read."""
         if not start_revision:
