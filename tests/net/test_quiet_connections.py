@@ -16,6 +16,8 @@ from tests.support.client import Client
 from tests.support.inside import running_inside
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long  # a new member takes 15 s until it has no connection
+
 
 def call(method, message, flags=frames.END_STREAM, stream=1):
     fields = {":method": "POST", ":scheme": "http", ":path": f"/etcdserverpb.{method}", ":authority": "m"}
