@@ -123,6 +123,21 @@ export const texts = {
   },
   silent: "the console does not respond",
 
+  // Drafts
+  discardTitle: "Discard your changes?",
+  unsaved: (count) => `${count === 1 ? "An editor has" : `${count} editors have`} unsaved changes.`,
+  keepEditing: "Keep editing",
+  discard: "Discard",
+
+  /** What became of a write without a response (lib/outcome.js). */
+  lostResponse: {
+    written: "The change is saved. Its response was lost, so the console has checked the key.",
+    overwritten: "The change was saved, although its response was lost. The key has changed again since.",
+    conflict: "This call has changed nothing, because another change of the key came first.",
+    unknown:
+      "There was no confirmation, and the key has changed. The console cannot tell whether this change was part of that, so check the key.",
+  },
+
   /** The advice for each kind of error (calls.py). */
   errors: {
     access: "Open the address that kvorum console has printed. It changes with each start.",
