@@ -70,6 +70,37 @@ def test_a_directory_is_followed_and_keeps_its_entries_unless_asked(server: Memb
     assert v2_get(server, "/d") is None
 
 
+def test_a_key_ends_with_the_first_directory_above_it(server: Member, v2: Console) -> None:
+    for path, ttl in (("/a", 5000), ("/a/b", 900), ("/a/b/c", 7000)):
+        v2_set(server, path, dir="true", ttl=ttl)
+    v2_set(server, "/a/b/c/k", value="v")
+    above = v2.call("v2_node", key="/a/b/c/k")["above"]
+    assert (above["path"], 600 < above["ttl"] <= 900) == ("/a/b/", True)
+    assert v2.call("v2_node", key="/a/")["above"] is None
+
+
+def test_the_ttl_of_a_directory_is_set_changed_and_removed(server: Member, v2: Console) -> None:
+    v2_set(server, "/timed/k", value="v")
+    for ttl in (900, 5000, None):
+        node = v2.call("v2_node", key="/timed/")["node"]
+        shown = {"modified": node["modified"], "expiration": node["expiration"] or ""}
+        fields = shown | {"key": "/timed/", "is_directory": True, "value": "", "ttl": ttl, "seconds": 99}
+        assert v2.call("v2_outcome", **fields) == {"outcome": "open"}
+        if server.program == process.etcd():
+            with pytest.raises(RefusedCallError, match="refused: this release of etcd cannot"):
+                v2.call("v2_put", **fields)
+            return
+        v2.call("v2_put", **fields)
+        assert v2.call("v2_outcome", **fields) == {"outcome": "written"}
+        assert v2.call("v2_outcome", **fields | {"ttl": 2000}) == {"outcome": "unknown"}
+        with pytest.raises(RefusedCallError, match="409 conflict"):
+            v2.call("v2_put", **fields)
+    node = v2_get(server, "/timed/k")
+    with pytest.raises(RefusedCallError, match="409 conflict"):
+        v2.call("v2_put", key="/timed/k", is_directory=True, expiration="", modified=node["modifiedIndex"])
+    assert v2_get(server, "/timed/k")["value"] == "v"
+
+
 def test_a_listing_that_is_too_long_is_cut_between_entries(server: Member, v2: Console) -> None:
     value = ',{"key":"' + "<" * (limits.HTTP_BYTES // 15)  # JSON has six bytes for each
     for name in "cba":
@@ -117,6 +148,8 @@ def test_each_call_has_the_permissions_of_its_v2_user(server: Member, start_memb
     with Console("--endpoints", guarded.endpoint) as own:
         own.call("v2_put", key="/app/k", value="v", modified=0, user="ada", password="sécret")
         assert own.call("v2_node", key="/app/", user="ada", password="sécret")["count"] == 1
+        own.call("v2_put", key="/app/d/k", value="v", modified=0, user="ada", password="sécret")
+        assert not own.call("v2_node", key="/app/d/k", user="ada", password="sécret")["is_above_denied"]
         for user in (None, "ada", "", "../../1/app/k"):
             assert own.call("v2_node", key="/app/", user=user, password="wrong")["error"] == "denied"
         with pytest.raises(RefusedCallError, match="403 denied"):

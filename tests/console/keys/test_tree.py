@@ -122,6 +122,29 @@ def test_a_write_never_replaces_a_value_that_was_not_shown(console: Console, cli
     assert console.call("get", key="colour") == {"kv": None}
 
 
+def test_the_outcome_of_a_write_is_the_first_change_after_its_revision(
+    console: Console, client: Client
+) -> None:
+    def outcome(seen: int, value: str | None) -> str:
+        return str(console.call("outcome", key="colour", mod_revision=seen, value=value)["outcome"])
+
+    assert outcome(0, "green") == "open"
+    seen = client.put("colour", "green").revision
+    assert [outcome(0, "green"), outcome(0, "red"), outcome(seen, "red")] == ["written", "unknown", "open"]
+    client.compact([client.put("other", "").revision for _ in range(9)][-1])
+    red = client.put("colour", "red").revision
+    assert [outcome(seen, one) for one in ("red", "blue", None)] == ["written", "conflict", "conflict"]
+    blue = client.put("colour", "blue").revision
+    assert [outcome(seen, one) for one in ("red", "blue")] == ["overwritten", "conflict"]
+    assert outcome(0, "green") == outcome(0, "blue") == "unknown"
+    with client.lease(60) as lease:
+        leased = client.put("colour", "pink", lease=lease).revision
+        assert outcome(blue, "pink") == "conflict"
+    assert outcome(leased, None) == "written"
+    client.compact(client.put("colour", "grey").revision)
+    assert outcome(red, "blue") == "unknown"
+
+
 def test_a_changed_key_keeps_its_lease(console: Console, client: Client) -> None:
     with client.lease(60) as lease:
         seen = client.put("service", "old", lease=lease).revision

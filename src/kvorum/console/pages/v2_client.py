@@ -35,11 +35,18 @@ class FoundNode(NamedTuple):
 class V2Key:
     """The key of a call, at one member. All methods raise ConsoleError."""
 
-    def __init__(self, call: PageCall) -> None:
+    def __init__(self, call: PageCall, key: bytes = b"") -> None:
+        self._call: Final = call
         self._cluster: Final = call.cluster
-        self._path: Final = path_of(call.key())
+        self._path: Final = path_of(key or call.key())
         self._headers: Final = _authorization(call)
         self._address: Address | None = None
+
+    def at(self, key: bytes) -> "V2Key":
+        """Return another key, for the same user and member."""
+        other = V2Key(self._call, key)
+        other._address = self._address
+        return other
 
     async def read(self, *, quorum: bool = False) -> FoundNode:
         """Return the key, or the directory with its entries. In etcd, a quorum read is a log entry."""
@@ -159,6 +166,8 @@ def _refusal(response: MemberResponse, answer: Answer, *, writes: bool = False) 
     if response.status == HTTPStatus.UNAUTHORIZED:
         return ConsoleError("denied", message)
     if response.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+        if str(answer.get("cause")).endswith(": Not a file ()"):
+            return ConsoleError("refused", "this release of etcd cannot change the TTL of a directory")
         return ConsoleError("uncertain" if writes else "unavailable", message)
     is_conflict = code in (_NOT_FOUND, _COMPARE_FAILED, _NOT_A_FILE, _EXISTS)
     return ConsoleError("conflict" if is_conflict else "refused", message)

@@ -1,7 +1,9 @@
 """Keys and directories of the v2 API: a stream for the open one, and writes that compare its index."""
 
 import asyncio
+import time
 from collections.abc import AsyncGenerator
+from datetime import datetime
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.console import limits
@@ -14,18 +16,57 @@ async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
     """Yield the ``node`` at ``key``, and again whenever it may have changed.
 
     A directory has ``count`` entries whose names contain ``filter``. ``rows`` has those from ``offset`` on.
+    ``above`` is the directory above the node that expires first, because it takes the node with it.
     """
     key, wanted = V2Key(call), call.data("filter", b"")
     offset = call.number("offset", 0, MAX_INT64) if "offset" in call else 0
+    parents = _Parents(key, call.key())
     while True:
         found = await key.read()
         message = _message(found, wanted, offset)
         found = found._replace(node=None)  # a listing takes much memory
+        if message["node"]:
+            message |= await parents.expiry()
         yield message
         if found.is_cut:
             await asyncio.Event().wait()  # each further read could take the member seconds
         await asyncio.sleep(limits.V2_REST_SECONDS + found.response_bytes / limits.V2_BYTES_PER_SECOND)
         await key.wait(found.store_index)
+
+
+class _Parents:
+    """The directories above a key. The API gives a TTL only with a listing, so large ones are read rarely."""
+
+    def __init__(self, key: V2Key, path: bytes) -> None:
+        self._key = key
+        self._paths = [path[: at + 1] for at in range(1, len(path) - 1) if path.startswith(b"/", at)]
+        self._expiring: list[Answer] = []
+        self._is_denied = False
+        self._read_at = self._due = 0.0
+
+    async def expiry(self) -> Answer:
+        """Return ``above``, which may be None, and whether the user may not read some directories."""
+        if time.monotonic() >= self._due:
+            await self._read()
+        first = min(self._expiring, key=lambda one: datetime.fromisoformat(one["expiration"]), default=None)
+        above = first and first | {"ttl": first["ttl"] - int(time.monotonic() - self._read_at)}
+        return {"above": above, "is_above_denied": self._is_denied}
+
+    async def _read(self) -> None:
+        self._expiring, self._is_denied, size = [], False, 0
+        for path in self._paths:
+            try:
+                found = await self._key.at(path).read()
+            except ConsoleError as error:
+                if error.answer["error"] != "denied":
+                    raise
+                self._is_denied = True
+                continue
+            size += found.response_bytes
+            if found.node and "expiration" in found.node:
+                self._expiring.append(_described(found.node, 0) | {"path": path})
+        self._read_at = time.monotonic()
+        self._due = self._read_at + size / limits.V2_BYTES_PER_SECOND
 
 
 def _message(found: FoundNode, wanted: bytes, offset: int) -> Answer:
@@ -62,7 +103,10 @@ def _described(node: Answer, value_bytes: int) -> Answer:
 
 
 async def put(call: PageCall) -> Answer:
-    """Replace the key that has the index ``modified``. With 0, create a key or a directory."""
+    """Replace the key that has the index ``modified``. With 0, create a key or a directory.
+
+    With ``expiration``, which is "" for none, replace the TTL of the directory that has it.
+    """
     key, modified = V2Key(call), call.revision("modified")
     _check_text("key", call.key())
     fields: Answer = {"prevExist": "false", "dir": "true"}
@@ -73,6 +117,9 @@ async def put(call: PageCall) -> Answer:
         )
     if "ttl" in call:
         fields["ttl"] = call.number("ttl", 1, limits.V2_TTL_SECONDS)
+    if "expiration" in call:
+        await _check_directory(key, call)
+        fields["prevExist"] = "true"
     await key.write("PUT", fields)
     return {}
 
@@ -92,9 +139,40 @@ async def delete(call: PageCall) -> Answer:
     if not call.flag("is_directory"):
         await key.write("DELETE", {"prevIndex": call.number("modified", 1, MAX_INT64)})
         return {}
-    # The API compares no index of a directory, and would also delete a key that has replaced it.
-    node = (await key.read(quorum=True)).node
-    if node is None or not node.get("dir") or node.get("modifiedIndex", 0) != call.revision("modified"):
-        raise ConsoleError("conflict", "the directory was deleted or replaced")
+    await _check_directory(key, call)
     await key.write("DELETE", {"recursive" if call.flag("recursive") else "dir": "true"})
     return {}
+
+
+async def _check_directory(key: V2Key, call: PageCall) -> None:
+    """Refuse a changed directory. The API cannot compare one, and would write a key in its place."""
+    node = (await key.read(quorum=True)).node
+    if node is None or not node.get("dir") or not _is_as_shown(node, call):
+        raise ConsoleError("conflict", "the directory was deleted, replaced or changed")
+
+
+def _is_as_shown(node: Answer, call: PageCall) -> bool:
+    # A new TTL does not change the index of a directory.
+    has_ttl = "expiration" not in call or node.get("expiration", "") == call.text("expiration")
+    return has_ttl and bool(node.get("modifiedIndex", 0) == call.revision("modified"))
+
+
+async def find_outcome(call: PageCall) -> Answer:
+    """Return the ``outcome`` of a ``put`` sent ``seconds`` ago, or without ``value``, of a ``delete``.
+
+    The words are those of ``keys/outcome.py``. The API has no history, so only the present node can tell.
+    """
+    node = (await V2Key(call).read(quorum=True)).node
+    if node is None:
+        is_open = not call.revision("modified") and "expiration" not in call
+        return {"outcome": "written" if "value" not in call else "open" if is_open else "unknown"}
+    if _is_as_shown(node, call):
+        return {"outcome": "open"}
+    found = _described(node, limits.HTTP_BYTES)
+    has_ttl = found["ttl"] is None
+    if "ttl" in call:
+        ttl = call.number("ttl", 1, limits.V2_TTL_SECONDS)
+        has_ttl = not has_ttl and ttl - call.number("seconds", 0, MAX_INT64) - 1 <= found["ttl"] <= ttl
+    wanted = (call.flag("is_directory"), call.data("value") if "value" in call else None)
+    is_written = has_ttl and (found["is_directory"], found["value"]) == wanted
+    return {"outcome": "written" if is_written else "unknown"}
