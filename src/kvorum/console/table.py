@@ -35,6 +35,7 @@ from kvorum.console.pages.keys import (
     bulk_write,
     changes,
     history,
+    outcome,
     revision_times,
     selection,
     tree,
@@ -51,6 +52,7 @@ READS: Final[dict[str, CallHandler]] = {
     "space": space.survey,
     "revision_span": tree.revision_span,
     "get": tree.get,
+    "outcome": outcome.find,
     "readable": tree.readable,
     "changes": changes.follow,
     "history": history.list_versions,
@@ -70,6 +72,7 @@ READS: Final[dict[str, CallHandler]] = {
     # Transaction, v2 keys
     "transaction_code": transaction_code.write_code,
     "v2_node": v2_keys.follow,
+    "v2_outcome": v2_keys.find_outcome,
     # Leases, Locks
     "leases": leases.follow,
     "preview_revoke": leases.preview,
