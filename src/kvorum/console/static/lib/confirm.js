@@ -3,6 +3,7 @@
 import { callOnce, failure } from "./api.js";
 import { showShortKey } from "./bytes.js";
 import { button, errorBox, fill, h, onFirstClick } from "./dom.js";
+import { findOutcome } from "./outcome.js";
 import { texts } from "../texts/common.js";
 
 /**
@@ -22,9 +23,14 @@ export function confirmWrite(
     if (![...dialog.querySelectorAll("input")].every((input) => input.reportValidity())) return;
     [agree.disabled, cancel.disabled, agree.textContent] = [true, true, texts.waiting];
     fill(problem);
-    const sent = callOnce(name, typeof fields === "function" ? fields() : fields);
-    const error = await sent.then(onanswer).then(() => null, failure);
+    const [agreed, sentAt] = [{ ...(typeof fields === "function" ? fields() : fields) }, performance.now()];
+    const error = await callOnce(name, agreed)
+      .then(onanswer)
+      .then(() => null, failure);
     if (!error || error.kind === "conflict") outcome = error ? "conflict" : "written";
+    dialog.classList.add("uncertain"); // the check may find that the login has ended
+    const found = await findOutcome(name, agreed, error, sentAt);
+    if (found) return showFound(found);
     [agree.disabled, cancel.disabled, agree.textContent] = [outcome !== "cancelled", false, action];
     if (!error || ["login", "access"].includes(error.kind)) return dialog.close();
     // The page cannot tell whether a call without an answer has reached the console.
@@ -34,6 +40,13 @@ export function confirmWrite(
     dialog.classList.toggle("uncertain", isUncertain); // it then stays open if the login ends
     fill(problem, errorBox({ kind, message: error.message }));
     cancel.textContent = texts.close;
+    cancel.focus();
+  };
+  const showFound = (found) => {
+    outcome = ["written", "overwritten"].includes(found) ? "written" : "conflict";
+    [agree.hidden, cancel.disabled, cancel.textContent] = [true, false, texts.close];
+    const look = outcome === "written" ? "notice good" : "notice bad";
+    fill(problem, h("p", { class: look, role: "alert" }, texts.lostResponse[found]));
     cancel.focus();
   };
   const agree = button(action, onFirstClick(write), { class: isDanger ? "primary danger" : "primary" });
