@@ -121,7 +121,7 @@ def test_all_pages_are_accessible_and_fit(
     check_layout(page)
     press(page, "Review and save")
     check_layout(page)
-    press(page, "Cancel", "Cancel")
+    press(page, "Cancel", "Cancel", "Discard")
     page.get_by_role("link", name="Members").click()
     expect(page.get_by_text("The cluster has one member")).to_be_visible()
     check_layout(page)

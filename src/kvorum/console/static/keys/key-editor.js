@@ -1,38 +1,28 @@
 // The editor for a value. It never replaces a value that it has not shown.
 
 import { call, failure } from "../lib/api.js";
-import { fromText, parseHex, parseKey, showKey, toHex, toText } from "../lib/bytes.js";
+import { parseKey, showKey, toText } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import { diffView } from "../values/diff-view.js";
 import { button, codeInput, errorBox, field, fill, h, redraw, toggle, warning } from "../lib/dom.js";
+import { draftStore, mayDiscard } from "../lib/drafts.js";
 import { check, languageOf } from "../values/check.js";
 import { isJson } from "../values/json.js";
 import { navigate } from "../lib/router.js";
 import { texts } from "../texts/keys.js";
+import { isEditableText, ValueInput } from "../values/value-input.js";
 
-/** Accents, marks of direction, and scripts that need shaping or are written from right to left. */
-const SLOW_CHARACTER = /[\p{M}\p{Cf}\u0590-\u1dff\ufb1d-\ufefc\u{10000}-\u{1efff}]/u;
-/** A line of this length with such a character takes a text area 0.7 s. The time is quadratic. */
-const MAX_SLOW_LINE = 20_000;
 /** The pause in typing after which the text is checked. */
 const TYPING_MS = 300;
 const FORMS = ["text", "json", "yaml", "hex"];
 /** The open editors by key; "" is a new key. They stay open while the page shows other keys. */
-const editors = new Map();
-
-addEventListener("beforeunload", (event) => {
-  if ([...editors.values()].some((editor) => editor.hasChanges)) event.preventDefault();
-});
-
-export function discardEdits() {
-  editors.clear();
-}
+const editors = draftStore();
 
 export function editorOf(key) {
   return editors.get(key);
 }
 
-/** Return an editor for an existing key. It sends the event `editorclose` at its end. */
+/** Return an editor for an existing key. It sends the event `editorchange` when it ends or is replaced. */
 export function openEditor(key, kv) {
   editors.set(key, new KeyEditor(key, kv));
   return editors.get(key);
@@ -45,16 +35,23 @@ export function newKeyEditor(prefix) {
 
 class KeyEditor extends HTMLElement {
   #key;
+  /** The key-value from which the text comes, or null for a new key. */
+  opened;
   /** The key-value that the edit replaces, or null for a key that does not exist. */
   #base;
   #form;
   /** Whether the user has chosen the form. Until then, a text can turn out to be JSON or YAML. */
   #isChosen = false;
   #timer;
-  /** The line end of the value. A text area changes each one to "\n". */
-  #lineEnd = "\n";
+  /** The value of the last review. It may be saved although its dialog has ended without a response. */
+  #reviewed = null;
   #keyInput = null;
-  #area = h("textarea", { spellcheck: "false", autocapitalize: "off", "aria-label": texts.value, rows: 14 });
+  #input = new ValueInput({ rows: 14, "aria-label": texts.value });
+  #area = this.#input.area;
+  #news = h("div", { role: "status" });
+  #newest = button(texts.editNewest, () => this.#reopen());
+  /** The newest key-value that the page knows, or null if the key is deleted. */
+  #current;
   #bar = h("div", { class: "bar" });
   #verdict = h("p", { class: "bar verdict", "aria-live": "polite" });
   #problem = h("div");
@@ -62,10 +59,10 @@ class KeyEditor extends HTMLElement {
   constructor(key, base, prefix = "") {
     super();
     this.#key = key;
-    this.#base = base;
+    this.opened = this.#base = this.#current = base;
     if (!key) this.#keyInput = codeInput({ value: showKey(prefix) });
-    const value = base?.value ?? "";
-    this.#setValue(value, editableText(value) ? languageOf(toText(value)) : "hex");
+    this.#input.show(base?.value ?? "");
+    this.#setForm(this.#input.isHex ? "hex" : languageOf(this.#area.value));
     this.#area.addEventListener("input", () => {
       clearTimeout(this.#timer);
       this.#timer = setTimeout(() => this.#check(), TYPING_MS);
@@ -79,6 +76,7 @@ class KeyEditor extends HTMLElement {
     fill(
       this,
       this.#keyInput && [h("h2", {}, texts.newKey), field(texts.key, this.#keyInput)],
+      this.#news,
       this.#bar,
       this.#area,
       this.#problem,
@@ -86,7 +84,7 @@ class KeyEditor extends HTMLElement {
         "div",
         { class: "bar" },
         button(texts.review, () => this.#review(), { class: "primary" }),
-        button(texts.cancel, () => this.#close("")),
+        button(texts.cancel, async () => (await mayDiscard([this])) && this.#close("")),
         this.#verdict,
       ),
     );
@@ -100,21 +98,37 @@ class KeyEditor extends HTMLElement {
 
   get hasChanges() {
     const hasName = this.#keyInput !== null && this.#keyInput.value !== this.#keyInput.defaultValue;
-    return hasName || this.#value !== (this.#base?.value ?? "");
+    return hasName || this.#input.value !== (this.opened?.value ?? "");
   }
 
-  /** The bytes in the editor, or null for invalid hexadecimal digits. */
-  get #value() {
-    return this.#form === "hex"
-      ? parseHex(this.#area.value)
-      : fromText(this.#area.value.replaceAll("\n", this.#lineEnd));
+  /** Take the newest key-value, or null, and say so if the text does not come from it. */
+  showCurrent(kv) {
+    if (kv?.mod_revision === this.#current?.mod_revision) return;
+    this.#current = kv;
+    if (kv?.value === this.#reviewed) {
+      this.opened = this.#base = kv;
+      return fill(this.#news, h("p", { class: "notice good" }, texts.savedAs(kv.version)));
+    }
+    // The button stays, because a new one would lose a click that has begun.
+    const notice = this.#newest.parentNode ?? h("div", { class: "notice" });
+    fill(this.#news, fill(notice, texts.outdatedEdit(this.opened, kv), kv && this.#newest));
   }
 
-  #setValue(value, form) {
-    if (value === null) return this.#warn(texts.invalidHex);
-    const editable = form !== "hex" ? editableText(value) : { text: toHex(value), lineEnd: "\n" };
-    if (!editable) return this.#warn(texts.notText);
-    [this.#form, this.#area.value, this.#lineEnd] = [form, editable.text, editable.lineEnd];
+  async #reopen() {
+    if (!(await mayDiscard([this])) || !this.#current) return;
+    const editor = openEditor(this.#key, this.#current);
+    this.dispatchEvent(new Event("editorchange", { bubbles: true }));
+    editor.focus();
+  }
+
+  #setForm(form) {
+    if (this.#input.isHex !== (form === "hex")) {
+      const { value } = this.#input;
+      if (value === null) return this.#warn(texts.invalidHex);
+      if (form !== "hex" && !isEditableText(value)) return this.#warn(texts.notText);
+      this.#input.show(value, form === "hex");
+    }
+    this.#form = form;
     fill(this.#problem);
     this.#drawBar();
     this.#check();
@@ -127,12 +141,13 @@ class KeyEditor extends HTMLElement {
   #drawBar() {
     const choose = (form) => {
       this.#isChosen = true;
-      this.#setValue(this.#value, form);
+      this.#setForm(form);
     };
     redraw(
       this.#bar,
       toggle(texts.form, texts.forms, FORMS, this.#form, choose),
       h("span", { class: "gap" }),
+      this.#input.choice,
       this.#hasSyntax && button(texts.format, () => this.#check(true), { class: "quiet" }),
     );
   }
@@ -148,7 +163,7 @@ class KeyEditor extends HTMLElement {
     }
     const { verdict, problem, indented } = this.#hasSyntax ? await check(text, form, indent) : {};
     if (text === this.#area.value && form === this.#form) {
-      if (indented) this.#area.value = indented;
+      if (indented) this.#input.retype(indented);
       this.#verdict.classList.toggle("bad", Boolean(problem));
       fill(
         this.#verdict,
@@ -183,7 +198,7 @@ class KeyEditor extends HTMLElement {
   async #save(problem) {
     const [key, value, before] = [
       this.#key || parseKey(this.#keyInput.value),
-      this.#value,
+      this.#input.value,
       this.#base?.value ?? null,
     ];
     if (!key) return this.#warn(texts.keyIsEmpty);
@@ -196,6 +211,7 @@ class KeyEditor extends HTMLElement {
       diffView(before, value),
     ];
     const fields = { key, value, mod_revision: this.#base?.mod_revision ?? 0 };
+    this.#reviewed = value;
     const outcome = await confirmWrite("put", fields, {
       title: texts.saveTitle,
       action: texts.save,
@@ -218,22 +234,9 @@ class KeyEditor extends HTMLElement {
   /** Close the editor. `written` is the key that it has saved, or "". */
   #close(written) {
     editors.delete(this.#key);
-    if (this.#key) this.dispatchEvent(new Event("editorclose", { bubbles: true }));
+    if (this.#key) this.dispatchEvent(new Event("editorchange", { bubbles: true }));
     else navigate({ page: "keys", key: written }, { replace: true });
   }
 }
 
 customElements.define("key-editor", KeyEditor);
-
-/** Return the `text` and `lineEnd` of a value, or null if a text area cannot show it or keep its bytes. */
-export function editableText(value) {
-  const text = toText(value);
-  if (text === null || isSlowToLayOut(text)) return null;
-  if (!text.includes("\r")) return { text, lineEnd: "\n" };
-  return /[\r\n]/.test(text.replaceAll("\r\n", "")) ? null : { text, lineEnd: "\r\n" };
-}
-
-function isSlowToLayOut(text) {
-  const cost = (line) => (SLOW_CHARACTER.test(line) ? line.length ** 2 : 0);
-  return text.split("\n").reduce((sum, line) => sum + cost(line), 0) > MAX_SLOW_LINE ** 2;
-}

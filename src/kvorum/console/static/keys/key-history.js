@@ -66,6 +66,9 @@ export class KeyHistory extends Component {
     const meets = older && known && part.versions.at(-1)?.mod_revision === known;
     this.#history = meets ? { ...older, versions: [...part.versions, ...older.versions.slice(1)] } : part;
     if (!this.#history.versions.some((one) => this.#isChosen(one))) this.#chosen = null;
+    // The value above the history must not be older than the row that is called current.
+    if (part.versions[0]?.mod_revision > this.#current?.mod_revision)
+      this.dispatchEvent(new Event("newerversion", { bubbles: true }));
   }
 
   async #toggleReading() {
@@ -149,7 +152,9 @@ export class KeyHistory extends Component {
         : texts.olderAreCompacted;
     const hint = next ? this.#reading && texts.readingRevision(next) : end;
     if (this.#older.textContent !== label) this.#older.textContent = label;
-    fill(this.#footer, next && this.#older, hint && h("p", { class: "hint" }, hint));
+    const isBehind = this.#chosen && this.#current?.mod_revision > versions[0].mod_revision;
+    const hints = [hint, isBehind && texts.newerVersions].filter(Boolean);
+    fill(this.#footer, next && this.#older, hints.length > 0 && h("p", { class: "hint" }, hints.join(" ")));
   }
 
   /** Return the text of a row. It is kept, because an object takes long to decode. */
@@ -164,7 +169,8 @@ export class KeyHistory extends Component {
     if (version.deleted)
       return h("li", {}, h("div", { class: "version deletion" }, h("span", {}, texts.deletion), revision));
     const isChosen = this.#isChosen(version);
-    const isCurrent = version.mod_revision >= this.#current?.mod_revision;
+    const isCurrent =
+      version === this.#history.versions[0] && version.mod_revision >= this.#current?.mod_revision;
     const line = this.#line(version, former);
     const cells = [
       h("span", {}, texts.versionNumber(version.version)),

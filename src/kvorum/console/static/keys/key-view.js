@@ -36,7 +36,8 @@ export class KeyView extends Component {
     this.#isReadOnly = about.read_only;
     this.#value = valueViewOf(key);
     this.#history = new KeyHistory(key, about.read_only ? null : (version) => this.#restore(version));
-    this.addEventListener("editorclose", () => this.#load());
+    this.addEventListener("editorchange", () => (editorOf(key) ? this.#draw() : this.#load()));
+    this.addEventListener("newerversion", () => this.refresh());
   }
 
   start() {
@@ -81,15 +82,18 @@ export class KeyView extends Component {
       hasActions && [this.#editButton, this.#deleteButton],
     );
     if (kv) this.#value.show(kv.value);
+    if (kv !== undefined) editor?.showCurrent(kv);
+    const described = editor?.opened ?? kv;
     fill(
       this,
       this.#heading,
       this.#error &&
         errorBox(
           this.#error,
+          kv !== undefined && h("p", {}, texts.mayBeOutdated),
           button(texts.retry, () => this.#load()),
         ),
-      kv && facts(kv),
+      described && facts(described),
       editor ?? (kv ? [this.#value, this.#history] : kv === null && [this.#missing(), this.#history]),
     );
     if (kv !== undefined && !editor) this.#history.show(kv);

@@ -30,6 +30,7 @@ export const texts = {
   whyNoSuchKey: "It appears here as soon as a client writes it.",
   wasDeleted: "This key was deleted",
   restoreLast: "Restore the value that was shown last",
+  mayBeOutdated: "What is shown below was read earlier, and may be out of date.",
   version: "Version",
   changedAt: "Changed in revision",
   createdAt: "Created in revision",
@@ -48,6 +49,7 @@ export const texts = {
   readingRevision: (revision) => `Reading back from revision ${revision}…`,
   historyIsComplete: "The key has no earlier versions.",
   noneSinceCompaction: "The key has no earlier versions since the last compaction.",
+  newerVersions: "There are newer versions. They appear when you close the chosen one.",
   olderVersions: "Show older versions",
   olderAreCompacted: "A compaction has removed the older versions.",
 
@@ -59,7 +61,12 @@ export const texts = {
   format: "Format",
   goToProblem: "Go there",
   noLongerJson: "The old value is JSON, but the new one is not.",
-  notText: "The text editor cannot show these bytes, or would change them.",
+  notText: "The text editor cannot show these bytes.",
+  outdatedEdit: (opened, now) =>
+    `This editor began with version ${number(opened.version)}. The key ` +
+    (now ? `is now at version ${number(now.version)} (revision ${now.mod_revision}).` : "has been deleted."),
+  editNewest: "Edit the current value",
+  savedAs: (version) => `The value is saved as version ${number(version)}.`,
   keyIsEmpty: "The key is empty. Type its name.",
   keyExists: "This key exists already. Choose another name, or open the key and edit it.",
   changedMeanwhile:

@@ -1,6 +1,6 @@
 // The texts of the page of v2 keys.
 
-import { counted } from "./common.js";
+import { counted, moment } from "./common.js";
 import { texts as values } from "./values.js";
 
 export const texts = {
@@ -24,6 +24,12 @@ export const texts = {
   // Directories and keys
   entries: "Entries",
   ttl: "TTL",
+  noOwnTtl: "none of its own",
+  expires: "Expires",
+  expiresWith: (time, directory) => ["in ", time, ", with the directory ", directory],
+  withDirectory: ", with the directory",
+  directoriesAbove: "Directories above",
+  aboveIsDenied: "may expire: the user cannot read them all",
   created: "Created index",
   modified: "Modified index",
   filter: "Filter by name",
@@ -40,6 +46,14 @@ export const texts = {
   hexValue: "Value in hexadecimal, because a text field cannot keep it",
   ttlInput: "TTL in seconds",
   never: "no expiry",
+  editTtl: "Edit TTL",
+  ttlTitle: "Change the TTL of this directory?",
+  takesEntries: " Everything in it is then deleted.",
+  expiresAbove: (path, time) =>
+    `It is in ${path}, which expires at ${moment(Date.parse(time))} with all entries.`,
+  outdatedEdit: "This has changed since the editor was opened. The fields below do not show that.",
+  goneMeanwhile: "This has expired or been deleted since the editor was opened.",
+  isSaved: "The value is saved.",
   createTitle: "Create this directory?",
   expiry: (ttl) =>
     ttl ? `It will expire ${counted(ttl, "second")} after the write.` : "It will have no TTL.",

@@ -40,6 +40,11 @@ export const texts = {
   review: "Review and save",
   save: "Save",
   saveTitle: "Save this value?",
+  lineEnds: "Line ends",
+  lineEndKinds: { lf: "LF", crlf: "CRLF", cr: "CR" },
+  mixedEnds: "Mixed, as entered",
+  oneLineTitle: "This field takes one line",
+  oneLine: "The text has several lines, so it was not inserted. In a key, write LF as \\x0a and CR as \\x0d.",
 
   // Checks
   invalidHex: "Write each byte as two hexadecimal digits.",

@@ -3,6 +3,7 @@
 import { call, failure } from "../lib/api.js";
 import { confirmWrite } from "../lib/confirm.js";
 import { button, Component, copyButton, errorBox, fill, h, pageHeading, redraw, toggle } from "../lib/dom.js";
+import { draftStore } from "../lib/drafts.js";
 import { sleep } from "../lib/schedule.js";
 import { texts } from "../texts/transaction.js";
 import { plain } from "../values/colours.js";
@@ -14,11 +15,32 @@ const TYPING_MS = 150;
 /** Characters of the code that are shown. A copy has all. */
 const SHOWN_CHARACTERS = 100_000;
 
-/** The `blocks` of the last `user`. They stay while other pages are open, and during a login. */
-let draft = null;
+const drafts = draftStore();
+
+/** The rows of the builder. */
+class TransactionDraft {
+  blocks = Object.keys(texts.blocks).map((name) => new TransactionBlock(name));
+  /** The JSON of the fields at the beginning, and of the last run. Neither is worth a question. */
+  #empty;
+  lastRun = "";
+
+  constructor() {
+    for (const block of this.blocks.slice(0, 2)) block.addRow();
+    this.#empty = JSON.stringify(this.fields);
+  }
+
+  get fields() {
+    return Object.fromEntries(this.blocks.map((block) => [block.name, block.fields]));
+  }
+
+  get hasChanges() {
+    return ![this.#empty, this.lastRun].includes(JSON.stringify(this.fields));
+  }
+}
 
 export default class TransactionPage extends Component {
   #isReadOnly;
+  #draft = drafts.get("") ?? new TransactionDraft();
   #form = h("form", { class: "stack", oninput: () => this.#writeCode() });
   #result = h("div");
   #codePane = h("section", { class: "stack", "aria-label": texts.code });
@@ -28,33 +50,28 @@ export default class TransactionPage extends Component {
   constructor(about) {
     super();
     this.#isReadOnly = about.read_only;
-    if (!draft || (draft.user && draft.user !== about.user)) {
-      draft = { blocks: Object.keys(texts.blocks).map((name) => new TransactionBlock(name)) };
-      for (const block of draft.blocks.slice(0, 2)) block.addRow();
-    }
-    draft.user = about.user;
+    drafts.set("", this.#draft);
   }
 
   start() {
     const run = !this.#isReadOnly && button(texts.review, () => this.#review(), { class: "primary" });
     this.className = "page";
-    fill(this.#form, draft.blocks, h("div", {}, run));
+    fill(this.#form, this.#draft.blocks, h("div", {}, run));
     fill(this, pageHeading(texts.pages.transaction, texts.about), this.#form, this.#result, this.#codePane);
     this.#writeCode();
   }
 
-  get #fields() {
-    return Object.fromEntries(draft.blocks.map((block) => [block.name, block.fields]));
-  }
-
   async #review() {
     if (!this.#form.reportValidity()) return;
-    const fields = this.#fields;
+    const { fields } = this.#draft;
     const send = () => {
       fill(this.#result); // a failed run must not leave an older result
       return fields;
     };
-    const onanswer = (answer) => fill(this.#result, resultView(fields, answer));
+    const onanswer = (answer) => {
+      this.#draft.lastRun = JSON.stringify(fields);
+      fill(this.#result, resultView(fields, answer));
+    };
     const dialog = {
       ...question(fields),
       title: texts.runTitle,
@@ -71,7 +88,7 @@ export default class TransactionPage extends Component {
     this.#codePane.inert = true; // the code of the former rows must not be copied
     await sleep(TYPING_MS, this.signal);
     if (edit !== this.#edits) return;
-    const answer = await call("transaction_code", this.#fields, this.signal).catch(failure);
+    const answer = await call("transaction_code", this.#draft.fields, this.signal).catch(failure);
     if (edit === this.#edits) this.#drawCode(answer);
   }
 

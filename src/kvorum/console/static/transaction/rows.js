@@ -1,14 +1,15 @@
 // The rows of the builder. `fields` is a row as transaction.py reads it.
 
-import { fromText, parseHex, parseKey } from "../lib/bytes.js";
+import { parseKey } from "../lib/bytes.js";
 import { button, codeInput, field, fill, h, select } from "../lib/dom.js";
 import { texts } from "../texts/transaction.js";
+import { ValueInput } from "../values/value-input.js";
 
 /** TRANSACTION_ROWS and TRANSACTION_KEYS of base/limits.py. */
 const [MAX_ROWS, MAX_KEYS] = [128, 100];
 
 /** Return all controls that a row can have, with their labels. */
-function newControls() {
+function newControls(valueArea) {
   const digits = (pattern, placeholder) => codeInput({ required: true, pattern, placeholder });
   return {
     target: [texts.target, select(texts.targets)],
@@ -17,7 +18,7 @@ function newControls() {
     key: [texts.key, codeInput()],
     relation: [texts.relation, select(texts.relations)],
     number: [texts.operand, digits("[0-9]{1,19}", texts.operandHint)],
-    value: [texts.value, h("textarea", { rows: 1, spellcheck: "false", autocapitalize: "off" })],
+    value: [texts.value, valueArea],
     form: [texts.typedAs, select({ text: texts.forms.text, hex: texts.forms.hex })],
     leasing: [texts.lease, select(texts.leaseChoices)],
     lease: [texts.leaseId, digits("-?[0-9a-fA-F]{1,16}", texts.leaseHint)],
@@ -29,12 +30,13 @@ class TransactionRow extends HTMLElement {
   #isComparison;
   #controls = {};
   #labels = {};
+  #input = new ValueInput({ rows: 1 });
   #line = h("div", { class: "controls gap" });
 
   constructor(isComparison, buttons) {
     super();
     this.#isComparison = isComparison;
-    for (const [name, [label, control]] of Object.entries(newControls())) {
+    for (const [name, [label, control]] of Object.entries(newControls(this.#input.area))) {
       control.name = name;
       [this.#controls[name], this.#labels[name]] = [control, field(label, control)];
     }
@@ -66,19 +68,20 @@ class TransactionRow extends HTMLElement {
       ...others,
       key: parseKey(key),
       is_prefix: scope === "prefix",
-      value: form && (form === "hex" ? parseHex(value) : fromText(value)),
+      value: form && this.#input.value,
       keeps_lease: leasing === "keep",
     };
   }
 
   #draw() {
+    this.#input.isHex = this.#controls.form.value === "hex";
     const { is_prefix, value } = this.fields;
     Object.assign(this.#controls.key, { required: !is_prefix, placeholder: is_prefix ? texts.allKeys : "" });
     this.#labels.key.firstChild.textContent = is_prefix ? texts.prefix : texts.key;
     this.#controls.value.setCustomValidity(value === null ? texts.invalidHex : "");
     fill(
       this.#line,
-      this.#names.map((name) => this.#labels[name]),
+      this.#names.flatMap((name) => [this.#labels[name], name === "form" && this.#input.choice]),
     );
   }
 }

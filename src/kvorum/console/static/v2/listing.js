@@ -23,15 +23,34 @@ export function breadcrumbs(path) {
   return h("h3", { class: "code gap" }, names.flatMap(crumb));
 }
 
-export function facts(node) {
+/** Return the facts of the node in a message. A listing that was cut has no indexes. */
+export function facts({ node, above, is_above_denied }) {
   return h(
     "dl",
     { class: "facts" },
-    fact(texts.created, node.created),
-    fact(texts.modified, node.modified),
-    fact(texts.ttl, countdown(node) ?? texts.never),
+    node.created > 0 && [fact(texts.created, node.created), fact(texts.modified, node.modified)],
+    fact(texts.ttl, countdown(node) ?? (above || is_above_denied ? texts.noOwnTtl : texts.never)),
+    endsFirst(above, node) && fact(texts.expires, expiryWith(above)),
+    is_above_denied && fact(texts.directoriesAbove, texts.aboveIsDenied),
     !node.is_directory && fact(texts.size, texts.bytes(node.size)),
   );
+}
+
+/** Return whether a directory, which may be null, expires before a node in it. */
+function endsFirst(directory, node) {
+  return Boolean(directory?.expiration) && !(Date.parse(node.expiration) <= Date.parse(directory.expiration));
+}
+
+/** Return the directory that first takes the entries of `node` with it: that node, one above it, or null. */
+export function expiringDirectory(path, { node, above }) {
+  if (endsFirst(above, node ?? {})) return above;
+  return node?.expiration ? { ...node, path: directoryPath(path) } : null;
+}
+
+/** Return when and why a node ends with a directory. */
+function expiryWith(directory) {
+  const name = link({ path: directory.path }, { class: "code" }, showShortKey(directory.path, 80));
+  return h("span", {}, texts.expiresWith(countdown(directory), name));
 }
 
 /** Return a warning if the value of a node may differ from the stored bytes. */
@@ -40,7 +59,8 @@ export function replacementWarning(node) {
 }
 
 /** Return the elements for a message about a directory. `onpage` gets the offset of other rows. */
-export function listing(path, { rows, offset, page_rows, count, is_cut }, isFiltered, onpage) {
+export function listing(path, message, isFiltered, onpage) {
+  const { rows, offset, page_rows, count, is_cut } = message;
   const cut = is_cut && warning(texts.isCut);
   if (!count)
     return [
@@ -51,7 +71,7 @@ export function listing(path, { rows, offset, page_rows, count, is_cut }, isFilt
   const body = h(
     "tbody",
     {},
-    rows.map((entry) => row(directoryPath(path), entry)),
+    rows.map((entry) => row(directoryPath(path), entry, expiringDirectory(path, message))),
   );
   const part = { start: offset, count: rows.length, size: page_rows, total: count };
   return [
@@ -61,15 +81,16 @@ export function listing(path, { rows, offset, page_rows, count, is_cut }, isFilt
   ];
 }
 
-function row(directory, entry) {
+function row(directory, entry, expiring) {
   const slash = entry.is_directory ? "/" : "";
   const [path, text] = [directory + entry.name + slash, showShortKey(entry.name, 80) + slash];
+  const ttl = endsFirst(expiring, entry) ? [countdown(expiring), texts.withDirectory] : countdown(entry);
   return h(
     "tr",
     {},
     h("td", { class: "code" }, link({ path }, { name: text }, text)),
     h("td", { class: "code hint one-line" }, previewOf(entry.value, entry.size)),
-    h("td", { class: "number" }, countdown(entry)),
+    h("td", { class: "number" }, ttl),
     h("td", { class: "number" }, entry.modified),
   );
 }

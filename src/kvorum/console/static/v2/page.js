@@ -14,6 +14,7 @@ import {
   redraw,
   warning,
 } from "../lib/dom.js";
+import { mayDiscard } from "../lib/drafts.js";
 import { LiveStatus, follow } from "../lib/live.js";
 import { queryForm } from "../lib/query.js";
 import { texts } from "../texts/v2.js";
@@ -137,7 +138,7 @@ export default class V2Page extends Component {
     redraw(this.#bar, breadcrumbs(this.#path), Boolean(node) && !editor && this.#actions(node));
     if (!this.#message) return fill(this.#content);
     if (!editor) return redraw(this.#content, this.#view(node));
-    editor.attach(node, () => {
+    editor.attach(this.#message, () => {
       session.editors.delete(this.#path);
       this.#draw();
       this.#bar.focus();
@@ -147,7 +148,7 @@ export default class V2Page extends Component {
 
   #view(node) {
     if (!node) return emptyState(texts.missing, h("p", {}, texts.whyMissing));
-    const top = node.created > 0 && facts(node);
+    const top = this.#path !== "/" && facts(this.#message);
     if (node.is_directory)
       return [
         top,
@@ -165,7 +166,7 @@ export default class V2Page extends Component {
     });
     const writes = [
       ...(node.is_directory ? ["newKey", "newDirectory"] : ["edit"]).map(edit),
-      this.#path !== "/" && remove,
+      ...(this.#path === "/" ? [] : [node.is_directory && edit("editTtl"), remove]),
     ];
     return [node.is_directory && this.#filter, ...(this.#isReadOnly ? [] : writes)];
   }
@@ -199,7 +200,8 @@ export default class V2Page extends Component {
     user.focus();
   }
 
-  #logIn(login) {
+  async #logIn(login) {
+    if (!login.user && !(await mayDiscard([...session.editors.values()]))) return;
     if (!login.user) session.editors.clear();
     session.login = login;
     this.show({ path: this.#path });

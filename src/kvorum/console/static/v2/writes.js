@@ -1,13 +1,14 @@
 // Creates, changes and deletes v2 keys. Each write compares the index of the node that its dialog has shown.
 
-import { editableText } from "../keys/key-editor.js";
-import { fromText, parseHex, parseKey, toHex } from "../lib/bytes.js";
+import { parseKey, showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import { button, checkbox, codeInput, field, fill, h, warning } from "../lib/dom.js";
+import { mayDiscard } from "../lib/drafts.js";
 import { navigate } from "../lib/router.js";
 import { texts } from "../texts/v2.js";
 import { diffView } from "../values/diff-view.js";
-import { directoryPath, replacementWarning } from "./listing.js";
+import { ValueInput } from "../values/value-input.js";
+import { directoryPath, expiringDirectory, replacementWarning } from "./listing.js";
 import { session } from "./session.js";
 
 export class NodeEditor extends HTMLElement {
@@ -15,73 +16,92 @@ export class NodeEditor extends HTMLElement {
   #path;
   /** The node that the edit replaces, or null. */
   #base;
-  /** The newest node at the path. It becomes the base after a conflict. */
+  /** The node from which the fields come, or null. */
+  #opened;
+  /** The newest message about the path. Its node becomes the base after a conflict. */
   #latest;
   #hadConflict = false;
+  /** The value of the last review. It may be saved although its dialog has ended without a response. */
+  #reviewed = null;
   #onclose;
   #name = codeInput({ required: true });
-  #ttl = h("input", { type: "number", min: 1, max: 2 ** 31 - 1, placeholder: texts.never });
-  #input = h("textarea", { spellcheck: "false", autocapitalize: "off", rows: 10 });
-  /** The line end of the value, or undefined if it is edited in hexadecimal. */
-  #lineEnd;
+  #ttl = h("input", { type: "number", min: 1, max: 2 ** 31 - 1, placeholder: texts.noOwnTtl });
+  #input = new ValueInput({ rows: 10 });
+  #news = h("div", { role: "status" });
   #problem = h("div");
 
-  /** `kind` is "edit" for a key, or "newKey" or "newDirectory" for an entry of a directory. */
+  /** `kind` is "edit" for a key, "editTtl" for a directory, or "newKey" or "newDirectory" for an entry. */
   constructor(kind, path, node) {
     super();
-    [this.#kind, this.#path, this.#base] = [kind, path, kind === "edit" ? node : null];
-    if (this.#base?.expiration) this.#ttl.value = Math.max(node.ttl, 1);
-    const editable = editableText(this.#base?.value ?? "");
-    [this.#input.value, this.#lineEnd] = [editable?.text ?? toHex(node.value), editable?.lineEnd];
+    [this.#kind, this.#path] = [kind, path];
+    this.#opened = this.#base = this.#isNew ? null : node;
+    if (this.#base?.expiration) this.#ttl.defaultValue = Math.max(node.ttl, 1);
+    this.#input.show(this.#base?.value ?? "");
     const onsubmit = () => this.#review();
     const parts = [
-      kind !== "edit" && [h("h3", {}, texts[kind]), field(texts.name, this.#name)],
-      kind !== "newDirectory" && field(editable ? texts.value : texts.hexValue, this.#input),
+      this.#news,
+      this.#isNew && [h("h3", {}, texts[kind]), field(texts.name, this.#name)],
+      !this.#isDirectory && [
+        field(this.#input.isHex ? texts.hexValue : texts.value, this.#input.area),
+        this.#input.choice,
+      ],
       field(texts.ttlInput, this.#ttl),
       this.#problem,
       h(
         "div",
         { class: "bar" },
         h("button", { class: "primary" }, texts.review),
-        button(texts.cancel, () => this.#onclose()),
+        button(texts.cancel, async () => (await mayDiscard([this])) && this.#onclose()),
       ),
     ];
     fill(this, h("form", { class: "stack", onsubmit }, ...parts));
   }
 
-  /** Take the newest node from the page that shows this editor. */
-  attach(node, onclose) {
-    [this.#latest, this.#onclose] = [node, onclose];
+  get #isNew() {
+    return this.#kind.startsWith("new");
+  }
+
+  get #isDirectory() {
+    return ["newDirectory", "editTtl"].includes(this.#kind);
+  }
+
+  /** Take the newest message from the page that shows this editor. */
+  attach(message, onclose) {
+    [this.#latest, this.#onclose] = [message, onclose];
+    const [now, opened] = [message.node, this.#opened];
+    if (!opened || (now?.modified === opened.modified && now.expiration === opened.expiration)) return;
+    if (this.#isDirectory || now?.value !== this.#reviewed)
+      return fill(this.#news, h("p", { class: "notice" }, now ? texts.outdatedEdit : texts.goneMeanwhile));
+    this.#opened = this.#base = now;
+    fill(this.#news, h("p", { class: "notice good" }, texts.isSaved));
   }
 
   get hasChanges() {
-    return this.#name.value !== "" || this.#value !== (this.#base?.value ?? "");
-  }
-
-  /** The bytes in the editor, or null for invalid hexadecimal digits. */
-  get #value() {
-    const text = this.#input.value;
-    return this.#lineEnd ? fromText(text.replaceAll("\n", this.#lineEnd)) : parseHex(text);
+    const isTyped = (input) => input.value !== input.defaultValue;
+    return [this.#name, this.#ttl].some(isTyped) || this.#input.value !== (this.#opened?.value ?? "");
   }
 
   async #review() {
-    const [isNew, isDirectory, value] = [this.#kind !== "edit", this.#kind === "newDirectory", this.#value];
+    const [isNew, isDirectory, { value }] = [this.#isNew, this.#isDirectory, this.#input];
     if (value === null) return fill(this.#problem, warning(texts.invalidHex));
-    if (this.#hadConflict && !isNew) this.#base = this.#latest;
+    if (this.#hadConflict && !isNew) this.#base = this.#latest.node;
+    const base = this.#base;
     const key = isNew ? directoryPath(this.#path) + parseKey(this.#name.value) : this.#path;
     const ttl = this.#ttl.valueAsNumber || null;
-    const fields = { key, value, ttl, is_directory: isDirectory, modified: this.#base?.modified ?? 0 };
-    const difference = !isDirectory && diffView(this.#base?.value ?? null, value);
+    const fields = { key, value, ttl, is_directory: isDirectory, modified: base?.modified ?? 0 };
+    if (isDirectory && base) fields.expiration = base.expiration ?? "";
+    const above = isNew ? expiringDirectory(this.#path, this.#latest) : this.#latest.above;
+    const content = [
+      replacementWarning(base),
+      !isDirectory && diffView(base?.value ?? null, value),
+      h("p", {}, texts.expiry(ttl), isDirectory && ttl && texts.takesEntries),
+      above && h("p", {}, texts.expiresAbove(showShortKey(above.path), above.expiration)),
+    ];
+    const title = !isDirectory ? texts.saveTitle : base ? texts.ttlTitle : texts.createTitle;
     fill(this.#problem);
-    const outcome = await confirmWrite(
-      "v2_put",
-      { ...session.login, ...fields },
-      {
-        title: isDirectory ? texts.createTitle : texts.saveTitle,
-        action: texts.save,
-        content: [replacementWarning(this.#base), difference, h("p", {}, texts.expiry(ttl))],
-      },
-    );
+    this.#reviewed = value;
+    const question = { title, action: texts.save, content };
+    const outcome = await confirmWrite("v2_put", { ...session.login, ...fields }, question);
     this.#hadConflict = outcome === "conflict";
     if (this.#hadConflict) fill(this.#problem, warning(isNew ? texts.exists : texts.changedMeanwhile));
     if (outcome !== "written") return;

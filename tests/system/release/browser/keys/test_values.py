@@ -114,7 +114,7 @@ def test_an_edit_does_not_replace_another_change_unseen(page: Page, console: Con
     press(page, "Edit")
     editor(page).fill("red")
     client.put("colour", "blue")
-    expect(page.locator(".facts")).to_contain_text("Version2")
+    expect(page.locator("key-editor")).to_contain_text("now at version 2")
     press(page, "Review and save", "Save")
     expect(page.locator("dialog")).to_contain_text("the key has changed")
     assert stored(client) == {b"colour": b"blue"}
