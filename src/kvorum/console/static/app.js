@@ -3,10 +3,11 @@
 import { call, failure, logIn, refusals, takeAccessKey } from "./lib/api.js";
 import { certificateAdvice, setProgram } from "./lib/command.js";
 import { button, emptyState, errorBox, field, fill, h } from "./lib/dom.js";
-import { discardEdits } from "./keys/key-editor.js";
+import { discardDrafts, mayDiscard } from "./lib/drafts.js";
 import { currentRoute } from "./lib/router.js";
 import { drawSidebar, pageOf } from "./sidebar.js";
 import { texts } from "./texts/common.js";
+import "./values/value-input.js"; // it guards the fields of one line on all pages
 
 const main = document.querySelector("main");
 /** The classes of the pages that are loaded, by name. */
@@ -25,7 +26,7 @@ async function start() {
     ({ clusters, certificate_endpoint: certificateEndpoint } = await call("clusters"));
     about = await call("about");
     setProgram(about.kvorumctl);
-    if (lastUser && about.user !== lastUser) discardEdits();
+    if (lastUser && about.user !== lastUser) discardDrafts();
     lastUser = about.user;
     fill(main);
     showRoute();
@@ -82,6 +83,7 @@ function askForLogin(event) {
   const cancel = event.detail?.isOptional && button(texts.cancel, start);
   const problem = h("div");
   const onsubmit = async () => {
+    if (lastUser && user.value !== lastUser && !(await mayDiscard())) return;
     submit.disabled = true;
     try {
       await logIn(user.value, password.value);

@@ -2,6 +2,7 @@
 
 import { CLUSTER, failure, logOut } from "./lib/api.js";
 import { button, h, redraw, select } from "./lib/dom.js";
+import { discardDrafts, mayDiscard } from "./lib/drafts.js";
 import { currentRoute, link } from "./lib/router.js";
 import { texts } from "./texts/common.js";
 
@@ -22,10 +23,12 @@ export function pageOf(route) {
 
 /** Draw the sidebar for the names of the clusters. Without the answer to the call `about`, it has no links. */
 export function drawSidebar(clusters, about) {
-  const leave = () =>
-    logOut()
-      .catch(failure)
-      .then(() => location.reload());
+  const leave = async () => {
+    if (!(await mayDiscard())) return;
+    await logOut().catch(failure);
+    discardDrafts();
+    location.reload();
+  };
   redraw(
     header,
     h("h1", {}, h("img", { src: "icon.svg", alt: "" }), texts.product),
