@@ -95,6 +95,21 @@ def test_a_user_without_the_role_root_sees_only_itself(own: Console) -> None:
         own.call("users")
 
 
+def test_the_pages_learn_what_a_user_may_do(own: Console, root: Client) -> None:
+    def limits_of(user: str) -> object:
+        about = own.call("about", login=user and own.log_in(user, "secret"))
+        return about["lacks_root"], about["writable"]
+
+    root.users.add("writer", "secret")
+    root.roles.add("writer")
+    root.roles.grant("writer", prefix("w/"), "write")
+    for role in ("reader", "writer"):
+        root.users.grant("writer", role)
+    assert limits_of("writer") == (True, [{"start": "w/", "end": "w0"}])
+    assert limits_of("ann") == (True, [])
+    assert limits_of("root") == limits_of("") == (False, None)
+
+
 def test_authentication_may_be_off(console: Console) -> None:
     found = console.call("users")
     assert (found["is_enabled"], found["may_change"], found["users"]) == (False, True, [])

@@ -16,6 +16,8 @@ TICKETS: Final = 10_000
 """Unused tickets for writes, about 1 MB. A page uses its ticket at once."""
 LOGINS: Final = 32
 """Users that are logged in. Each has its own connections to the members. A further login ends the oldest."""
+PERMISSIONS_SECONDS: Final = 3.0
+"""How long the first page waits for the permissions of its user. It then offers all actions."""
 LOGIN_SECONDS: Final = 12 * 3600.0
 """How long a login lasts: a working day. The console keeps the password in memory for this time."""
 

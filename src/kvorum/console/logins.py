@@ -2,17 +2,19 @@
 
 import asyncio
 import secrets
+from contextlib import suppress
 from typing import Final, NamedTuple, final
 
-from kvorum.client import AsyncClient, prefix
+from kvorum.client import AsyncClient, EtcdError, PermissionDeniedError, prefix
 from kvorum.client.address import parse_endpoints
 from kvorum.client.environment import Arguments
 from kvorum.client.limits import CALL_SECONDS
 from kvorum.client.transport.connection import options_for
 from kvorum.client.transport.session import ClientSession, ClientSettings
 from kvorum.console import limits
-from kvorum.console.calls import ConsoleError
-from kvorum.diagnosis.readable import permitted_ranges
+from kvorum.console.calls import Answer, ConsoleError
+from kvorum.diagnosis.readable import certificate_user, permitted_ranges
+from kvorum.errors import ERR_USER_NOT_FOUND
 
 
 @final
@@ -21,6 +23,13 @@ class UserClient(NamedTuple):
 
     name: str
     client: AsyncClient
+    certificate: str = ""
+    """The file of the certificate that may name the user before a login."""
+
+    @property
+    def account(self) -> str:
+        """The user whose permissions the members check, or "" if there is none."""
+        return self.name or certificate_user(self.certificate)
 
 
 @final
@@ -42,7 +51,8 @@ class Logins:
             addresses, options_for(cluster.get("tls"), addresses), max_message_bytes=limits.RESPONSE_BYTES
         )
         self._timeout: Final = cluster.get("timeout", CALL_SECONDS)
-        self._anonymous: Final = UserClient("", self._new_client())
+        tls = cluster.get("tls")
+        self._anonymous: Final = UserClient("", self._new_client(), str(tls.cert) if tls else "")
         self._users: Final[dict[str, UserClient]] = {}
         """By the ID of the login, oldest first."""
         self._expiries: Final[dict[str, asyncio.Task[None]]] = {}
@@ -98,5 +108,32 @@ async def readable_ranges(user: UserClient) -> list[dict[str, bytes | bool]]:
     """Return the first of the permitted ranges, for a page."""
     return [
         {"start": keys.start, "end": keys.end, "is_prefix": keys == prefix(keys.start)}
-        for keys in (await permitted_ranges(user.client, user.name))[: limits.ROWS]
+        for keys in (await permitted_ranges(user.client, user.account))[: limits.ROWS]
     ]
+
+
+async def permissions_of(user: UserClient) -> Answer:
+    """Return whether a user ``lacks_root``, and the ranges that are ``writable``, or null for all keys.
+
+    Only known limits are reported, so that in doubt the pages offer an action and the cluster decides.
+    Reads of users and roles need a quorum, but the pages must also open without one.
+    """
+    found: Answer = {"lacks_root": False, "writable": None}
+    if not (account := user.account):
+        return found
+    with suppress(EtcdError, TimeoutError):
+        async with asyncio.timeout(limits.PERMISSIONS_SECONDS):
+            if await _lacks_root(user.client):
+                found["lacks_root"] = True
+                if len(ranges := await permitted_ranges(user.client, account, "write")) <= limits.ROWS:
+                    found["writable"] = [{"start": keys.start, "end": keys.end} for keys in ranges]
+    return found
+
+
+async def _lacks_root(client: AsyncClient) -> bool:
+    """Return whether the members refuse a call for root. They do not while authentication is off."""
+    try:
+        await client.roles.list()
+    except EtcdError as error:
+        return isinstance(error, PermissionDeniedError) or error.message == ERR_USER_NOT_FOUND.message
+    return False

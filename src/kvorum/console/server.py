@@ -30,6 +30,7 @@ from kvorum.console import (
 )
 from kvorum.console.calls import Answer, CallArguments, ConsoleError, console_error, decode, encode
 from kvorum.console.clusters import PageCall, ShownCluster
+from kvorum.console.logins import permissions_of
 from kvorum.console.tickets import WriteTickets
 from kvorum.diagnosis import member_http
 from kvorum.net.http1.server import timed_server
@@ -176,7 +177,7 @@ class ConsoleServer:
             "read_only": cluster.read_only,
             "user": user.name,
             "kvorumctl": (await cluster.verified_shell(user, _origin_of(request))).ctl(),
-        }
+        } | await permissions_of(user)
 
     async def _log_in(self, request: HttpRequest) -> Answer:
         call = CallArguments(decode(request.body))

@@ -2,19 +2,39 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.client import AsyncClient, EtcdError, FutureRevisionError, KeyRange, PermissionDeniedError
-from kvorum.errors import ERR_ROLE_NOT_FOUND
+from kvorum.errors import ERR_ROLE_NOT_FOUND, ERR_USER_NOT_FOUND
 
 NO_END: Final = b"\0"
 
 
-async def permitted_ranges(client: AsyncClient, user: str) -> list[KeyRange]:
-    """Return the ranges that the roles of the client's user may read, in order."""
+def certificate_user(path: str) -> str:
+    """Return the user that a certificate names, or nothing."""
+    if not path:
+        return ""
+    from cryptography import x509  # imported late, because it is slow
+
+    try:
+        subject = x509.load_pem_x509_certificate(Path(path).read_bytes()).subject
+        return str(subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)[-1].value)
+    except (OSError, ValueError, IndexError):
+        return ""
+
+
+async def permitted_ranges(client: AsyncClient, user: str, access: str = "read") -> list[KeyRange]:
+    """Return the ranges that the roles of the client's user may read, or "write", in order."""
     ranges: dict[KeyRange, None] = {}
-    for role in await client.users.roles(user) if user else ():
+    try:
+        roles = await client.users.roles(user) if user else []
+    except EtcdError as error:
+        if error.message != ERR_USER_NOT_FOUND.message:  # a certificate may have any name
+            raise
+        return []
+    for role in roles:
         try:
             permissions = await client.roles.permissions(role)
         except EtcdError as error:
@@ -22,7 +42,7 @@ async def permitted_ranges(client: AsyncClient, user: str) -> list[KeyRange]:
             if isinstance(error, PermissionDeniedError) or error.message == ERR_ROLE_NOT_FOUND.message:
                 continue
             raise
-        ranges |= {KeyRange(one.start, one.end): None for one in permissions if one.access != "write"}
+        ranges |= {KeyRange(one.start, one.end): None for one in permissions if access in one.access}
     return sorted(ranges)
 
 

@@ -60,7 +60,7 @@ async def _visible_names(call: PageCall) -> tuple[Sequence[bytes], Sequence[byte
     try:
         users = (await _ask(call.client, "UserList")).users
     except PermissionDeniedError:
-        if not (own := call.user.name.encode()):  # a certificate names the user
+        if not (own := call.user.account.encode()):
             raise
         return [own], await _roles_of(call.client, own), False
     roles = (await _ask(call.client, "RoleList")).roles

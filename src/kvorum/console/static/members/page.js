@@ -3,6 +3,7 @@
 import { button, Component, errorBox, fill, h, pageHeading } from "../lib/dom.js";
 import { keptElements } from "../lib/lists.js";
 import { follow, LiveStatus } from "../lib/live.js";
+import { isRoot, mayAdminister } from "../lib/permissions.js";
 import { texts } from "../texts/members.js";
 import { addLearner, compact, disarm } from "./actions.js";
 import { MemberCard } from "./card.js";
@@ -10,6 +11,7 @@ import { nameOf, showText, votesOf } from "./cluster.js";
 import { downloadSnapshot } from "./snapshot.js";
 
 export default class MembersPage extends Component {
+  #isRoot;
   #mayWrite;
   /** The newest value of each field of the stream. */
   #cluster = {};
@@ -30,14 +32,14 @@ export default class MembersPage extends Component {
 
   constructor(about) {
     super();
-    this.#mayWrite = !about.read_only;
+    [this.#isRoot, this.#mayWrite] = [isRoot(about), mayAdminister(about)];
     this.className = "page";
   }
 
   start() {
     fill(
       this.#buttons,
-      button(texts.snapshot, () => this.#run(downloadSnapshot, this.signal)),
+      this.#isRoot && button(texts.snapshot, () => this.#run(downloadSnapshot, this.signal)),
       this.#mayWrite && button(texts.compact, () => this.#run(compact)),
       this.#mayWrite && button(texts.addLearner, () => this.#run(addLearner)),
     );

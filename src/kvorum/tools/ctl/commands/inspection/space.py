@@ -6,7 +6,6 @@ from base64 import b64encode
 from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from fnmatch import translate
-from pathlib import Path
 from typing import Final
 
 from kvorum.base.golang import human_bytes, json_text, quote
@@ -14,7 +13,7 @@ from kvorum.client import AsyncClient, KeyRange, prefix
 from kvorum.config.flags import INT, STRING, Flag
 from kvorum.diagnosis import limits, other_data
 from kvorum.diagnosis.listing import Level, LevelRow
-from kvorum.diagnosis.readable import intersection, readable_parts
+from kvorum.diagnosis.readable import certificate_user, intersection, readable_parts
 from kvorum.diagnosis.space import Space, Survey, Usage, described, measure
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
@@ -144,22 +143,9 @@ def _checked(session: Session, words: Words) -> bytes:
 
 def _parts(session: Session, client: AsyncClient, branch: bytes) -> tuple[list[KeyRange], bool]:
     """Return the parts of a branch that the user may read, and whether others are missing."""
-    user = session.settings.user or _common_name(session.settings.cert)
+    user = session.settings.user or certificate_user(session.settings.cert)
     parts = session.client.run(readable_parts(client, user, prefix(branch)))
     return parts, parts != [prefix(branch)]
-
-
-def _common_name(path: str) -> str:
-    """Return the user that a certificate names, or nothing."""
-    if not path:
-        return ""
-    from cryptography import x509  # imported late, because it is slow
-
-    try:
-        subject = x509.load_pem_x509_certificate(Path(path).read_bytes()).subject
-        return str(subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)[-1].value)
-    except (OSError, ValueError, IndexError):
-        return ""
 
 
 def _text(data: bytes) -> str:
