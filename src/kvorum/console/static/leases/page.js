@@ -19,12 +19,14 @@ import {
 } from "../lib/dom.js";
 import { keptElements, pager } from "../lib/lists.js";
 import { LiveStatus } from "../lib/live.js";
+import { mayWrite, mayWriteSome } from "../lib/permissions.js";
 import { queryForm } from "../lib/query.js";
 import { link, navigate } from "../lib/router.js";
 import { texts } from "../texts/leases.js";
 import { countdown, leaseLink, routeToKey, showHead, TimedView } from "./parts.js";
 
 export default class LeasesPage extends Component {
+  #about;
   #mayWrite;
   #isRevoking = false;
   #status = new LiveStatus();
@@ -36,7 +38,8 @@ export default class LeasesPage extends Component {
 
   constructor(about) {
     super();
-    this.#mayWrite = !about.read_only;
+    this.#about = about;
+    this.#mayWrite = mayWriteSome(about);
     this.className = "page";
   }
 
@@ -103,15 +106,15 @@ export default class LeasesPage extends Component {
         first,
         count > 1 && [" ", h("span", { class: "hint" }, texts.andMore(count - 1))],
       ),
-      this.#mayWrite && h("td", {}, this.#revokeButton(id)),
+      this.#mayWrite && h("td", {}, this.#mayRevoke(keys) && this.#revokeButton(id)),
     );
   }
 
   /** Return the function that draws one lease. */
   #detail() {
     const card = h("div", { class: "card stack" });
-    const headings = keptElements((id) => {
-      const revoke = this.#mayWrite && this.#revokeButton(id);
+    const headings = keptElements(([id, mayRevoke]) => {
+      const revoke = mayRevoke && this.#revokeButton(id);
       return h(
         "div",
         { class: "bar" },
@@ -124,8 +127,15 @@ export default class LeasesPage extends Component {
       if (!lease) return emptyState(texts.noSuchLease, h("p", {}, texts.whyNoSuchLease));
       const count = lease.count > lease.keys.length ? texts.manyKeys : texts.keyCount;
       const sentence = !lease.hidden && h("p", { class: "hint" }, count(lease.count));
-      return fill(card, headings([lease.id]), countdown(lease.id), sentence, keyList(lease, keyLink));
+      const heading = headings([[lease.id, this.#mayRevoke(lease.keys)]]);
+      return fill(card, heading, countdown(lease.id), sentence, keyList(lease, keyLink));
     };
+  }
+
+  /** The user must be able to write all keys of a lease. The page knows the beginnings of some. */
+  #mayRevoke(keys) {
+    const may = ({ head, size }) => (head.length < size ? mayWriteSome : mayWrite)(this.#about, head);
+    return this.#mayWrite && keys.every(may);
   }
 
   #revokeButton(id) {
