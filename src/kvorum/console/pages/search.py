@@ -33,7 +33,7 @@ async def search(call: PageCall) -> AsyncGenerator[Answer, None]:
     query = _Query(call)
     whole = prefix(call.data("prefix"))
     keys = KeyRange(max(whole.start, call.data("start", b"")), whole.end)
-    ranges = await readable_parts(call.client, call.user.name, keys)
+    ranges = await readable_parts(call.client, call.user.account, keys)
     hits: list[Answer] = []
     searched = count = size = 0
     due = 0.0

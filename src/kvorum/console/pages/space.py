@@ -29,7 +29,7 @@ async def survey(call: PageCall) -> AsyncGenerator[Answer, None]:
     - ``age_seconds``: a result is used again for a multiple of its time, unless ``fresh`` is set.
     """
     branch, separator = call.data("prefix", b""), call.data("separator", b"/")
-    parts = await readable_parts(call.client, call.user.name, prefix(branch))
+    parts = await readable_parts(call.client, call.user.account, prefix(branch))
     others = {
         "other_data": [] if branch else [one._asdict() for one in await other_data.measure(call.client)]
     }
