@@ -231,13 +231,13 @@ class Gate:
 
     __slots__ = (
         "_auth",
-        "_by_certificate",
         "_cluster",
         "_lessor",
         "_log",
         "_position",
         "_quiet_until",
         "_timers",
+        "by_certificate",
         "permits",
         "refusals",
         "users",
@@ -264,7 +264,7 @@ class Gate:
         self._lessor: Final = lessor
         self._timers: Final = timers
         self._log: Final = log
-        self._by_certificate: Final = by_certificate
+        self.by_certificate: Final = by_certificate
         self._quiet_until = 0.0
         self.permits: Final = Permits(self.users, self.name_of)
         self.when_narrowed(self.permits.check)
@@ -319,7 +319,7 @@ class Gate:
             return ANONYMOUS
         shown = token_of(fields)
         if shown is None:
-            return self._certificate_user(fields, connection) if self._by_certificate else ANONYMOUS
+            return self._certificate_user(fields, connection) if self.by_certificate else ANONYMOUS
         token = shown.removeprefix("Bearer ")
         tokens = self._auth.tokens
         found = tokens.identify(token, self.users.revision)
@@ -342,7 +342,7 @@ class Gate:
             return self._auth.tokens.owner_of(shown.removeprefix("Bearer "))
         return (
             self._certificate_user(call.request.fields, call.connection).username
-            if self._by_certificate
+            if self.by_certificate
             else ""
         )
 
@@ -399,7 +399,7 @@ class Gate:
 
     def refuses_user(self, call: StreamCall, user: Identity) -> EtcdError | None:
         """Return why a stream for any user must end. As for a new call, a certificate needs no account."""
-        if token_of(call.request.fields) is None and self._by_certificate:
+        if token_of(call.request.fields) is None and self.by_certificate:
             user = self._certificate_user(call.request.fields, call.connection)
         elif user.revision and self.users.readable_by(user.username) is None:
             return errors.ERR_PERMISSION_DENIED()

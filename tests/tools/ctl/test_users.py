@@ -73,7 +73,7 @@ SESSION: Final[Sequence[tuple[str, ...]]] = (
     ("user", "get", "bob"),
     ("user", "list"),
     ("user", "list", "-w", "json"),
-    ("user", "passwd", "bob", "--interactive=false"),
+    ("user", "passwd", "ann", "--interactive=false"),
     ("user", "revoke-role", "ann", "reader"),
     ("user", "revoke-role", "ann", "reader"),
     ("auth", "status"),
@@ -118,6 +118,22 @@ def test_tokens(start_member: StartMember, kvorumctl: Run) -> None:
     assert kvorumctl(*where, "--auth-jwt-token=wrong", "put", "a", "1") == Done(
         1, b"", ["Error: etcdserver: invalid auth token"]
     )
+
+
+def test_root_is_not_locked_out(start_member: StartMember, kvorumctl: Run) -> None:
+    """etcd reports success for all of these. Any user with the role root and a password will do."""
+    member = start_member(process.kvorum(), flags=["--bcrypt-cost=4"])
+    for words, problem in (
+        ("user add root --no-password", ""),
+        ("user passwd root --interactive=false", "added without a password"),
+        ("auth enable", "root could not log in"),
+        ("member add m --learner --peer-urls http://127.0.0.1:99999", "a port from 1 to 65535"),
+        ("user add admin:secret", ""),
+        ("user grant-role admin root", ""),
+        ("auth enable", ""),
+    ):
+        done = kvorumctl("--endpoints", member.endpoint, *words.split(), stdin=b"typed\n")
+        assert (done.status != 0, problem in "".join(done.error)) == (bool(problem), True), (words, done)
 
 
 def test_the_role_root(start_member: StartMember, kvorumctl: Run) -> None:

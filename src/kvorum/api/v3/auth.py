@@ -36,7 +36,7 @@ from kvorum.state import request_numbers
 from kvorum.state.apply.auth import WANTS_TOKEN
 from kvorum.state.auth.coverage import is_valid_permission_range
 from kvorum.state.auth.identity import Identity
-from kvorum.state.auth.store import ERR_NO_PASSWORD_USER, check_name
+from kvorum.state.auth.store import ERR_NO_PASSWORD_USER, ROOT, check_name
 from kvorum.telemetry.logging import Logger
 
 _SERVICE: Final = "/etcdserverpb.Auth/"
@@ -44,10 +44,17 @@ _MAX_ROLE_BYTES: Final = 4 * 1024 * 1024
 """The permissions of a role. Each change parses and stores all of them, in 25 ms at this size (etcd: no
 bound)."""
 
+_ONLY_BY_CERTIFICATE: Final = (
+    "kvorum: the user was added without a password and cannot get one; delete it and add it with a password"
+)
+_ROOT_CANNOT_LOG_IN: Final = (
+    "kvorum: root could not log in, because it has no password and this member lacks --client-cert-auth;"
+    " delete root and add it with a password"
+)
+
 _WithPassword = TypeVar("_WithPassword", pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest)
 
 _FORWARDED: Final[dict[str, tuple[int, type[Message]]]] = {
-    "AuthEnable": (request_numbers.AUTH_ENABLE, pb.AuthEnableRequest),
     "AuthDisable": (request_numbers.AUTH_DISABLE, pb.AuthDisableRequest),
     "UserGet": (request_numbers.AUTH_USER_GET, pb.AuthUserGetRequest),
     "UserList": (request_numbers.AUTH_USER_LIST, pb.AuthUserListRequest),
@@ -81,6 +88,7 @@ class AuthService:
         """Register the service's methods."""
         for name, (number, kind) in _FORWARDED.items():
             server.unary(_SERVICE + name, self._forward(number, kind))
+        server.unary(_SERVICE + "AuthEnable", self.enable)
         server.unary(_SERVICE + "AuthStatus", self.status)
         server.unary(_SERVICE + "RoleAdd", self.role_add)
         server.unary(_SERVICE + "RoleGrantPermission", self.grant_permission)
@@ -93,6 +101,22 @@ class AuthService:
             self.writes.propose(call, number, parse(kind, body))
 
         return propose
+
+    def enable(self, call: UnaryCall, body: bytes) -> None:
+        """Enable authentication, unless nobody with the role root could then log in.
+
+        That is refused before it enters the log, because members of etcd would apply it.
+        """
+        self._start(call, self._enable(call, known_fields(parse(pb.AuthEnableRequest, body))), 0)
+
+    async def _enable(self, call: UnaryCall, body: bytes) -> bytes:
+        users = self.gate.users
+        if not self.gate.by_certificate:
+            await self.reader.catch_up()
+            passwords = (user.password for user in users.users() if ROOT.encode() in user.roles)
+            if not users.enabled and users.has_role(ROOT, ROOT) and not any(passwords):
+                raise EtcdError(errors.FAILED_PRECONDITION, _ROOT_CANNOT_LOG_IN)
+        return await self._apply_for(call, request_numbers.AUTH_ENABLE, body)
 
     def status(self, call: UnaryCall, body: bytes) -> None:
         """Return whether authentication is enabled. This needs no user, as in etcd 3.7.
@@ -151,16 +175,26 @@ class AuthService:
         request, password = _take_password(parse(pb.AuthUserChangePasswordRequest, body))
         if len(request.name) > limits.MAX_AUTH_NAME_BYTES and self.gate.users.user(request.name) is None:
             raise errors.ERR_USER_NOT_FOUND
-        if not password:
-            if request.hashedPassword and not self._all_members_read_hashes():
-                raise errors.ERR_NOT_CAPABLE
+        if not password and not request.hashedPassword:
             self.writes.propose(call, request_numbers.AUTH_USER_CHANGE_PASSWORD, request)
             return
-        self._start(
-            call,
-            self._hash_and_propose(call, request_numbers.AUTH_USER_CHANGE_PASSWORD, request, password),
-            request.ByteSize(),
-        )
+        if not password and not self._all_members_read_hashes():
+            raise errors.ERR_NOT_CAPABLE
+        self._start(call, self._change_password(call, request, password), request.ByteSize())
+
+    async def _change_password(
+        self, call: UnaryCall, request: pb.AuthUserChangePasswordRequest, password: str
+    ) -> bytes:
+        """Refuse a user without a password. All members would ignore the entry, and report success."""
+        await self.reader.catch_up()
+        user = self.gate.users.user(request.name)
+        if user is not None and user.options.no_password:
+            self.gate.check_root(call)  # authentication may have been enabled meanwhile
+            raise EtcdError(errors.FAILED_PRECONDITION, _ONLY_BY_CERTIFICATE)
+        number = request_numbers.AUTH_USER_CHANGE_PASSWORD
+        if password:
+            return await self._hash_and_propose(call, number, request, password)
+        return await self._apply_for(call, number, known_fields(request))
 
     async def _hash_and_propose(
         self,
@@ -172,9 +206,7 @@ class AuthService:
         hashed = await self.passwords.hashed(password.encode(), call.connection)
         request.hashedPassword = b64encode(hashed).decode()
         request.password = self._password_for_log(password)
-        body, user = known_fields(request), self.gate.log_identity(call)
-        self.gate.check_entry(number, body, None, user)  # the user may have lost the role root meanwhile
-        return await self._apply(number, body, user)
+        return await self._apply_for(call, number, known_fields(request))
 
     def _password_for_log(self, password: str) -> str:
         """Return the password that a log entry needs beside the hash.
@@ -259,6 +291,12 @@ class AuthService:
 
     def _start(self, call: UnaryCall, answer: Coroutine[Any, Any, bytes], kept_bytes: int) -> None:
         self.blocking_calls.start(call, answer, result_of=asyncio.Task.result, name_bytes=kept_bytes)
+
+    async def _apply_for(self, call: UnaryCall, number: int, body: bytes) -> bytes:
+        """Apply the request of a call that has waited. Its user may have lost the role root meanwhile."""
+        user = self.gate.log_identity(call)
+        self.gate.check_entry(number, body, None, user)
+        return await self._apply(number, body, user)
 
     async def _apply(self, number: int, body: bytes, user: bytes, parsed: object = None) -> bytes:
         """Propose a request, wait until it is applied, and return the response. Raises EtcdError."""

@@ -70,13 +70,14 @@ class _Maker:
         random = self._random
         user = random.choice((*USERS[1:], "alice", "bob", "", "dave"))
         role = random.choice((*ROLES, "r", "s", "", "u"))
-        options = UserAddOptions(no_password=True) if random.random() < 0.15 else None
+        options = UserAddOptions(no_password=True) if random.random() < 0.5 and user == "carol" else None
+        changed = "alice" if user == "carol" else user  # etcd ignores a password that Kvorum refuses
         kind = Permission.Type.Name(random.randrange(3))
         permission = Permission(permType=kind, key=random.choice(KEYS), range_end=random.choice(ENDS))
         asked: list[tuple[int, str, Message]] = [
             (4, "UserAdd", pb.AuthUserAddRequest(name=user, password=user, options=options)),
             (1, "UserDelete", pb.AuthUserDeleteRequest(name=user)),
-            (1, "UserChangePassword", pb.AuthUserChangePasswordRequest(name=user, password=user)),
+            (1, "UserChangePassword", pb.AuthUserChangePasswordRequest(name=changed, password=changed)),
             (5, "UserGrantRole", pb.AuthUserGrantRoleRequest(user=user, role=role)),
             (2, "UserRevokeRole", pb.AuthUserRevokeRoleRequest(name=user, role=role)),
             (1, "UserRevokeRole", pb.AuthUserRevokeRoleRequest(name="root", role="root")),
