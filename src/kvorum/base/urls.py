@@ -183,6 +183,15 @@ def parse_urls(texts: Iterable[str]) -> tuple[Url, ...]:
     return tuple(sorted((parse_url(text) for text in texts), key=str))
 
 
+def parse_dialled_urls(texts: Iterable[str]) -> tuple[Url, ...]:
+    """Do the same for URLs that others must connect to. etcd also accepts those that nobody can reach."""
+    urls = parse_urls(texts)
+    for url in urls:
+        if not url.is_unix and not (url.host and 0 < int(url.port or 0) < 1 << 16):
+            raise ValueError(f"URL must have a host, and a port from 1 to 65535: {url}")
+    return urls
+
+
 def normal_path(path: str) -> str:
     """Return ``posixpath.normpath(path)``, which CPython before 3.11.5 ends at the first NUL (gh-106242)."""
     if "\0" not in path:

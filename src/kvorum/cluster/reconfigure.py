@@ -31,7 +31,7 @@ from typing import Final, Protocol, final
 
 from kvorum import errors
 from kvorum.base import limits
-from kvorum.base.urls import is_valid_for_etcd, parse_urls
+from kvorum.base.urls import is_valid_for_etcd, parse_dialled_urls
 from kvorum.cluster import conf_changes, request_ids
 from kvorum.cluster.conf_changes import BadContextError, Change, MemberInfo
 from kvorum.cluster.forward import LeaderClient, UnknownOutcomeError
@@ -636,7 +636,7 @@ def parse_peer_urls(urls: Sequence[str], cluster_version: str | None) -> tuple[s
     if len(urls) > limits.MAX_PEER_URLS or any(len(url) > limits.MAX_PEER_URL_CHARACTERS for url in urls):
         raise errors.ERR_MEMBER_BAD_URLS
     try:
-        checked = parse_urls(urls)
+        checked = parse_dialled_urls(urls)
     except ValueError:
         raise errors.ERR_MEMBER_BAD_URLS from None
     if not checked or not all(map(is_valid_for_etcd, checked)):

@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 from google.protobuf.message import Message
 
 from kvorum.base.golang import quote
-from kvorum.base.urls import parse_urls
+from kvorum.base.urls import parse_dialled_urls
 from kvorum.config.flags import BOOL, STRING, Flag
 from kvorum.config.typos import member_name_problem
 from kvorum.errors import ERR_LEARNER_NOT_READY
@@ -154,7 +154,7 @@ def _peer_urls(params: Params) -> list[str]:
         raise CtlError(EXIT_BAD_ARGUMENTS, "member peer urls not provided")
     urls: list[str] = params["peer_urls"].split(",")
     try:
-        parse_urls(urls)
+        parse_dialled_urls(urls)
     except ValueError as error:
         raise CtlError(EXIT_ERROR, str(error)) from None
     return urls
