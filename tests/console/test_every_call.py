@@ -124,6 +124,7 @@ def fields(guarded: Member) -> dict[str, dict[str, Any]]:
         "add_user add_role": {"user": "new", "password": "new", "role": "new"},
         "check_access delete_user change_password": {"user": HIDDEN, "key": KEY, "password": "new"},
         "delete_role revoke_role": {"user": HIDDEN, "role": HIDDEN},
+        "preview_access": {"change": "delete_user", "user": HIDDEN},
         "grant_role": {"user": "eve", "role": "root"},
         "set_permission": {"role": HIDDEN, "access": "readwrite", "kind": "all", "start": ""},
     }

@@ -244,7 +244,7 @@ ROLES: Final = 10
 RANGES: Final = 50
 """Ranges of keys in the matrix. A role can have many thousands."""
 CHECKED_ROLES: Final = 1000
-"""Roles of a user whose access is checked. Each takes one entry of the Raft log."""
+"""Roles of a user whose access is checked, or users that may have a role. Each takes a log entry."""
 LOCKED_OUT: Final = 100
 """Certificates that the page checks before it advises ``auth enable``. Each takes an entry in the log."""
 TOP_ROWS: Final = 50

@@ -90,6 +90,7 @@ READS: Final[dict[str, CallHandler]] = {
     "users": users.matrix,
     "check_access": users.check,
     "locked_out": users.locked_out,
+    "preview_access": users.preview,
 }
 
 WRITES: Final[dict[str, CallHandler]] = {
