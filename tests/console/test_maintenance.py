@@ -8,7 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from kvorum import errors
 from kvorum.client import Client, CompactedError
+from kvorum.client.errors import error_of
+from kvorum.cluster.reconfigure import parse_peer_urls
+from kvorum.console.calls import console_error
 from tests.conftest import StartMember
 from tests.console.operating import raise_alarm
 from tests.support import process
@@ -54,6 +58,35 @@ def test_a_member_joins_leads_and_leaves(program: Callable[[], Program], tmp_pat
         cluster.wait_level()
         console.call("remove_member", id=new_id, voters=console.call("members")["voters"])
         assert console.call("members")["voters"] == first_id
+
+
+@pytest.mark.parametrize(
+    "url",
+    ["http://127.0.0.1:99999", "http://127.0.0.1:0", "http://127.0.0.1:", "http://:1", "http://[::1]:1/a"],
+)
+def test_a_peer_url_that_nobody_can_reach_is_refused(url: str, console: Console) -> None:
+    with pytest.raises(RefusedCallError, match="400 invalid: URL must"):
+        console.call("add_learner", peer_urls=url)
+    with pytest.raises(errors.ERR_MEMBER_BAD_URLS):
+        parse_peer_urls([url], None)
+
+
+def test_only_a_write_that_may_have_happened_is_uncertain() -> None:
+    known = {name: error for name, error in vars(errors).items() if name.startswith("ERR_")}
+    for code in (None, errors.UNKNOWN):  # a proxy of etcd replaces the code
+        uncertain = {
+            name.removeprefix("ERR_")
+            for name, error in known.items()
+            if console_error(error_of(code or error.code, error.message), writes=True).status == 503
+        }
+        timeouts = {name.removeprefix("ERR_") for name in known if "TIMEOUT" in name} | {"DEADLINE_EXCEEDED"}
+        assert uncertain == timeouts | {
+            "NO_LEADER",
+            "LEADER_CHANGED",
+            "STOPPED",
+            "CANCELED",
+            "WATCH_CANCELED",
+        }
 
 
 def test_compaction_and_defragmentation_shrink_the_file(console: Console, client: Client) -> None:

@@ -6,6 +6,7 @@ from functools import partial
 from itertools import product
 from pathlib import Path
 from random import Random
+from typing import Any
 
 import pytest
 
@@ -44,6 +45,10 @@ def own(guarded: Member) -> Iterator[Console]:
 def root(guarded: Member) -> Iterator[Client]:
     with Client(guarded.endpoint, user="root", password="secret") as client:
         yield client
+
+
+def previewed(call: Callable[..., Any], name: str, **fields: object) -> None:
+    call(name, shown=call("preview_access", change=name, **fields)["digest"], **fields)
 
 
 def is_permitted(attempt: Callable[[], object]) -> bool:
@@ -125,9 +130,9 @@ def test_users_and_roles_are_changed(own: Console, root: Client) -> None:
     call("grant_role")
     assert root.users.roles("zoë") == ["new"]
     for name in ("revoke_role", "delete_role"):
-        call(name)
+        previewed(call, name)
         assert root.users.roles("zoë") == []
-    call("delete_user")
+    previewed(call, "delete_user")
     assert not {"zoë", "new"} & {*root.users.list(), *root.roles.list()}
 
 
@@ -137,13 +142,52 @@ def test_a_narrower_permission_replaces_the_old_one(own: Console, root: Client) 
     kinds = ["all", "key", "from", "prefix", "range"]
     for access in ("readwrite", "read"):
         for kind in kinds:
-            call("set_permission", kind=kind, start="a", end="x", access=access)
+            previewed(call, "set_permission", kind=kind, start="a", end="x", access=access)
     assert [one.access for one in root.roles.permissions("narrow")] == ["read"] * len(kinds)
     ranges = call("users")["ranges"]
     assert [(one["kind"], one["cells"]) for one in ranges] == [(kind, ["read"]) for kind in kinds]
     for one in ranges:
-        call("set_permission", access="none", **one)
+        previewed(call, "set_permission", access="none", **one)
     assert not root.roles.permissions("narrow")
+
+
+def test_access_is_taken_only_as_it_was_shown(own: Console, root: Client) -> None:
+    call = partial(own.call, login=own.log_in("root", "secret"), user="loser", role="lost")
+    root.users.add("loser", None)
+    root.roles.add("lost")
+    for role in ("reader", "lost"):
+        root.users.grant("loser", role)
+    keys = {"kind": "prefix", "start": "app/", "access": "read"}
+    afters = {"set_permission": "none", "revoke_role": "read", "delete_role": "none", "delete_user": "none"}
+    for name, after in afters.items():
+        root.roles.grant("lost", prefix("app/"), "readwrite")
+        shown = call("preview_access", change=name, **keys)
+        assert [(one["before"], one["after"]) for one in shown["ranges"]] == [("readwrite", after)]
+        assert shown["users"] == (["loser"] if name == "delete_role" else [])
+        root.roles.grant("lost", prefix("app/"), "read")
+        with pytest.raises(RefusedCallError, match="409 outdated"):
+            call(name, shown=shown["digest"], **keys)
+    assert root.users.roles("loser") == ["lost", "reader"]
+
+
+def test_a_user_without_a_password_does_not_seem_to_get_one(own: Console) -> None:
+    call = partial(own.call, login=own.log_in("root", "secret"), user="certified")
+    call("add_user")
+    with pytest.raises(RefusedCallError, match=r"502 refused: .*added without a password"):
+        call("change_password", password="new")
+
+
+def test_nor_while_authentication_is_off(console: Console, client: Client) -> None:
+    is_old = client.maintenance.status().version.startswith("3.4.")
+    client.users.add("with", "old")
+    client.users.add("without", None)
+    try:
+        with pytest.raises(RefusedCallError, match="does not tell" if is_old else "added without a password"):
+            console.call("change_password", user="without", password="new")
+        assert is_old or console.call("change_password", user="with", password="new") == {}
+    finally:
+        for user in ("with", "without"):
+            client.users.remove(user)
 
 
 def test_requests_that_harm_some_releases_are_not_sent(own: Console) -> None:
@@ -174,7 +218,7 @@ def test_etcd_can_have_a_name_that_is_not_utf8(etcd: Member) -> None:
     with Client(etcd.endpoint) as client, Console("--endpoints", etcd.endpoint) as console:
         client.call("Auth/RoleAdd", with_bytes(pb.AuthRoleAddRequest)(name=b"a\xff"), pb.AuthRoleAddResponse)
         assert console.call("users")["roles"] == ["root", "a\xff"]
-        console.call("delete_role", role=b"a\xff")
+        previewed(console.call, "delete_role", role=b"a\xff")
         assert not client.roles.list()
 
 

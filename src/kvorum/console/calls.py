@@ -9,9 +9,11 @@ An empty line is a sign of life.
 
 import json
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from typing import Any, Final, TypeAlias, TypeVar, final
 
+from kvorum import errors
 from kvorum.base.golang import MAX_INT64
 from kvorum.client import (
     AuthenticationError,
@@ -21,9 +23,8 @@ from kvorum.client import (
     PermissionDeniedError,
     UnavailableError,
 )
-from kvorum.client.transport.ends import is_from_learner
+from kvorum.client.transport.member_errors import was_not_executed
 from kvorum.diagnosis.inspect import NeedsKvorumError
-from kvorum.errors import CANCELLED, INTERNAL, UNKNOWN
 
 Answer: TypeAlias = dict[str, Any]
 _Choice = TypeVar("_Choice", bound=str)
@@ -55,6 +56,33 @@ _KINDS: Final = (
     (UnavailableError, "unavailable"),
     (DeadlineExceededError, "unavailable"),
 )
+_OPEN_CODES: Final = (
+    errors.CANCELLED, errors.DEADLINE_EXCEEDED, errors.INTERNAL, errors.UNAVAILABLE, errors.UNKNOWN
+)  # fmt: skip
+"""The codes that leave open whether a write has happened."""
+_REFUSALS: Final = (
+    *(
+        error.message
+        for name, error in vars(errors).items()
+        if name.startswith("ERR_") and error.code not in _OPEN_CODES
+    ),
+    errors.ERR_UNHEALTHY.message,
+    "raft proposal dropped",
+    "auth: ",
+    "bcrypt: ",
+    "membership: ",
+)
+"""How the texts begin that prove a refusal. etcd sends some of them with an open code."""
+_REASONS: Final = {
+    errors.ERR_UNHEALTHY.message: "a voter is down or has only just connected, so this could cost the quorum",
+    errors.ERR_MEMBER_NOT_ENOUGH_STARTED.message: "too few voters would be running for a quorum",
+    errors.ERR_LEARNER_NOT_READY.message: "the learner has not started, or has not caught up yet",
+    errors.ERR_TOO_MANY_LEARNERS.message: "promote or remove a learner first",
+    errors.ERR_REQUEST_TOO_MANY_REQUESTS.message: "the member is overloaded, or limits this user's rate",
+    errors.ERR_NO_SPACE.message: "the database has reached its quota; see the overview",
+    errors.ERR_CORRUPT.message: "the alarm CORRUPT is active; see the overview",
+}
+"""What the texts of etcd do not say."""
 
 
 @final
@@ -70,13 +98,25 @@ class ConsoleError(Exception):
 def console_error(error: EtcdError, *, writes: bool = False) -> ConsoleError:
     """Return the error for the page. ``writes`` says whether the failed call was a write."""
     kind = next((kind for known, kind in _KINDS if isinstance(error, known)), "refused")
-    was_not_sent = isinstance(error, UnavailableError) and (
-        error.unprocessed or is_from_learner(error.message)
-    )
-    is_unexplained = kind == "refused" and error.code in (CANCELLED, INTERNAL, UNKNOWN)
-    if writes and (is_unexplained or (kind == "unavailable" and not was_not_sent)):
-        kind = "uncertain"
-    return ConsoleError(kind, error.message)
+    message = error.message
+    if writes and kind in ("refused", "unavailable"):
+        if message.startswith(_REFUSALS) or was_not_executed("", message):
+            kind = "refused"
+        elif isinstance(error, UnavailableError) and error.unprocessed:
+            kind = "unavailable"
+        elif kind == "unavailable" or error.code in _OPEN_CODES:
+            kind = "uncertain"
+    return ConsoleError(kind, f"{message} ({_REASONS[message]})" if message in _REASONS else message)
+
+
+@contextmanager
+def before_write() -> Iterator[None]:
+    """Enclose the reads that prepare a write. If they fail, it is certain that nothing has changed."""
+    try:
+        yield
+    except EtcdError as error:
+        answer = console_error(error).answer
+        raise ConsoleError(answer["error"], f"nothing was changed: {answer['message']}") from None
 
 
 def encode(answer: Answer) -> bytes:

@@ -4,9 +4,10 @@ import hashlib
 from collections.abc import AsyncGenerator, Sequence
 
 from kvorum.base.golang import MAX_INT64
-from kvorum.client import CompactedError, DeadlineExceededError, UnavailableError
+from kvorum.base.urls import parse_dialled_urls
+from kvorum.client import CompactedError
 from kvorum.console import limits
-from kvorum.console.calls import Answer, ConsoleError
+from kvorum.console.calls import Answer, ConsoleError, before_write
 from kvorum.console.clusters import PageCall
 from kvorum.console.pages.members import locate, voters_of
 from kvorum.diagnosis.members import LocatedMember, leader_of
@@ -18,6 +19,10 @@ async def add_learner(call: PageCall) -> Answer:
     urls = [url.strip() for url in call.text("peer_urls").split(",", limits.PEER_URLS)]
     if len(urls) > limits.PEER_URLS:
         raise ConsoleError("invalid", f"there are more than {limits.PEER_URLS} peer URLs")
+    try:
+        parse_dialled_urls(urls)
+    except ValueError as error:
+        raise ConsoleError("invalid", str(error)) from None
     return {"id": f"{(await call.client.members.add(urls, learner=True)).id:x}"}
 
 
@@ -45,12 +50,8 @@ async def _prepare_change(call: PageCall, member_id: int) -> str | None:
     A member that removes itself may stop before it answers. A follower of etcd 3.5.1 forwards a
     promotion without the user's token.
     """
-    try:
+    with before_write():
         located, members = await locate(call), await call.client.members.list()
-    except (UnavailableError, DeadlineExceededError) as error:
-        raise ConsoleError(
-            "unavailable", f"nothing was changed; this needs a quorum: {error.message}"
-        ) from None
     if voters_of(members) != call.text("voters"):
         raise ConsoleError("outdated", "the voters have changed")
     others = [
@@ -63,7 +64,8 @@ async def _prepare_change(call: PageCall, member_id: int) -> str | None:
 async def move_leader(call: PageCall) -> Answer:
     """Make the member ``id`` the leader. Only the present leader accepts this call."""
     request = pb.MoveLeaderRequest(targetID=call.hex_id("id"))
-    located = await locate(call)
+    with before_write():
+        located = await locate(call)
     if not (leader_id := leader_of(located)):
         raise ConsoleError("unavailable", "no voter reports a leader")
     endpoint = _endpoint_of(located, leader_id)
@@ -82,7 +84,9 @@ async def compact(call: PageCall) -> Answer:
 
 async def defragment(call: PageCall) -> Answer:
     """Defragment the member ``id``, without a timeout."""
-    await call.client.maintenance.defragment(_endpoint_of(await locate(call), call.hex_id("id")))
+    with before_write():
+        endpoint = _endpoint_of(await locate(call), call.hex_id("id"))
+    await call.client.maintenance.defragment(endpoint)
     return {}
 
 

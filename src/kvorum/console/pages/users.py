@@ -4,20 +4,21 @@ Each read of them is an entry in the Raft log. So the page has no stream, and re
 shows. Names are bytes, as keys are, because etcd accepts names that are not UTF-8.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
+from hashlib import sha256
 from itertools import accumulate
 from typing import Any, Final, TypeVar
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.client import AsyncClient, AuthenticationError, EtcdError, KeyRange, PermissionDeniedError, prefix
 from kvorum.console import limits
-from kvorum.console.calls import Answer, ConsoleError
+from kvorum.console.calls import Answer, ConsoleError, before_write, encode
 from kvorum.console.clusters import PageCall
 from kvorum.console.pages.members import locate
 from kvorum.console.polling import read_each
 from kvorum.diagnosis.top import ask_members
-from kvorum.errors import ERR_AUTH_NOT_ENABLED, ERR_ROLE_NOT_FOUND, ERR_USER_NOT_FOUND
+from kvorum.errors import ERR_AUTH_NOT_ENABLED, ERR_NOT_CAPABLE, ERR_ROLE_NOT_FOUND, ERR_USER_NOT_FOUND
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.go_strings import with_bytes
 
@@ -28,6 +29,7 @@ _ROOT: Final = b"root"
 _NO_END: Final = b"\0"
 _ACCESS: Final = ("read", "write", "readwrite")
 """By their numbers in the API."""
+_NOTHING_TO_COMPARE: Final = "auth: authentication failed, password was given for no password user"
 
 
 async def matrix(call: PageCall) -> Answer:
@@ -108,7 +110,7 @@ async def locked_out(call: PageCall) -> Answer:
 
     Each has a ``name`` and a ``reason``: ``no_user``, ``no_roles``, or ``not_used`` if its member lacks
     ``--client-cert-auth``. ``unchecked`` counts further certificates. ``silent`` are the members that have
-    not named theirs.
+    not named theirs. ``root_has_certificate`` is true if a certificate is known to name root.
     """
     reports = await ask_members(call.client, await locate(call))
     is_used: dict[bytes, bool] = {}
@@ -129,6 +131,7 @@ async def locked_out(call: PageCall) -> Answer:
     return {
         "certificates": [{"name": name, "reason": reason} for name, reason in reasons if reason],
         "unchecked": len(is_used) - len(names),
+        "root_has_certificate": is_used.get(_ROOT, False),
         "silent": [name for name, _ in reports.problems],
     }
 
@@ -170,6 +173,58 @@ def _described(keys: KeyRange) -> Answer:
 # --- changes ------------------------------------------------------------------------------------------------
 
 
+async def preview(call: PageCall) -> Answer:
+    """Return what the call named ``change`` would take away. That call needs the ``digest`` as ``shown``.
+
+    ``ranges`` are the first permissions that change, each with its access ``before`` and ``after``, and
+    ``more`` counts the others. For ``set_permission``, the page knows the new access. ``users`` are the first
+    of the ``user_count`` users of a role that is deleted. The count is null if the cluster has too many.
+    """
+    changes = ("set_permission", "revoke_role", "delete_user", "delete_role")
+    return await _effect(call, call.choice("change", changes))
+
+
+async def _effect(call: PageCall, change: str) -> Answer:
+    client, after = call.client, {}
+    users: list[bytes] | None = []
+    if change == "set_permission":
+        keys = _range(call)
+        before = {keys: (await _permissions_of(client, _name(call, "role"))).get(keys, "none")}
+    elif change == "delete_role":
+        role = _name(call, "role")
+        users, before = await _users_of(client, role), await _permissions_of(client, role)
+    else:
+        roles = (await _ask(client, "UserGet", name=_name(call, "user"))).roles
+        if len(roles) > limits.CHECKED_ROLES:
+            raise ConsoleError("invalid", f"the user has more than {limits.CHECKED_ROLES} roles")
+        granted = dict(zip(roles, await read_each(partial(_permissions_of, client), roles), strict=True))
+        if _ROOT in granted:
+            granted[_ROOT] = {prefix(b""): "readwrite"}
+        before = _combined(one for own in granted.values() for one in own.items())
+        if change == "revoke_role":
+            granted.pop(_name(call, "role"), None)
+            after = _combined(one for own in granted.values() for one in own.items())
+    ranges = [
+        _described(keys) | {"before": access, "after": after.get(keys, "none")}
+        for keys, access in sorted(before.items())
+        if after.get(keys) != access
+    ]
+    return {
+        "ranges": ranges[: limits.RANGES],
+        "more": len(ranges[limits.RANGES :]),
+        "users": (users or [])[: limits.USERS],
+        "user_count": None if users is None else len(users),
+        "digest": sha256(encode({"ranges": ranges, "users": users})).hexdigest(),
+    }
+
+
+async def _check_shown(call: PageCall, change: str) -> None:
+    """Refuse a change unless its effect is the one of the preview. The API cannot do both in one step."""
+    with before_write():
+        if (await _effect(call, change))["digest"] != call.text("shown"):
+            raise ConsoleError("outdated", "the roles or permissions have changed")
+
+
 async def add_user(call: PageCall) -> Answer:
     """Add ``user`` with ``password``. Without that field, only a certificate can name the user."""
     name, password = _new_name(call, "user"), _password(call) if "password" in call else b""
@@ -179,14 +234,60 @@ async def add_user(call: PageCall) -> Answer:
 
 async def delete_user(call: PageCall) -> Answer:
     """Delete ``user``."""
+    await _check_shown(call, "delete_user")
     await _ask(call.client, "UserDelete", name=_name(call, "user"))
     return {}
 
 
 async def change_password(call: PageCall) -> Answer:
-    """Give ``user`` a new ``password``."""
-    await _ask(call.client, "UserChangePassword", name=_name(call, "user"), password=_password(call))
+    """Give ``user`` a new ``password``, and make sure that it counts.
+
+    For a user that was added without a password, etcd ignores the change and reports success.
+    """
+    name, password = _name(call, "user"), _password(call)
+    with before_write():
+        is_enabled = await _is_enabled(call)
+        if not is_enabled and any(
+            one.status and one.status.version[:4] == "3.4." for one in await locate(call)
+        ):
+            raise ConsoleError(
+                "refused",
+                "while authentication is off, etcd 3.4 does not tell whether a new password counts;"
+                " delete the user and add it again",
+            )
+    counts = is_enabled or await _reads_passwords(call.client, name)
+    await _ask(call.client, "UserChangePassword", name=name, password=password)
+    if not counts or (is_enabled and not await _can_log_in(call, name, password)):
+        raise ConsoleError(
+            "refused", "the user was added without a password and cannot get one; delete it and add it again"
+        )
     return {}
+
+
+async def _reads_passwords(client: AsyncClient, user: bytes) -> bool:
+    """Return whether a user has a password, while nobody can log in.
+
+    The API does not say so. But since 3.5, etcd refuses a malformed hash for exactly those users.
+    """
+    try:
+        await _ask(client, "UserChangePassword", name=user, hashedPassword=b"?")
+    except EtcdError as error:
+        if error.message not in (_NOTHING_TO_COMPARE, ERR_NOT_CAPABLE.message):  # Kvorum checks by itself
+            raise
+        return True
+    return False
+
+
+async def _can_log_in(call: PageCall, user: bytes, password: bytes) -> bool:
+    request = with_bytes(pb.AuthenticateRequest)(name=user, password=password)
+    anonymous = call.cluster.logins.find(None).client
+    try:
+        await anonymous.call("Auth/Authenticate", request, pb.AuthenticateResponse, repeatable=True)
+    except EtcdError as error:
+        if isinstance(error, AuthenticationError) or error.message == _NOTHING_TO_COMPARE:
+            return False
+        raise ConsoleError("uncertain", f"the new password could not be tried: {error.message}") from None
+    return True
 
 
 async def add_role(call: PageCall) -> Answer:
@@ -197,6 +298,7 @@ async def add_role(call: PageCall) -> Answer:
 
 async def delete_role(call: PageCall) -> Answer:
     """Delete ``role``."""
+    await _check_shown(call, "delete_role")
     await _ask(call.client, "RoleDelete", role=_name(call, "role"))
     return {}
 
@@ -209,6 +311,7 @@ async def grant_role(call: PageCall) -> Answer:
 
 async def revoke_role(call: PageCall) -> Answer:
     """Take ``role`` from ``user``."""
+    await _check_shown(call, "revoke_role")
     await _ask(call.client, "UserRevokeRole", name=_name(call, "user"), role=_name(call, "role"))
     return {}
 
@@ -222,14 +325,21 @@ async def set_permission(call: PageCall) -> Answer:
     role, access, keys = _name(call, "role"), call.choice("access", ("none", *_ACCESS)), _range(call)
     if access != "none" and not (keys.start and _covers(keys, keys.start)):  # releases differ in the result
         raise ConsoleError("invalid", "the range contains no key")
-    ends = [
-        one.range_end for one in (await _ask(call.client, "RoleGet", role=role)).perm if one.key == keys.start
-    ]
-    if keys.end in ends and (access == "none" or len(ends) > 1):
+    with before_write():
+        granted = (await _ask(call.client, "RoleGet", role=role)).perm
+    await _check_shown(call, "set_permission")
+    ends = [one.range_end for one in granted if one.key == keys.start]
+    if revokes := keys.end in ends and (access == "none" or len(ends) > 1):
         await _ask(call.client, "RoleRevokePermission", role=role, key=keys.start, range_end=keys.end)
     if access != "none":
         permission = {"permType": _ACCESS.index(access), "key": keys.start, "range_end": keys.end}
-        await _ask(call.client, "RoleGrantPermission", name=role, perm=permission)
+        try:
+            await _ask(call.client, "RoleGrantPermission", name=role, perm=permission)
+        except EtcdError as error:
+            if not revokes:
+                raise
+            message = f"the old permission is revoked, but the new one is not confirmed: {error.message}"
+            raise ConsoleError("uncertain", message) from None
     return {}
 
 
@@ -279,17 +389,30 @@ async def _roles_of(client: AsyncClient, user: bytes) -> Sequence[bytes]:
         return ()
 
 
+async def _users_of(client: AsyncClient, role: bytes) -> list[bytes] | None:
+    """Return the users that have a role, or None if there are too many to ask for each."""
+    users = (await _ask(client, "UserList")).users
+    if len(users) > limits.CHECKED_ROLES:
+        return None
+    granted = await read_each(partial(_roles_of, client), users)
+    return [user for user, roles in zip(users, granted, strict=True) if role in roles]
+
+
 async def _permissions_of(client: AsyncClient, role: bytes) -> dict[KeyRange, str]:
-    """Return the access of a role to each of its ranges. Several permissions for one range add up."""
+    """Return the access of a role to each of its ranges."""
     try:
         permissions = () if role == _ROOT else (await _ask(client, "RoleGet", role=role)).perm
     except EtcdError as error:
         if error.message != ERR_ROLE_NOT_FOUND.message:
             raise
         return {}
+    known = (one for one in permissions if one.permType in range(len(_ACCESS)))  # members store any number
+    return _combined((KeyRange(one.key, one.range_end), _ACCESS[one.permType]) for one in known)
+
+
+def _combined(permissions: Iterable[tuple[KeyRange, str]]) -> dict[KeyRange, str]:
+    """Return the access to each range. Several permissions for one range add up."""
     found: dict[KeyRange, str] = {}
-    for one in permissions:
-        if one.permType in range(len(_ACCESS)):  # members store any number
-            keys, access = KeyRange(one.key, one.range_end), _ACCESS[one.permType]
-            found[keys] = access if found.get(keys, access) == access else "readwrite"
+    for keys, access in permissions:
+        found[keys] = access if found.get(keys, access) == access else "readwrite"
     return found

@@ -253,8 +253,8 @@ def test_a_user_sees_only_what_it_may_read(page: Page, start_member: StartMember
     press(page, "Find")
     expect(page.get_by_text("may not read the keys below")).to_be_visible()
     open_page(page, "Members")
-    press(page, "Snapshot", "Download")
-    expect(page.get_by_role("alert")).to_contain_text("no permission")
+    expect(card(page, "default")).to_be_visible()
+    expect(page.get_by_role("main").get_by_role("button")).to_have_count(0)
 
 
 def test_a_read_only_console_has_no_buttons_that_write(page: Page, kvorum: Member) -> None:

@@ -57,10 +57,14 @@ export async function call(name, fields = {}, signal = undefined, ticket = "") {
   }
 }
 
-/** Do the same for a write. It runs at most once, also if the browser sends it again (tickets.py). */
+/** Do the same for a write. It runs at most once, also if the browser sends it again (tickets.py).
+ * An error has `isUnsent` if the write itself was never sent. */
 export async function callOnce(name, fields) {
   const agreed = { ...fields }; // a dialog may change them during the wait
-  return call(name, agreed, undefined, (await call("ticket")).ticket);
+  const { ticket } = await call("ticket").catch((error) => {
+    throw Object.assign(error, { isUnsent: true });
+  });
+  return call(name, agreed, undefined, ticket);
 }
 
 /** Yield the messages of a stream. Throws as `call` does, also if it ends too early or is silent. */

@@ -11,18 +11,23 @@ import { texts } from "../texts/common.js";
  *
  * Returns "written", "conflict" or "cancelled" when the dialog is closed. `fields` may be a function, for a
  * dialog with inputs. `onanswer` gets the answer. `isRepeatable` says that a second call cannot do the change
- * twice, for example because it compares a revision.
+ * twice, for example because it compares a revision. `isReady` runs before the call, and may return false after
+ * it has added something to the dialog that the user must see first.
  */
 export function confirmWrite(
   name,
   fields,
-  { title, action, content, isDanger = false, isRepeatable = true, onanswer },
+  { title, action, content, isDanger = false, isRepeatable = true, onanswer, isReady },
 ) {
   let outcome = "cancelled";
   const write = async () => {
     if (![...dialog.querySelectorAll("input")].every((input) => input.reportValidity())) return;
     [agree.disabled, cancel.disabled, agree.textContent] = [true, true, texts.waiting];
     fill(problem);
+    if (isReady && !(await isReady())) {
+      [agree.disabled, cancel.disabled, agree.textContent] = [false, false, action];
+      return cancel.focus();
+    }
     const [agreed, sentAt] = [{ ...(typeof fields === "function" ? fields() : fields) }, performance.now()];
     const error = await callOnce(name, agreed)
       .then(onanswer)
@@ -34,7 +39,7 @@ export function confirmWrite(
     [agree.disabled, cancel.disabled, agree.textContent] = [outcome !== "cancelled", false, action];
     if (!error || ["login", "access"].includes(error.kind)) return dialog.close();
     // The page cannot tell whether a call without an answer has reached the console.
-    const isUncertain = ["offline", "uncertain"].includes(error.kind);
+    const isUncertain = ["offline", "uncertain"].includes(error.kind) && !error.isUnsent;
     const kind = !isUncertain ? error.kind : isRepeatable ? "uncertain" : "unknown_outcome";
     agree.disabled ||= kind === "unknown_outcome";
     dialog.classList.toggle("uncertain", isUncertain); // it then stays open if the login ends

@@ -1,5 +1,5 @@
-// The dialogs for an operator (maintenance.py). Each gets the cluster as the page shows it. If the page will not show
-// the result, the function returns a text about it.
+// The dialogs for an operator (maintenance.py). Each gets the cluster as the page shows it. It returns a text about
+// the result if the change was made.
 
 import { confirmWrite } from "../lib/confirm.js";
 import { codeInput, field, h, warning } from "../lib/dom.js";
@@ -8,13 +8,19 @@ import { nameOf, newest, votesOf } from "./cluster.js";
 
 const paragraphs = (...sentences) => sentences.map((sentence) => h("p", {}, sentence));
 
+/** Ask before a change that is not safe to repeat without a look at the cluster. Returns whether it was made. */
+async function change(name, fields, question) {
+  return (await confirmWrite(name, fields, { ...question, isRepeatable: false })) === "written";
+}
+
 export async function addLearner() {
   const urls = codeInput({ required: true, placeholder: texts.peerUrlExample });
-  await confirmWrite("add_learner", () => ({ peer_urls: urls.value }), {
+  const isDone = await change("add_learner", () => ({ peer_urls: urls.value }), {
     title: texts.addLearner,
     action: texts.add,
     content: [...paragraphs(texts.addEffect, texts.sameQuorum), field(texts.peerUrls, urls)],
   });
+  return isDone && texts.added;
 }
 
 export async function promote({ members, voters }, member) {
@@ -24,7 +30,8 @@ export async function promote({ members, voters }, member) {
     action: texts.promote,
     content: paragraphs(texts.promoteEffect, texts.newQuorum(votesOf(after))),
   };
-  await confirmWrite("promote_member", { id: member.id, voters }, question);
+  const isDone = await change("promote_member", { id: member.id, voters }, question);
+  return isDone && texts.promoted(nameOf(member));
 }
 
 export async function remove({ members, voters, leader }, member) {
@@ -41,7 +48,8 @@ export async function remove({ members, voters, leader }, member) {
     isDanger: true,
     content,
   };
-  await confirmWrite("remove_member", { id: member.id, voters }, question);
+  const isDone = await change("remove_member", { id: member.id, voters }, question);
+  return isDone && texts.removed(nameOf(member));
 }
 
 export async function moveLeader(_, member) {
@@ -50,7 +58,7 @@ export async function moveLeader(_, member) {
     action: texts.moveLeader,
     content: paragraphs(texts.moveEffect, texts.sameQuorum),
   };
-  await confirmWrite("move_leader", { id: member.id }, question);
+  return (await change("move_leader", { id: member.id }, question)) && texts.moved(nameOf(member));
 }
 
 export async function defragment(_, member) {
@@ -60,8 +68,7 @@ export async function defragment(_, member) {
     action: texts.defragment,
     content: paragraphs(texts.defragmentEffect(free), texts.sameQuorum),
   };
-  const outcome = await confirmWrite("defragment", { id: member.id }, question);
-  return outcome === "written" && texts.defragmented(nameOf(member));
+  return (await change("defragment", { id: member.id }, question)) && texts.defragmented(nameOf(member));
 }
 
 export async function compact({ members }) {
@@ -78,10 +85,11 @@ export async function compact({ members }) {
 }
 
 export async function disarm(_, alarm) {
-  await confirmWrite("disarm", alarm, {
+  const isDone = await change("disarm", alarm, {
     title: texts.disarmTitle(alarm.kind),
     action: texts.disarm,
     isDanger: alarm.kind === "CORRUPT",
     content: paragraphs(texts.disarmEffects[alarm.kind]),
   });
+  return isDone && texts.disarmed(alarm.kind);
 }

@@ -46,7 +46,7 @@ export default class MembersPage extends Component {
     const showOnly = (sentence, content) => {
       this.#buttons.hidden = true;
       [this.#title.data, this.#sentence.data] = [texts.pages.members, sentence];
-      fill(this, this.#heading, content);
+      fill(this, this.#heading, this.#outcome, content);
     };
     showOnly(texts.loading);
     const receive = (changes) => this.#draw((this.#cluster = { ...this.#cluster, ...changes }));

@@ -63,6 +63,7 @@ export const texts = {
   },
   disarm: "Disarm",
   disarmTitle: (kind) => `Disarm the alarm ${kind}?`,
+  disarmed: (kind) => `The alarm ${kind} was disarmed.`,
   disarmEffects: {
     NOSPACE:
       "The cluster accepts puts again when no alarm is left. The alarm returns if the database is still too large.",
@@ -76,10 +77,13 @@ export const texts = {
   moveTitle: (name) => `Make ${name} the leader?`,
   moveEffect:
     "The leader hands over to this member, and a new term begins. Writes may wait or fail for a moment.",
+  moved: (name) => `The leadership was handed over to ${name}.`,
   promote: "Promote",
+  promoted: (name) => `${name} was promoted.`,
   promoteTitle: (name) => `Promote ${name}?`,
   promoteEffect: "The learner becomes a voter. The leader refuses this until the learner has caught up.",
   remove: "Remove",
+  removed: (name) => `${name} was removed.`,
   removeTitle: (name) => `Remove ${name}?`,
   removeEffect: "The member stops. It can return only as a new member, with an empty data directory.",
   removesLeader:
@@ -88,6 +92,7 @@ export const texts = {
 
   addLearner: "Add a learner",
   add: "Add",
+  added: "The learner was added.",
   addEffect:
     "A learner receives the data, but has no vote. This page then shows the flags to start it. Promote it when it has caught up.",
   peerUrlExample: "https://10.0.0.4:2380",

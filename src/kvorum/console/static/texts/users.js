@@ -11,6 +11,10 @@ export const texts = {
   disabled: "Authentication is off",
   whileDisabled: "Each client may do everything now.",
   howToEnable: "To apply the permissions, add a user named root, grant it the role root, and run:",
+  howToCreateRoot:
+    "To apply the permissions, run this command. It asks for a password and adds the user root anew with it, so that root can log in:",
+  keepRoot:
+    "Leave out both flags only if root has a password that you know, or a certificate and members with --client-cert-auth.",
   lockedOut:
     "Do not turn authentication on yet. It would lock out the connected clients with these certificates:",
   lockReasons: {
@@ -51,6 +55,21 @@ export const texts = {
   byRole: (role) => `by the role ${role}: `,
   noReason: "No role of the user permits it.",
 
+  permissionChanges: "Changed permissions",
+  accessBefore: "Before",
+  accessAfter: "After",
+  samePermissions: "No permission for keys changes.",
+  holders: (users) => `These users lose the role: ${users}.`,
+  unknownHolders: "The cluster has too many users to list those with this role.",
+  replaces: "The role has a permission for these keys already. Press Grant again to replace it.",
+  userAdded: (user) => `The user ${user} was added.`,
+  userDeleted: (user) => `The user ${user} was deleted.`,
+  roleAdded: (role) => `The role ${role} was added.`,
+  roleDeleted: (role) => `The role ${role} was deleted.`,
+  granted: (user, role) => `The role ${role} was granted to ${user}.`,
+  revoked: (user, role) => `The role ${role} was revoked from ${user}.`,
+  permissionSet: (role) => `The permission of ${role} was set.`,
+
   add: "Add",
   addUser: "Add a user",
   addUserEffect: "The new user has no roles, so it may not read or write any key.",
@@ -60,7 +79,8 @@ export const texts = {
   passwordsDiffer: "The two passwords differ.",
   passwordTitle: (user) => `Change the password of ${user}`,
   passwordEffect:
-    "The clients of this user must authenticate with the new password. A user that was added without a password does not get one.",
+    "The tokens of this user end, and its clients must authenticate with the new password.",
+  passwordChanged: (user) => `The password of ${user} was changed.`,
   change: "Change",
   deleteUserTitle: (user) => `Delete the user ${user}?`,
   deleteUserEffect: "The clients of this user lose their access. Keys and roles stay.",
@@ -75,7 +95,7 @@ export const texts = {
   grantsRoot: "The role root may do everything, including changes of users and members.",
   revoke: "Revoke",
   revokeTitle: (user, role) => `Revoke the role ${role} from ${user}?`,
-  revokeEffect: "The user keeps only the permissions of its other roles.",
+  revokeEffect: "The user keeps only the permissions of its other roles, which may cover some of these keys.",
   addPermission: "Grant a permission",
   permissionTitle: (role) => `Change a permission of ${role}`,
   permissionEffect:

@@ -1,14 +1,32 @@
 // The dialogs that change users, roles and permissions. `isYou` says that the user is the one of the login.
+// Each returns a text about the result if the change was made, and throws a CallError if its preview fails.
 
+import { call, failure, logIn } from "../lib/api.js";
 import { fromText, parseKey, showKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
-import { checkbox, codeInput, field, h, select, warning } from "../lib/dom.js";
+import { checkbox, codeInput, errorBox, field, fill, h, select, warning } from "../lib/dom.js";
 import { texts } from "../texts/users.js";
+import { showEffect } from "./effect.js";
 import { ROOT, showName, showRange } from "./names.js";
 
 function question(title, action, effect, ...more) {
   const isDanger = [texts.delete, texts.revoke].includes(action);
-  return { title, action, isDanger, content: [h("p", {}, effect), ...more] };
+  return { title, action, isDanger, isRepeatable: false, content: [h("p", {}, effect), ...more] };
+}
+
+async function change(name, fields, asked) {
+  return (await confirmWrite(name, fields, asked)) === "written";
+}
+
+function preview(name, fields) {
+  return call("preview_access", { ...fields, change: name });
+}
+
+/** Show what a change takes away, and make it only if that is still so. */
+async function takeAway(name, fields, asked) {
+  const effect = await preview(name, fields);
+  asked.content.push(showEffect(effect));
+  return change(name, { ...fields, shown: effect.digest }, asked);
 }
 
 /** Show or hide the field of an input. A disabled input is not validated. */
@@ -32,7 +50,7 @@ function form(...controls) {
   return h("form", { class: "stack" }, ...controls);
 }
 
-export function addUser() {
+export async function addUser() {
   const name = codeInput({ required: true, autocomplete: "username" });
   const [passwords, passwordFields] = passwordInputs();
   const onchange = () => passwords.forEach((input) => offer(input, !without.checked));
@@ -42,63 +60,69 @@ export function addUser() {
     user: fromText(name.value),
     password: without.checked ? null : passwords[0].value,
   });
-  return confirmWrite(
-    "add_user",
-    fields,
-    question(texts.addUser, texts.add, texts.addUserEffect, form(controls)),
-  );
+  const asked = question(texts.addUser, texts.add, texts.addUserEffect, form(controls));
+  return (await change("add_user", fields, asked)) && texts.userAdded(showName(fields().user));
 }
 
-export function changePassword({ user }, isYou) {
+export async function changePassword({ user }, isYou, login) {
   const [[password], controls] = passwordInputs();
   const name = codeInput({ readonly: true, autocomplete: "username", value: showKey(user) });
   const content = [isYou && warning(texts.isYou), form(field(texts.user, name), controls)];
   const asked = question(texts.passwordTitle(showName(user)), texts.change, texts.passwordEffect, ...content);
-  return confirmWrite("change_password", () => ({ user, password: password.value }), asked);
+  // The new password ends the user's login. If the next one fails, the page asks for it.
+  if (isYou) asked.onanswer = () => logIn(login, password.value).catch(failure);
+  const isDone = await change("change_password", () => ({ user, password: password.value }), asked);
+  return isDone && texts.passwordChanged(showName(user));
 }
 
-export function deleteUser({ user }, isYou) {
+export async function deleteUser({ user }, isYou) {
   const title = texts.deleteUserTitle(showName(user));
   const asked = question(title, texts.delete, texts.deleteUserEffect, isYou && warning(texts.isYou));
-  return confirmWrite("delete_user", { user }, asked);
+  return (await takeAway("delete_user", { user }, asked)) && texts.userDeleted(showName(user));
 }
 
-export function addRole() {
+export async function addRole() {
   const name = codeInput({ required: true });
   const asked = question(texts.addRole, texts.add, texts.addRoleEffect, field(texts.name, name));
-  return confirmWrite("add_role", () => ({ role: fromText(name.value) }), asked);
+  const fields = () => ({ role: fromText(name.value) });
+  return (await change("add_role", fields, asked)) && texts.roleAdded(showName(fields().role));
 }
 
-export function deleteRole({ role }) {
+export async function deleteRole({ role }) {
   const asked = question(texts.deleteRole(showName(role)), texts.delete, texts.deleteRoleEffect);
-  return confirmWrite("delete_role", { role }, asked);
+  return (await takeAway("delete_role", { role }, asked)) && texts.roleDeleted(showName(role));
 }
 
-export function grantRole({ user, role }) {
+export async function grantRole({ user, role }) {
   const title = texts.grantTitle(showName(user), showName(role));
   const asked = question(title, texts.grant, texts.grantEffect, role === ROOT && warning(texts.grantsRoot));
-  return confirmWrite("grant_role", { user, role }, asked);
+  return (await change("grant_role", { user, role }, asked)) && texts.granted(showName(user), showName(role));
 }
 
-export function revokeRole({ user, role }, isYou) {
+export async function revokeRole({ user, role }, isYou) {
   const title = texts.revokeTitle(showName(user), showName(role));
   const asked = question(title, texts.revoke, texts.revokeEffect, isYou && warning(texts.isYou));
-  return confirmWrite("revoke_role", { user, role }, asked);
+  const isDone = await takeAway("revoke_role", { user, role }, asked);
+  return isDone && texts.revoked(showName(user), showName(role));
 }
 
-export function changePermission({ role, range, access }) {
-  const choice = select(texts.accesses, access);
-  const content = [h("p", {}, showRange(range)), field(texts.access, choice)];
+export async function changePermission({ role, range }) {
+  const effect = await preview("set_permission", { role, ...range });
+  const shown = h("div");
+  const onchange = () => fill(shown, showEffect(effect, choice.value));
+  const choice = select(texts.accesses, effect.ranges[0].before, { onchange });
+  const content = [field(texts.access, choice), onchange()];
   const asked = question(
     texts.permissionTitle(showName(role)),
     texts.change,
     texts.permissionEffect,
     ...content,
   );
-  return confirmWrite("set_permission", () => ({ role, ...range, access: choice.value }), asked);
+  const fields = () => ({ role, ...range, access: choice.value, shown: effect.digest });
+  return (await change("set_permission", fields, asked)) && texts.permissionSet(showName(role));
 }
 
-export function addPermission({ roles }) {
+export async function addPermission({ roles }) {
   const onchange = () => {
     offer(start, kind.value !== "all");
     offer(end, kind.value === "range");
@@ -116,7 +140,27 @@ export function addPermission({ roles }) {
     start: parseKey(start.value),
     end: parseKey(end.value),
   });
+  const replaced = h("div", { class: "stack" });
+  /** The fields of the call, with the digest of the permission that the role had for these keys. */
+  let reviewed = null;
+  const isReady = async () => {
+    if (reviewed) return true;
+    const chosen = fields();
+    const effect = await preview("set_permission", chosen).catch(failure);
+    fill(replaced, effect instanceof Error && errorBox(effect));
+    if (effect instanceof Error || JSON.stringify(chosen) !== JSON.stringify(fields())) return false;
+    reviewed = { ...chosen, shown: effect.digest };
+    if (["none", chosen.access].includes(effect.ranges[0].before)) return true;
+    fill(replaced, warning(texts.replaces), showEffect(effect, chosen.access));
+    return false;
+  };
+  const oninput = () => {
+    reviewed = null;
+    fill(replaced);
+  };
   onchange();
-  const asked = question(texts.addPermission, texts.grant, texts.permissionEffect, ...controls);
-  return confirmWrite("set_permission", fields, asked);
+  const content = [h("div", { class: "stack", oninput }, controls), replaced];
+  const asked = question(texts.addPermission, texts.grant, texts.permissionEffect, ...content);
+  const isDone = await change("set_permission", () => reviewed, { ...asked, isReady });
+  return isDone && texts.permissionSet(showName(roles[role.value]));
 }

@@ -57,7 +57,7 @@ export function rangeMatrix({ ranges, roles }, run) {
     const mark = (role, at) => {
       const access = role === ROOT ? "readwrite" : (cells[at] ?? "none");
       const label = texts.hasAccess(showName(role), title.textContent, texts.accesses[access]);
-      const change = run && role !== ROOT && (() => run(changePermission, { role, range, access }));
+      const change = run && role !== ROOT && (() => run(changePermission, { role, range }));
       return cell(access !== "none" && texts.accesses[access], label, [number, role], change);
     };
     return h("tr", {}, h("th", { scope: "row" }, title), roles.map(mark));

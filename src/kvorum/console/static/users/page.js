@@ -24,6 +24,8 @@ export default class UsersPage extends Component {
   #badge = h("span");
   #notice = h("div");
   #advice = h("div");
+  #outcome = h("div", { "aria-live": "polite" });
+  #isAsking = false;
   #matrices = h("div", { class: "matrices" }, h("p", { class: "loading" }, texts.loading));
 
   constructor(about) {
@@ -39,6 +41,7 @@ export default class UsersPage extends Component {
     fill(
       this,
       pageHeading(texts.heading, texts.about, this.#badge, reload),
+      this.#outcome,
       this.#notice,
       this.#advice,
       this.#check,
@@ -115,7 +118,15 @@ export default class UsersPage extends Component {
 
   /** Show a dialog of dialogs.js. Even a failed call may have changed something, so read again in any case. */
   async #run(dialog, subject = {}) {
-    await dialog(subject, subject.user === fromText(this.#about.user));
+    if (this.#isAsking) return; // a second click while the preview loads
+    this.#isAsking = true;
+    fill(this.#outcome);
+    const { user } = this.#about;
+    const result = await dialog(subject, subject.user === fromText(user), user).catch(failure);
+    this.#isAsking = false;
+    if (result instanceof Error) fill(this.#outcome, errorBox(result));
+    else if (result) fill(this.#outcome, h("p", { class: "notice outcome" }, result));
+    if (result) this.#outcome.scrollIntoView({ block: "nearest" });
     await this.#load();
   }
 }
