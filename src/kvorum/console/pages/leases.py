@@ -14,7 +14,7 @@ from typing import NamedTuple, final
 from kvorum.base.golang import MAX_INT64
 from kvorum.client import AsyncClient, EtcdError, PermissionDeniedError
 from kvorum.console import limits
-from kvorum.console.calls import Answer, ConsoleError
+from kvorum.console.calls import Answer, ConsoleError, before_write
 from kvorum.console.clusters import PageCall
 from kvorum.console.polling import PacedReads, changed_fields, read_each
 from kvorum.errors import RESOURCE_EXHAUSTED
@@ -62,7 +62,9 @@ async def preview(call: PageCall) -> Answer:
 async def revoke(call: PageCall) -> Answer:
     """Revoke the lease ``id`` if its keys still have ``digest``. The API cannot do both in one step."""
     lease_id = call.hex_id("id", signed=True)
-    if _digest(await read_keys(call.client, lease_id)) != call.text("digest"):
+    with before_write():
+        found = await read_keys(call.client, lease_id)
+    if _digest(found) != call.text("digest"):
         raise ConsoleError("outdated", "the lease has other keys now, or no longer exists")
     await call.client.with_timeout(limits.REVOKE_SECONDS).leases.revoke(lease_id)
     return {}

@@ -158,7 +158,8 @@ export default class LeasesPage extends Component {
       ),
     ];
     const question = { title: texts.revokeTitle(id), action: texts.revoke, isDanger: true, content };
-    await confirmWrite("revoke_lease", { id, digest: lease.digest }, question);
+    const outcome = await confirmWrite("revoke_lease", { id, digest: lease.digest }, question);
+    if (outcome === "written") fill(this.#problem, h("p", { class: "hint" }, texts.revoked(id)));
   }
 }
 

@@ -30,6 +30,7 @@ export const texts = {
   whyDenied:
     "The list needs the permission to read the keys of all leases. You can still find a lease by its ID.",
   revoke: "Revoke",
+  revoked: (id) => `The lease ${id} was revoked.`,
   revokeTitle: (id) => `Revoke the lease ${id}?`,
   revokeEffect: (count) =>
     `This revokes the lease, and deletes ${count === null ? "all its keys" : counted(count, "key")}. Its client loses each lock that it holds with the lease.`,
