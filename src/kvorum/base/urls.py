@@ -184,7 +184,7 @@ def parse_urls(texts: Iterable[str]) -> tuple[Url, ...]:
 
 
 def parse_dialled_urls(texts: Iterable[str]) -> tuple[Url, ...]:
-    """Do the same for URLs that others must connect to. etcd also accepts those that nobody can reach."""
+    """Do the same for URLs that others must connect to. etcd also accepts those that cannot be reached."""
     urls = parse_urls(texts)
     for url in urls:
         if not url.is_unix and not (url.host and 0 < int(url.port or 0) < 1 << 16):

@@ -103,7 +103,7 @@ class AuthService:
         return propose
 
     def enable(self, call: UnaryCall, body: bytes) -> None:
-        """Enable authentication, unless nobody with the role root could then log in.
+        """Enable authentication, unless no user with the role root could then log in.
 
         That is refused before it enters the log, because members of etcd would apply it.
         """

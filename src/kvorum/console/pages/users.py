@@ -265,7 +265,7 @@ async def change_password(call: PageCall) -> Answer:
 
 
 async def _reads_passwords(client: AsyncClient, user: bytes) -> bool:
-    """Return whether a user has a password, while nobody can log in.
+    """Return whether a user has a password, while authentication is off.
 
     The API does not say so. But since 3.5, etcd refuses a malformed hash for exactly those users.
     """
