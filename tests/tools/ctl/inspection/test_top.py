@@ -170,6 +170,7 @@ def test_certificates_are_counted_limited_and_checked_for_users(tmp_path):
         console.call("add_user", user="root")
         console.call("grant_role", user="root", role="root")
         assert console.call("locked_out") == {
+            "root_has_certificate": True,
             "certificates": [{"name": "api", "reason": "no_user"}, {"name": "idle", "reason": "no_roles"}],
             "unchecked": 0,
             "silent": [],
