@@ -4,6 +4,8 @@ from collections.abc import Sequence
 from typing import Final
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission
@@ -134,6 +136,14 @@ def test_root_is_not_locked_out(start_member: StartMember, kvorumctl: Run) -> No
     ):
         done = kvorumctl("--endpoints", member.endpoint, *words.split(), stdin=b"typed\n")
         assert (done.status != 0, problem in "".join(done.error)) == (bool(problem), True), (words, done)
+
+
+def test_root_needs_no_password_if_another_service_signs_tokens(start_member, kvorumctl, tmp_path) -> None:
+    key, public = ec.generate_private_key(ec.SECP256R1()), tmp_path / "jwt.pub"
+    public.write_bytes(key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo))
+    member = start_member(process.kvorum(), flags=[f"--auth-token=jwt,sign-method=ES256,pub-key={public}"])
+    for words in ("user add root --no-password", "auth enable"):
+        assert kvorumctl("--endpoints", member.endpoint, *words.split()).status == 0
 
 
 def test_the_role_root(start_member: StartMember, kvorumctl: Run) -> None:

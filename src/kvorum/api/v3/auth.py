@@ -111,7 +111,7 @@ class AuthService:
 
     async def _enable(self, call: UnaryCall, body: bytes) -> bytes:
         users = self.gate.users
-        if not self.gate.by_certificate:
+        if not self.gate.by_certificate and not self.auth.tokens.are_signed_elsewhere():
             await self.reader.catch_up()
             passwords = (user.password for user in users.users() if ROOT.encode() in user.roles)
             if not users.enabled and users.has_role(ROOT, ROOT) and not any(passwords):

@@ -32,6 +32,9 @@ class TokenProvider(Protocol):
     needs_prefix: bool
     """Whether the member that checks a password chooses random letters for the token."""
 
+    def are_signed_elsewhere(self) -> bool:
+        """Return whether the member only verifies tokens, which another service issues."""
+
     def identify(self, token: str, revision: int) -> Identity | None:
         """Return the token's user, None if it is invalid; ``revision`` is the auth store's current one."""
 
@@ -103,6 +106,10 @@ class SimpleTokens:
 
     def __bool__(self) -> bool:
         return len(self._tokens) > 0
+
+    def are_signed_elsewhere(self) -> bool:
+        """Return False."""
+        return False
 
     def identify(self, token: str, revision: int) -> Identity | None:
         """Return the token's user and restart the token's lifetime; None if it is invalid."""
@@ -179,6 +186,10 @@ class NoTokens:
     """No tokens (``--auth-token=''``): clients can authenticate only by certificate (etcd ``nop.go``)."""
 
     needs_prefix = False
+
+    def are_signed_elsewhere(self) -> bool:
+        """Return False."""
+        return False
 
     def identify(self, token: str, revision: int) -> Identity | None:
         """Return None: tokens are disabled."""
